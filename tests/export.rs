@@ -407,16 +407,23 @@ fn a_signal_ends_an_import_with_a_count_and_an_export_without_a_file() {
     let cluster = Processes::start(1);
     let mut import = command(&cluster.addresses(), &["import"]).spawn().unwrap();
     let mut input = import.stdin.take().unwrap();
-    input.write_all(b"PUT a 1\nPUT b 2\nPUT incomplete").unwrap();
     let mut client = cluster.client();
     let deadline = std::time::Instant::now() + PATIENCE;
-    while client.get("b").unwrap().is_none() {
-        assert!(std::time::Instant::now() < deadline, "whole lines don't wait for more input");
+    for (lines, last_key) in [("PUT a 1\nPUT b 2\n", "b"), ("PUT c 3\nPUT incomplete", "c")] {
+        input.write_all(lines.as_bytes()).unwrap();
+        while client.get(last_key).unwrap().is_none() {
+            assert!(std::time::Instant::now() < deadline, "whole lines don't wait for more input");
+        }
     }
     signal(&import, Signal::TERM);
     let output = import.wait_with_output().unwrap();
     assert_eq!(output.status.signal(), Some(Signal::TERM.as_raw()));
-    assert!(text(&output.stderr).contains("interrupted; 2 keys were written"), "{}", text(&output.stderr));
+    // The import sent the third line after the answer to the second. The last answer may arrive after the signal.
+    let endings = [
+        "interrupted; 3 keys were written, up to line 3; go on with --skip 3\n",
+        "before its answer came; 2 keys were written, up to line 2, and perhaps 1 more; go on with --skip 2\n",
+    ];
+    assert!(endings.iter().any(|ending| text(&output.stderr).ends_with(ending)), "{}", text(&output.stderr));
     drop(input);
 
     // This server never answers.
