@@ -23,7 +23,7 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile, SYNC, SYNC_DIR, check_blocks, file_error};
-use super::sector::BLOCK_BYTES;
+use super::sector::{AlignedBuffer, BLOCK_BYTES};
 
 /// An existing directory. [`super::DataDir`] makes and locks it.
 pub struct RealDisk {
@@ -174,26 +174,7 @@ struct RealFile {
 struct AroundCache {
     /// The system refused such a write once. No file tries it again.
     is_refused: AtomicBool,
-    copy: Mutex<AlignedCopy>,
-}
-
-/// A buffer for bytes that are not aligned in memory. `O_DIRECT` accepts only aligned bytes.
-#[derive(Default)]
-pub(super) struct AlignedCopy(Vec<u8>);
-
-impl AlignedCopy {
-    /// Returns a copy of `bytes` that starts at a multiple of [`BLOCK_BYTES`] in memory.
-    pub fn of(&mut self, bytes: &[u8]) -> &[u8] {
-        let block = BLOCK_BYTES as usize;
-        let needed = bytes.len() + block;
-        if self.0.len() < needed {
-            self.0.resize(needed, 0);
-        }
-        let start = self.0.as_ptr().align_offset(block);
-        let copy = &mut self.0[start..start + bytes.len()];
-        copy.copy_from_slice(bytes);
-        copy
-    }
+    copy: Mutex<AlignedBuffer>,
 }
 
 impl AroundCache {

@@ -29,7 +29,8 @@
 //! content, because a later batch has replaced the entry. The data of a void is zeros.
 
 use super::sector::{
-    BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorPlace, Stamp, be_u32, be_u64, is_zero, seal,
+    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorPlace, Stamp, be_u32, be_u64, is_zero,
+    seal,
 };
 use crate::base::limits::{ENTRY_DATA_BYTES_MAX, WAL_BATCH_BYTES_MAX};
 use crate::base::{Entry, EntryKind, LogIndex, Term};
@@ -253,7 +254,8 @@ pub(super) struct BatchEncoder {
     payload: Vec<u8>,
     /// Where each record begins in the payload, ascending.
     starts: Vec<usize>,
-    blocks: Vec<u8>,
+    /// Aligned, so that a write around the page cache needs no further copy.
+    blocks: AlignedBuffer,
 }
 
 impl BatchEncoder {
@@ -272,9 +274,10 @@ impl BatchEncoder {
         let (length, limit) = (self.payload.len(), WAL_BATCH_BYTES_MAX);
         assert!(length <= limit, "a batch of {length} bytes exceeds its limit of {limit}");
         assert_eq!((length, self.starts.len()), (header.run.length, header.run.records), "{header:?}");
-        self.blocks.clear();
-        self.blocks.resize(usize::try_from(header.run.extent()).expect("a batch is bounded"), 0);
-        let sectors = self.blocks.chunks_exact_mut(SECTOR_BYTES);
+        let blocks = self.blocks.take(usize::try_from(header.run.extent()).expect("a batch is bounded"));
+        // The loop below overwrites all sectors that the payload fills.
+        blocks[length / SECTOR_PAYLOAD_BYTES * SECTOR_BYTES..].fill(0);
+        let sectors = blocks.chunks_exact_mut(SECTOR_BYTES);
         let mut starts = self.starts.iter().copied().peekable();
         for (i, (sector, bytes)) in sectors.zip(self.payload.chunks(SECTOR_PAYLOAD_BYTES)).enumerate() {
             sector[..bytes.len()].copy_from_slice(bytes);
@@ -285,7 +288,7 @@ impl BatchEncoder {
             let place = SectorPlace { offset: place.offset + (i * SECTOR_BYTES) as u64, ..place };
             seal(sector, place, stamp, Part { number: i as u16, first_record });
         }
-        &self.blocks
+        blocks
     }
 
     fn put_payload<'a>(&mut self, header: &BatchHeader, records: impl Iterator<Item = RecordRef<'a>>) {

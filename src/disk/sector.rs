@@ -82,6 +82,29 @@ pub(super) enum Sector {
     },
 }
 
+/// A reusable buffer that starts at a multiple of [`BLOCK_BYTES`] in memory. `O_DIRECT` accepts only such bytes.
+#[derive(Default)]
+pub(super) struct AlignedBuffer(Vec<u8>);
+
+impl AlignedBuffer {
+    /// Returns `length` bytes, which may hold earlier content.
+    pub fn take(&mut self, length: usize) -> &mut [u8] {
+        let block = BLOCK_BYTES as usize;
+        if self.0.len() < length + block {
+            self.0.resize(length + block, 0);
+        }
+        let start = self.0.as_ptr().align_offset(block);
+        &mut self.0[start..start + length]
+    }
+
+    /// Returns a copy of `bytes`.
+    pub fn of(&mut self, bytes: &[u8]) -> &[u8] {
+        let copy = self.take(bytes.len());
+        copy.copy_from_slice(bytes);
+        copy
+    }
+}
+
 /// Stamps a sector that already holds its payload.
 pub(super) fn seal(sector: &mut [u8], place: SectorPlace, stamp: Stamp, part: Part) {
     debug_assert!(stamp.incarnation != 0 && stamp.batch < 1 << 56);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::super::disk::{Disk, DiskFile};
 use super::super::error::OpenError;
-use super::super::real::AlignedCopy;
+use super::super::sector::AlignedBuffer;
 use super::super::segment::overwrite;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
 use super::read::{Check, ChunkReader, WRONG_DIGEST};
@@ -28,7 +28,7 @@ pub struct Incoming {
     last: EntryId,
     bytes_total: u64,
     received: u64,
-    copy: AlignedCopy,
+    copy: AlignedBuffer,
     check: Option<Check>,
     /// The file stays for the wal.
     is_kept: bool,
@@ -50,7 +50,7 @@ impl Incoming {
         let file = disk.create(&received_name(first.last.index))?;
         file.write_at(0, &vec![0; HEAD_BYTES as usize])?;
         let SnapshotPart { last, bytes_total, .. } = *first;
-        let (copy, check, is_kept) = (AlignedCopy::default(), None, false);
+        let (copy, check, is_kept) = (AlignedBuffer::default(), None, false);
         Ok(Incoming { disk, file, last, bytes_total, received: 0, copy, check, is_kept })
     }
 

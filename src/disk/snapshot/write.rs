@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::super::disk::{Disk, DiskFile};
 use super::super::map::LogMap;
-use super::super::real::AlignedCopy;
+use super::super::sector::AlignedBuffer;
 use super::chunks::ChunkMaker;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
 use super::read::{Check, ChunkReader};
@@ -65,7 +65,7 @@ enum Stage {
 struct Writer {
     chunks: ChunkMaker,
     written: Written,
-    copy: AlignedCopy,
+    copy: AlignedBuffer,
 }
 
 /// The file so far.
@@ -143,7 +143,7 @@ impl SnapshotJob {
         create_folder(&*self.disk)?;
         let file = self.disk.create(&self.unfinished_name())?;
         let (chunks, written) = (ChunkMaker::new(frozen), Written { file, bytes: HEAD_BYTES });
-        self.write(Writer { chunks, written, copy: AlignedCopy::default() })
+        self.write(Writer { chunks, written, copy: AlignedBuffer::default() })
     }
 
     fn write(&mut self, mut writer: Writer) -> io::Result<()> {
