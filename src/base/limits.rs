@@ -294,6 +294,9 @@ pub const MEMORY_SHORT_PERCENT: u64 = 90;
 pub const MEMORY_FULL_PERCENT: u64 = 95;
 /// After applying this many bytes of entries, consensus lets the readers on other threads read the store.
 pub const APPLY_SLICE_BYTES: usize = 256 * 1024;
+/// Bytes of committed entries that a follower collects while no request waits for them. Reached: the follower applies
+/// them. Each tick and each heartbeat applies them, too.
+pub const APPLY_DEFERRED_BYTES_MAX: usize = 32 * 1024;
 /// Where it is slow to wake a thread, threads poll for the next event before they sleep: for this many times the cost
 /// of a wake, and for [`SPIN_MAX`] at most. Polling gives 1.08 to 1.14 times the rate. Of 20 to 800 us, 200 us is the
 /// best limit: 20 to 80 us give one client 0.85 times the rate, and 100, 400 and 800 us give 64 clients 0.9 to 0.97

@@ -21,8 +21,7 @@ pub enum Stage {
     Decode = 1,
     /// From the arrival in the inbox of consensus until a turn takes the request. Measured for each request.
     InboxWait,
-    /// From the turn that appends entries until the turn that learns that this node's disk has them. Measured for each
-    /// batch that the wal gets.
+    /// From the turn that appends entries until this node's disk has them. Measured for each batch that the wal gets.
     AppendToDurable,
     /// The time of the fsync, which is a part of `AppendToDurable`. Measured for each batch.
     Fsync,

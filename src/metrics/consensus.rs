@@ -35,6 +35,7 @@ impl ConsensusMeter {
         }
     }
 
+    /// `now` is the time at which the wal completed the persist.
     pub fn on_persisted(&mut self, now: Moment, seq: PersistSeq) {
         let Some(stages) = &self.stages else { return };
         while let Some((_, since)) = self.with_wal.front().filter(|(last, _)| *last <= seq) {

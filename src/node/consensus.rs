@@ -3,20 +3,25 @@
 //! Each turn first handles events from the disk and from peers, and then a bounded number of client requests. The other
 //! requests stay in a queue of their own, so they never delay a heartbeat. The thread waits only for its inbox, at most
 //! until the next tick. Its sends never block.
+//!
+//! A follower's turn that only replicates passes the entries to the wal, and *defers* applying. A later turn applies the
+//! entries of many appends together, while the store is in the processor's cache. Every other kind of turn begins by
+//! applying the deferred entries, so no read, election or snapshot notices the delay.
 
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::{Error, ErrorCode, Outcome, Request, ScrubStatus};
-use crate::base::limits::{DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
-use crate::base::{Moment, Shortage};
+use crate::base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
+use crate::base::{Entry, Moment, PersistSeq, Shortage};
 use crate::disk::LoadedState;
 use crate::guard::{Guard, holds};
 use crate::metrics::{ConsensusMeter, Stages};
 use crate::net::{FromNet, PeerCredit, ToNet};
-use crate::raft::DiskEvent;
-use crate::threads::{Inbox, clock};
+use crate::raft::{Body, DiskEvent};
+use crate::threads::{Inbox, WokenBy, clock};
 
 use super::background::BackgroundEvent;
 use super::end::{End, Ender};
@@ -31,6 +36,11 @@ use super::wal::WalEvent;
 pub enum ConsensusEvent {
     FromNet(FromNet),
     FromDisk(DiskEvent),
+    /// All persists up to `seq` are durable. `at` is the time of the fsync, or zero in a node that does not measure.
+    Persisted {
+        seq: PersistSeq,
+        at: Moment,
+    },
     /// Why the disk can't take the next data of the log, after the reason has changed. `None`: the disk can take it.
     Shortage(Option<Shortage>),
     /// The memory of this process is near its limit. `None`: no longer.
@@ -63,6 +73,15 @@ pub enum ConsensusEvent {
     Stop,
     /// End at once, as if killed.
     Abandon,
+}
+
+impl ConsensusEvent {
+    fn only_replicates(&self) -> bool {
+        match self {
+            ConsensusEvent::FromNet(FromNet::Raft { message }) => matches!(message.body, Body::Append { .. }),
+            other => matches!(other, ConsensusEvent::Persisted { .. }),
+        }
+    }
 }
 
 /// The state of the thread without its channels and its clock: the replica, waiting requests, and the time of the next
@@ -129,6 +148,16 @@ impl Consensus {
         self.requests.is_empty().then_some(self.tick_at)
     }
 
+    /// The events for which the thread must wake before [`Consensus::sleeps_until`]. Most completions of the wal can wait.
+    fn woken_by(&self) -> WokenBy {
+        if self.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents }
+    }
+
+    /// Whether the last turn has only replicated. The next append then follows an fsync, which is too late for polling.
+    fn expects_pause(&self) -> bool {
+        !self.effects.raft.committed.is_empty()
+    }
+
     /// Handles a bounded number of `events`, and passes the effects on. It reads the clock after it has taken the last
     /// event. Otherwise the promise for a heartbeat could count from a time before the leader sent the heartbeat.
     pub fn turn(
@@ -151,58 +180,60 @@ impl Consensus {
             taken.push(event);
         }
         let now = early.unwrap_or_else(&clock);
-        let after = self.turn_at(now, taken.drain(..), exits);
+        let after = self.turn_at(now, &mut taken, exits);
         self.taken = taken;
         after
     }
 
-    fn turn_at(
-        &mut self,
-        now: Moment,
-        events: impl Iterator<Item = ConsensusEvent>,
-        exits: &mut impl Exits,
-    ) -> AfterTurn {
-        for event in events {
-            match event {
-                ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
-                ConsensusEvent::FromNet(event) => self.on_peer(now, event),
-                ConsensusEvent::FromDisk(event) => {
-                    if let DiskEvent::Persisted { seq } = event {
-                        self.meter.on_persisted(now, seq);
-                    }
-                    self.replica.on_disk(now, event, &mut self.effects);
-                }
-                ConsensusEvent::Shortage(shortage) => self.replica.on_shortage(shortage),
-                ConsensusEvent::Memory(memory) => self.replica.on_memory(memory),
-                ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
-                ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
-                ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
-                ConsensusEvent::Answered { request, result } => {
-                    self.replica.on_answered(request, result, &mut self.effects);
-                }
-                ConsensusEvent::StateProgress { percent } => self.replica.on_state_progress(percent),
-                ConsensusEvent::SnapshotRefused(why) => self.replica.on_snapshot_refused(why),
-                ConsensusEvent::SnapshotDamaged(is_damaged) => self.replica.on_snapshot_damaged(is_damaged),
-                ConsensusEvent::StateLoaded(state) => self.replica.on_state_loaded(now, *state, &mut self.effects),
-                ConsensusEvent::Stop => {
-                    self.replica.stop(now, &mut self.effects);
-                    self.stop_at = Some(now + DRAIN_DEADLINE);
-                }
-                ConsensusEvent::Abandon => return AfterTurn::Abandoned,
+    /// `Break`: the thread must end at once.
+    fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
+        match event {
+            ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
+            ConsensusEvent::FromNet(event) => self.on_peer(now, event),
+            ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
+            ConsensusEvent::Persisted { seq, at } => {
+                self.meter.on_persisted(at, seq);
+                self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
             }
+            ConsensusEvent::Shortage(shortage) => self.replica.on_shortage(shortage),
+            ConsensusEvent::Memory(memory) => self.replica.on_memory(memory),
+            ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
+            ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
+            ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
+            ConsensusEvent::Answered { request, result } => {
+                self.replica.on_answered(request, result, &mut self.effects);
+            }
+            ConsensusEvent::StateProgress { percent } => self.replica.on_state_progress(percent),
+            ConsensusEvent::SnapshotRefused(why) => self.replica.on_snapshot_refused(why),
+            ConsensusEvent::SnapshotDamaged(is_damaged) => self.replica.on_snapshot_damaged(is_damaged),
+            ConsensusEvent::StateLoaded(state) => self.replica.on_state_loaded(now, *state, &mut self.effects),
+            ConsensusEvent::Stop => {
+                self.replica.stop(now, &mut self.effects);
+                self.stop_at = Some(now + DRAIN_DEADLINE);
+            }
+            ConsensusEvent::Abandon => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl Exits) -> AfterTurn {
+        let only_replicates =
+            now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
+        if !only_replicates {
+            self.replica.apply_committed(now, &mut self.effects);
+        }
+        if events.drain(..).try_for_each(|event| self.on_event(now, event)).is_break() {
+            return AfterTurn::Abandoned;
         }
         if now >= self.tick_at {
             self.replica.tick(now, &mut self.effects);
             self.tick_at = now + self.tick;
         }
         self.take_requests(now);
-        self.replica.end_turn(now, &mut self.effects);
-        while self.keeps_nothing && self.acknowledge_persists(now) {
-            self.replica.end_turn(now, &mut self.effects);
-        }
-        if self.keeps_nothing && self.effects.snapshot_wanted.take().is_some() {
-            let why = "this node keeps its data only in memory, so it takes no snapshots";
-            self.replica.refuse_snapshots(ErrorCode::NoSnapshot, why, &mut self.effects);
+        if only_replicates && !self.keeps_nothing && self.replica.may_apply_later(&self.effects) {
+            self.end_turn_deferring(now);
+        } else {
+            self.end_turn(now);
         }
         self.measure(now);
         if self.replica.has_more_to_apply() || self.replica.has_more_to_release() {
@@ -222,6 +253,27 @@ impl Consensus {
         }
         self.pass_on(exits);
         AfterTurn::Another
+    }
+
+    fn end_turn(&mut self, now: Moment) {
+        self.replica.end_turn(now, &mut self.effects);
+        while self.keeps_nothing && self.acknowledge_persists(now) {
+            self.replica.end_turn(now, &mut self.effects);
+        }
+        if self.keeps_nothing && self.effects.snapshot_wanted.take().is_some() {
+            let why = "this node keeps its data only in memory, so it takes no snapshots";
+            self.replica.refuse_snapshots(ErrorCode::NoSnapshot, why, &mut self.effects);
+        }
+    }
+
+    /// Leaves the committed entries to a later turn. With enough entries, that turn follows at once, during the fsync.
+    fn end_turn_deferring(&mut self, now: Moment) {
+        let deferred = std::mem::take(&mut self.effects.raft.committed);
+        self.replica.end_turn(now, &mut self.effects);
+        if deferred.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
+            self.tick_at = now;
+        }
+        self.effects.raft.committed = deferred;
     }
 
     /// Passes a bounded number of client requests to the replica.
@@ -364,98 +416,13 @@ impl ConsensusLoop {
     }
 
     fn receive_until(&mut self, tick_at: Moment) -> Option<ConsensusEvent> {
+        if self.consensus.expects_pause() {
+            self.inbox.skip_spin();
+        }
         // All senders are gone, because the node is being dropped.
-        self.inbox.receive(Some(tick_at)).unwrap_or(Some(ConsensusEvent::Abandon))
+        self.inbox.receive_woken_by(self.consensus.woken_by(), Some(tick_at)).unwrap_or(Some(ConsensusEvent::Abandon))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use super::super::testing::{CLIENT, Rig, instance, node};
-    use super::*;
-    use crate::api::IfNotLeading;
-    use crate::base::limits::{PROMISE_MAX, WRITES_MAX};
-    use crate::base::{LogIndex, Operation, Term};
-    use crate::net::Origin;
-    use crate::raft::{Body, Check, Message};
-
-    /// Keeps the events for the network.
-    #[derive(Default)]
-    struct Sent(Vec<ToNet>);
-
-    impl Exits for Sent {
-        fn to_consensus(&mut self, _: ConsensusEvent) {}
-        fn to_wal(&mut self, _: WalEvent) {}
-        fn to_background(&mut self, _: BackgroundEvent) {}
-        fn to_net(&mut self, events: &mut Vec<ToNet>) {
-            self.0.append(events);
-        }
-    }
-
-    /// Otherwise a client with many lists could delay heartbeats.
-    #[test]
-    fn a_turn_takes_as_many_writes_in_lists_as_single_ones() {
-        let rig = Rig::start(1);
-        let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
-        let operation = Operation::Delete { key: "k".into() };
-        let request = |sequence| {
-            let origin = Origin { connection: CLIENT, sequence };
-            let request = Request::Writes(vec![operation.clone(); WRITES_MAX]);
-            let if_not_leading = IfNotLeading::Forward;
-            let handed_on = Moment::ZERO;
-            ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on })
-        };
-        let lists = TURN_REQUESTS_MAX / WRITES_MAX;
-        consensus.turn(|| rig.now, (0..3 * lists as u64).map(request), &mut Sent::default());
-        assert_eq!(consensus.requests.len(), 2 * lists);
-    }
-
-    fn from_peer(from: u32, body: Body) -> ConsensusEvent {
-        let message = Message { from: node(from), to: node(1), instance: instance(from), term: Term(1), body };
-        ConsensusEvent::FromNet(FromNet::Raft { message })
-    }
-
-    /// Otherwise the leader would send no heartbeat while it encodes hundreds of thousands of writes.
-    #[test]
-    fn a_turn_takes_no_more_forwarded_writes_in_lists_than_one_by_one() {
-        let rig = Rig::start(1);
-        let now = rig.now;
-        let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), now);
-        let list = Request::Writes(vec![Operation::Delete { key: "k".into() }; WRITES_MAX]);
-        let forwarded = |id| FromNet::Forwarded { from: node(2), id, term: Term(1), request: list.clone() };
-        let mut events = (0..1000).map(forwarded).map(ConsensusEvent::FromNet);
-        consensus.peer_credit.take(1 << 30);
-        consensus.turn(|| now, &mut events, &mut Sent::default());
-        assert_eq!(events.count(), 1000 - TURN_INBOX_EVENTS_MAX / WRITES_MAX);
-    }
-
-    /// The thread stalls between two turns or within a turn. Meanwhile, the leader sends the heartbeat that the thread
-    /// takes next.
-    #[test]
-    fn a_promise_counts_from_the_time_at_which_its_heartbeat_was_taken() {
-        let rig = Rig::start(1);
-        let awake = Cell::new(rig.now + 3 * PROMISE_MAX);
-        let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
-        let mut sent = Sent::default();
-        let (commit, check, promise_ms) = (LogIndex::ZERO, Check::default(), 100);
-        let late = std::iter::once_with(|| {
-            awake.set(awake.get() + 2 * PROMISE_MAX);
-            from_peer(2, Body::Heartbeat { commit, round: 1, check, promise_ms })
-        });
-        consensus.peer_credit.take(1 << 20);
-        consensus.turn(|| awake.get(), late, &mut sent);
-        awake.set(awake.get() + Duration::from_millis(99));
-        let (proposed, last_index, last_term) = (Term(2), LogIndex(9), Term(1));
-        let asked = std::iter::once(from_peer(3, Body::PreVote { proposed, last_index, last_term }));
-        consensus.turn(|| awake.get(), asked, &mut sent);
-        let sent_on = sent.0.iter().filter_map(|event| match event {
-            ToNet::Send { message } => Some(&message.body),
-            _ => None,
-        });
-        let answers: Vec<&Body> = sent_on.collect();
-        let granted = |body: &&Body| matches!(body, Body::PreVoteReply { granted: true, .. });
-        assert!(answers.len() == 2 && !answers.iter().any(granted), "{answers:?}");
-    }
-}
+mod tests;

@@ -38,7 +38,11 @@ pub struct Channels {
 
 impl Exits for Channels {
     fn to_consensus(&mut self, event: ConsensusEvent) {
-        self.to_consensus.send(event);
+        match event {
+            // Consensus knows whether it waits for the disk: see `Consensus::woken_by`.
+            ConsensusEvent::Persisted { .. } => self.to_consensus.send_quietly(event),
+            _ => drop(self.to_consensus.send(event)),
+        }
     }
 
     fn to_wal(&mut self, event: WalEvent) {

@@ -47,7 +47,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::{ErrorCode, ScrubStatus};
-use crate::base::{ClusterId, EntryId, LogIndex, Members, Moment, NodeId, Random, Shortage, Space, Term};
+use crate::base::{
+    ClusterId, EntryId, EntryKind, LogIndex, Members, Moment, NodeId, Random, Role, Shortage, Space, Term,
+};
 use crate::disk::LoadedState;
 use crate::guard::{Guard, holds};
 use crate::kv::{Frozen, Store};
@@ -258,6 +260,24 @@ impl Replica {
             effects.record_cluster = Some(cluster);
         }
         self.publish_lease(effects);
+    }
+
+    /// Whether this node follows, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller
+    /// may then withhold committed entries from [`Replica::end_turn`].
+    pub fn may_apply_later(&self, effects: &Effects) -> bool {
+        let Outputs { role_changes, snapshot_is_due, adopted, committed, .. } = &effects.raft;
+        self.raft.view().role == Role::Follower
+            && role_changes.is_empty()
+            && !snapshot_is_due
+            && adopted.is_none()
+            && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
+            && !self.has_more_to_apply()
+            && self.is_idle()
+    }
+
+    /// See [`Raft::awaits_disk`].
+    pub fn awaits_disk(&self) -> bool {
+        self.raft.awaits_disk()
     }
 
     /// Publishes the time until which other threads may answer reads. This must be the last step of a turn, after all

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use crate::base::{PersistSeq, Space, Stage, Step};
+use crate::base::{Moment, PersistSeq, Space, Stage, Step};
 use crate::disk::{PreparedSegment, SyncTimer, Wal, WalError};
 use crate::metrics::Stages;
 use crate::net::ToNet;
@@ -26,7 +26,7 @@ use super::exits::{Channels, Exits};
 
 /// The inbox of the wal thread.
 pub enum WalEvent {
-    /// Persists in order. The answer is `DiskEvent::Persisted`.
+    /// Persists in order. The answer is `ConsensusEvent::Persisted`.
     Persist { persists: Vec<Persist> },
     /// A new segment that is already filled with zeros.
     SegmentPrepared { segment: PreparedSegment },
@@ -52,6 +52,8 @@ pub struct WalWork {
     slots_are_damaged: bool,
     interrupted: Option<Interrupted>,
     stopping: bool,
+    /// Shows zero in a node that does not measure.
+    clock: fn() -> Moment,
 }
 
 /// A write that the full disk refused.
@@ -65,13 +67,15 @@ struct Interrupted {
 impl WalWork {
     pub fn new(wal: Wal) -> WalWork {
         let (persists, net, space) = (Vec::new(), Vec::new(), Space::Plenty);
-        WalWork { wal, persists, net, space, slots_are_damaged: false, interrupted: None, stopping: false }
+        let clock = || Moment::ZERO;
+        WalWork { wal, persists, net, space, slots_are_damaged: false, interrupted: None, stopping: false, clock }
     }
 
     /// Measures each fsync.
     pub fn measured(mut self, stages: Option<Arc<Stages>>) -> WalWork {
         if let Some(stages) = stages {
             let clock = stages.clock();
+            self.clock = clock;
             let report = Box::new(move |now, took| stages.record(Stage::Fsync, now, took, 1));
             self.wal.time_syncs(SyncTimer { clock, report });
         }
@@ -191,7 +195,7 @@ impl WalWork {
         if let Some(entry) = durable.iter().rev().find_map(|persist| persist.entries.last()) {
             Step::Persisted.pass(format_args!("up to entry {}", entry.index));
         }
-        for message in self.persists.drain(..count).flat_map(|persist| persist.messages) {
+        for message in Persist::promises(self.persists.drain(..count)) {
             self.net.push(ToNet::Send { message });
         }
         if !self.net.is_empty() {
@@ -202,7 +206,7 @@ impl WalWork {
         }
         // Consensus must know the free space before it learns about the durable persists, because it then sends more.
         self.report_space(exits);
-        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Persisted { seq }));
+        exits.to_consensus(ConsensusEvent::Persisted { seq, at: (self.clock)() });
         if self.wal.take_given_up() {
             exits.to_background(BackgroundEvent::MendGivenUp);
         }
@@ -241,6 +245,8 @@ mod tests {
     use super::*;
     use crate::base::{Entry, EntryKind, HardState, LogIndex, Term};
     use crate::disk::{DiskOperation, MemoryDisk, WalSettings};
+    use crate::node::testing::{instance, node};
+    use crate::raft::{Body, Message};
 
     /// Records the events for the other threads as words.
     #[derive(Default)]
@@ -249,7 +255,7 @@ mod tests {
     impl Exits for Told {
         fn to_consensus(&mut self, event: ConsensusEvent) {
             match event {
-                ConsensusEvent::FromDisk(DiskEvent::Persisted { seq }) => self.0.push(format!("persisted {}", seq.0)),
+                ConsensusEvent::Persisted { seq, .. } => self.0.push(format!("persisted {}", seq.0)),
                 ConsensusEvent::FromDisk(DiskEvent::Space(space)) => self.0.push(format!("{space:?}")),
                 other => panic!("{other:?}"),
             }
@@ -262,7 +268,15 @@ mod tests {
                 _ => {}
             }
         }
-        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+        fn to_net(&mut self, events: &mut Vec<ToNet>) {
+            for event in events.drain(..) {
+                let ToNet::Send { message: Message { term, body: Body::AppendAccepted { matched, .. }, .. } } = event
+                else {
+                    panic!("{event:?}")
+                };
+                self.0.push(format!("accepted {matched} in term {term}"));
+            }
+        }
     }
 
     /// A persist with a term, and with an entry if `index` is given.
@@ -281,6 +295,19 @@ mod tests {
         assert!(work.take(event));
         work.persist(&mut told).expect("a full disk ends nothing");
         told.0
+    }
+
+    #[test]
+    fn one_fsync_sends_one_acknowledgement_for_each_term() {
+        let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
+        let mut work = WalWork::new(Wal::open(MemoryDisk::new().attach(), settings, None).unwrap().wal);
+        for (index, term) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
+            assert!(work.take(persist(index, term, Some(index))));
+            let body = Body::AppendAccepted { matched: LogIndex(index), round: 0 };
+            let message = Message { from: node(1), to: node(2), instance: instance(1), term: Term(term), body };
+            work.persists.last_mut().unwrap().messages.push(message);
+        }
+        assert_eq!(turn(&mut work, WalEvent::NoRoom), ["accepted 2 in term 1", "accepted 4 in term 2", "persisted 4"]);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Fetch, Outputs, Raft, RoleState, quorum};
+use super::{Fetch, LeaderState, Outputs, Raft, RoleState, quorum};
 use crate::base::limits::FETCH_BYTES_MAX;
 use crate::base::{Entry, LogIndex, Moment, Step};
 use crate::guard::{Guard, holds};
@@ -59,13 +59,8 @@ impl Raft {
     /// Counting copies never commits an entry of an earlier term (paper, section 5.4.2 and figure 8).
     pub(super) fn maybe_advance_commit(&mut self, out: &mut Outputs) {
         let RoleState::Leader(leading) = &self.state else { return };
-        let durable = quorum::reached(self.membership.current(), |member| {
-            if member.id == self.config.id {
-                return Some(if !holds(Guard::LeaderCountsSynced) { self.log.last_index() } else { self.held_index() });
-            }
-            leading.peers.get(&member.id).filter(|progress| progress.counts(member)).map(|progress| progress.matched)
-        });
-        if let Some(durable) = durable
+        let own = if !holds(Guard::LeaderCountsSynced) { self.log.last_index() } else { self.held_index() };
+        if let Some(durable) = self.held_by_majority(leading, own)
             && durable > self.commit
             && (self.log.matches(durable, self.hard_state.term) || !holds(Guard::CommitOwnTermOnly))
         {
@@ -74,6 +69,26 @@ impl Raft {
         }
         self.maybe_settle();
         self.maybe_finish_reads(out);
+    }
+
+    /// The last entry that a majority holds durably, if this leader's disk has the log up to `own`.
+    fn held_by_majority(&self, leading: &LeaderState, own: LogIndex) -> Option<LogIndex> {
+        quorum::reached(self.membership.current(), |member| {
+            if member.id == self.config.id {
+                return Some(own);
+            }
+            leading.peers.get(&member.id).filter(|progress| progress.counts(member)).map(|progress| progress.matched)
+        })
+    }
+
+    /// Whether a completed persist could commit an entry or decide an election. Otherwise the driver may report the
+    /// completion with the next input. A follower never waits: its acknowledgements leave with the persist itself.
+    pub fn awaits_disk(&self) -> bool {
+        match &self.state {
+            RoleState::Follower => false,
+            RoleState::PreCandidate(_) | RoleState::Candidate(_) => true,
+            RoleState::Leader(leading) => self.held_by_majority(leading, self.log.last_index()) > Some(self.commit),
+        }
     }
 
     /// Entries up to here are committed, and durable on this node. Memory may drop them, because the segments have

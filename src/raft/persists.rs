@@ -85,6 +85,16 @@ impl Raft {
     }
 }
 
+impl Persist {
+    /// The messages that may leave after one fsync has made all `persists` durable. They include one acknowledgement for
+    /// the whole batch.
+    pub fn promises(persists: impl Iterator<Item = Persist>) -> Vec<Message> {
+        let mut messages = Vec::new();
+        persists.flat_map(|persist| persist.messages).for_each(|message| add_promise(&mut messages, message));
+        messages
+    }
+}
+
 /// Whether one persist can hold `more` after `entries`. Entries that replace others need their own persist.
 fn continues(entries: &[Entry], more: &[Entry]) -> bool {
     match (entries.last(), more.first()) {

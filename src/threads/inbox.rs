@@ -3,6 +3,9 @@
 //! A sender pays for a system call only while the thread sleeps ([`Sleeper`]). No send blocks. The channel itself has
 //! no bound: admission, the peers' windows and the peers' credit bound its content.
 //!
+//! A *quiet* event wakes the thread only if the thread has asked for that ([`WokenBy`]). Otherwise the event keeps its
+//! place in the channel until the next wake. Quiet events have a sleeping flag of their own.
+//!
 //! Most threads wait in [`Inbox::receive`], which parks them. The net thread waits in its poll instead: it calls
 //! [`Inbox::may_sleep`] before the poll and [`Inbox::awake`] after it. crossbeam's own receive doesn't fit here,
 //! because it polls the channel for a fixed time before it sleeps. The right time depends on the machine ([`Spin`]).
@@ -13,7 +16,7 @@ use std::thread::{self, Thread};
 use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
 use parking_lot::Mutex;
 
-use super::{Sleeper, Spin};
+use super::{Sleeper, Spin, SpinBackoff};
 use crate::base::Moment;
 use crate::threads::clock;
 
@@ -51,14 +54,16 @@ pub fn inbox<T>(spin: Spin) -> (InboxSender<T>, Inbox<T>) {
 /// Both ends, for a thread that `wake` wakes.
 pub fn inbox_with<T, W: Wake>(wake: W, spin: Spin) -> (InboxSender<T, W>, Inbox<T, W>) {
     let (to_thread, from_all) = unbounded();
-    let bell = Arc::new(Bell { sleeper: Sleeper::default(), wake });
-    let inbox = Inbox { from_all, bell: Arc::clone(&bell), spin, spins: false };
+    let bell = Arc::new(Bell { sleeper: Sleeper::default(), for_quiet: Sleeper::default(), wake });
+    let inbox = Inbox { from_all, bell: Arc::clone(&bell), spin, spins: false, backoff: SpinBackoff::default() };
     (InboxSender { to_thread: Some(to_thread), bell }, inbox)
 }
 
 #[derive(Debug)]
 struct Bell<W> {
     sleeper: Sleeper,
+    /// The flag that senders of quiet events check.
+    for_quiet: Sleeper,
     wake: W,
 }
 
@@ -84,6 +89,14 @@ impl<T, W: Wake> InboxSender<T, W> {
         let is_there = self.put(event);
         self.ring();
         is_there
+    }
+
+    /// Sends an event that can wait, unless the thread sleeps with [`WokenBy::AllEvents`].
+    pub fn send_quietly(&self, event: T) {
+        self.put(event);
+        if self.bell.for_quiet.must_wake() {
+            self.bell.wake.wake();
+        }
     }
 
     /// Sends without a wake. Call [`InboxSender::ring`] after the last of several events, so that the thread finds all
@@ -119,6 +132,15 @@ pub struct Inbox<T, W: Wake = Parked> {
     spin: Spin,
     /// An event ended the last wait, so the next event may be near. After a mere timeout the thread sleeps at once.
     spins: bool,
+    backoff: SpinBackoff,
+}
+
+/// The events that end a thread's sleep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WokenBy {
+    AllEvents,
+    /// All except those of [`InboxSender::send_quietly`].
+    UrgentEvents,
 }
 
 /// All senders are gone.
@@ -144,26 +166,36 @@ impl<T, W: Wake> Inbox<T, W> {
     pub fn awake(&self) {
         self.bell.sleeper.awake();
     }
+}
 
-    fn look(&self) -> Option<Result<T, Gone>> {
-        match self.from_all.try_recv() {
-            Ok(event) => Some(Ok(event)),
-            Err(TryRecvError::Disconnected) => Some(Err(Gone)),
-            Err(TryRecvError::Empty) => None,
-        }
+fn look<T>(from_all: &Receiver<T>) -> Option<Result<T, Gone>> {
+    match from_all.try_recv() {
+        Ok(event) => Some(Ok(event)),
+        Err(TryRecvError::Disconnected) => Some(Err(Gone)),
+        Err(TryRecvError::Empty) => None,
     }
 }
 
 impl<T> Inbox<T> {
     /// Waits for the next event. Returns `None` if no event has come by `until`.
     pub fn receive(&mut self, until: Option<Moment>) -> Result<Option<T>, Gone> {
+        self.receive_woken_by(WokenBy::AllEvents, until)
+    }
+
+    /// Makes the next wait sleep without polling, because the caller expects no event soon.
+    pub fn skip_spin(&mut self) {
+        self.spins = false;
+    }
+
+    /// Like [`Inbox::receive`]. A quiet event that has not woken the thread is returned at `until`.
+    pub fn receive_woken_by(&mut self, woken_by: WokenBy, until: Option<Moment>) -> Result<Option<T>, Gone> {
         let spins = std::mem::replace(&mut self.spins, true);
-        let found = if spins { self.spin.wait(|| self.look()) } else { None };
+        let found = if spins { self.backoff.attempt(|| self.spin.wait(|| look(&self.from_all))) } else { None };
         if let Some(received) = found {
             return received.map(Some);
         }
         loop {
-            if let Some(received) = self.look() {
+            if let Some(received) = look(&self.from_all) {
                 return received.map(Some);
             }
             let left = until.map(|until| until.since(clock::now()));
@@ -172,15 +204,20 @@ impl<T> Inbox<T> {
                 return Ok(None);
             }
             *self.bell.wake.0.lock() = Some(thread::current());
+            if woken_by == WokenBy::AllEvents {
+                // The look below follows both flags.
+                self.bell.for_quiet.may_sleep(|| true);
+            }
             let mut seen = None;
             let may_sleep = self.bell.sleeper.may_sleep(|| {
-                seen = self.look();
+                seen = look(&self.from_all);
                 seen.is_none()
             });
             if may_sleep {
                 left.map_or_else(thread::park, thread::park_timeout);
             }
             self.bell.sleeper.awake();
+            self.bell.for_quiet.awake();
             if let Some(received) = seen {
                 return received.map(Some);
             }
@@ -215,6 +252,37 @@ mod tests {
         }
         senders.into_iter().for_each(|sender| sender.join().unwrap());
         assert_eq!(received, 2 * SENT);
+    }
+
+    #[test]
+    fn a_quiet_event_wakes_a_thread_that_waits_for_all_events() {
+        let ((to_them, mut theirs), (to_us, mut ours)) = (inbox(Spin::OFF), inbox(Spin::OFF));
+        let echo = thread::spawn(move || {
+            while let Ok(Some(event)) = theirs.receive(None) {
+                to_us.send(event);
+            }
+        });
+        for event in 0..2000 {
+            to_them.send_quietly(event);
+            assert_eq!(ours.receive(Some(clock::now() + Duration::from_secs(20))), Ok(Some(event)));
+        }
+        drop(to_them);
+        echo.join().unwrap();
+    }
+
+    #[test]
+    fn a_quiet_event_wakes_no_other_thread_and_keeps_its_place() {
+        impl Wake for Mutex<u32> {
+            fn wake(&self) {
+                *self.lock() += 1;
+            }
+        }
+        let (sender, inbox) = inbox_with(Mutex::new(0), Spin::OFF);
+        assert!(inbox.may_sleep());
+        sender.send_quietly(1);
+        assert_eq!(*inbox.bell.wake.lock(), 0);
+        sender.send(2);
+        assert_eq!((*inbox.bell.wake.lock(), inbox.drain().collect()), (1, vec![1, 2]));
     }
 
     #[test]

@@ -17,8 +17,8 @@ pub mod wake_cost;
 // `sleeper` imports `atomic` and `guard` from its parent module, because `tests/sleeping_flag.rs` replaces `atomic`.
 use std::sync::atomic;
 
-pub use inbox::{Gone, Inbox, InboxSender, Parked, Wake, inbox, inbox_with};
+pub use inbox::{Gone, Inbox, InboxSender, Parked, Wake, WokenBy, inbox, inbox_with};
 pub use sleeper::Sleeper;
-pub use spin::Spin;
+pub use spin::{Spin, SpinBackoff};
 
 use crate::guard;

@@ -53,6 +53,35 @@ impl Spin {
     }
 }
 
+/// Skips the polling of a thread whose polls have found nothing lately, mostly because other threads needed the core. Each
+/// vain poll doubles the number of skipped waits, and each successful poll halves it.
+#[derive(Debug, Default)]
+pub struct SpinBackoff {
+    /// In quarters of a wait, so that two vain polls in a row skip nothing.
+    penalty: u32,
+    skips_left: u32,
+}
+
+impl SpinBackoff {
+    const PENALTY_MAX: u32 = 64;
+
+    /// Calls `poll`, unless this wait is one of the skipped waits.
+    pub fn attempt<T>(&mut self, poll: impl FnOnce() -> Option<T>) -> Option<T> {
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
+            return None;
+        }
+        let found = poll();
+        if found.is_some() {
+            self.penalty /= 2;
+        } else {
+            self.penalty = (2 * self.penalty + 1).min(Self::PENALTY_MAX);
+            self.skips_left = self.penalty / 4;
+        }
+        found
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -68,6 +97,24 @@ mod tests {
         // On a busy machine, the first call may end early because another thread needs the core.
         let found = (0..2).find_map(|_| spin.wait(&mut look));
         assert_eq!(found, Some("it"));
+    }
+
+    #[test]
+    fn vain_polls_become_rare_and_polling_returns_when_it_succeeds() {
+        let mut backoff = SpinBackoff::default();
+        let mut polls_in = |waits: u32, found: Option<()>| {
+            let mut polls = 0;
+            for _ in 0..waits {
+                backoff.attempt(|| {
+                    polls += 1;
+                    found
+                });
+            }
+            polls
+        };
+        assert_eq!(polls_in(3, None), 3);
+        assert!((55..70).contains(&polls_in(1000, None)));
+        assert!(polls_in(1000, Some(())) >= 984);
     }
 
     #[test]

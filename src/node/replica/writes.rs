@@ -85,7 +85,7 @@ impl Replica {
     }
 
     /// Lets the readers on other threads read the state after each slice of `APPLY_SLICE_BYTES`.
-    pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
+    pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
         if effects.raft.committed.is_empty() {
             return;
         }
