@@ -272,17 +272,18 @@ mod tests {
 
     #[test]
     fn a_quiet_event_wakes_no_other_thread_and_keeps_its_place() {
-        impl Wake for Mutex<u32> {
+        struct Counted(Mutex<u32>);
+        impl Wake for Counted {
             fn wake(&self) {
-                *self.lock() += 1;
+                *self.0.lock() += 1;
             }
         }
-        let (sender, inbox) = inbox_with(Mutex::new(0), Spin::OFF);
+        let (sender, inbox) = inbox_with(Counted(Mutex::new(0)), Spin::OFF);
         assert!(inbox.may_sleep());
         sender.send_quietly(1);
-        assert_eq!(*inbox.bell.wake.lock(), 0);
+        assert_eq!(*inbox.bell.wake.0.lock(), 0);
         sender.send(2);
-        assert_eq!((*inbox.bell.wake.lock(), inbox.drain().collect()), (1, vec![1, 2]));
+        assert_eq!((*inbox.bell.wake.0.lock(), inbox.drain().collect()), (1, vec![1, 2]));
     }
 
     #[test]
