@@ -56,7 +56,8 @@ impl Levels {
     fn next(&self, me: NodeId, members: &Members) -> Option<u32> {
         let of = |id: NodeId| if id == me { Some(self.own) } else { self.announced.get(&id).copied() };
         let lowest = match holds(Guard::LevelByAll) {
-            true => members.all().map(|member| of(member.id).unwrap_or(0)).min()?,
+            // A leader that removes itself is no member any more, and still applies its own entries.
+            true => members.all().map(|member| of(member.id).unwrap_or(0)).min()?.min(self.own),
             false => self.own,
         };
         (lowest >= SNAPSHOTS_LEVEL && lowest > self.applied).then_some(lowest)
