@@ -92,7 +92,7 @@ guards! {
     ReadIndexOfThisTerm,
     /// 22. An image of the state waits like a read, so that it includes all acknowledged writes.
     ImageWaitsLikeRead,
-    /// 25. The client library does not repeat a write whose outcome is unknown.
+    /// 25. Without a session, the client library does not repeat a write whose outcome is unknown.
     UnknownNotResent,
     /// 25. The write of a replaced entry has no known outcome until a committed entry rules it out.
     ReplacedIsUnknown,
@@ -323,6 +323,32 @@ guards! {
     RestoredPastHidden,
     /// 57. The leader accepts no more data than every member has memory for.
     DataBounded,
+
+    // ---- transactions, sessions and history --------------------------------------------------------------------
+    /// 25. A session answers a repeated write with the kept result, and does not apply it again.
+    ResendRecognized,
+    /// 25. A client reports an unknown outcome if a write was refused after an earlier attempt got no answer.
+    ResendStaysUnknown,
+    /// 50. A snapshot includes the sessions and the history.
+    AnnexInSnapshot,
+    /// 55. A leader proposes transactions and sessions only after the feature level that has them.
+    CommandsAfterLevel,
+    /// 67. Conditions are decided when their entry is applied.
+    ConditionAtApply,
+    /// 68. A write of an unknown session is refused.
+    UnknownSessionRefused,
+    /// 68. A write whose result the session has forgotten is refused.
+    ForgottenNumberRefused,
+    /// 68. Each cluster has its own session ids, also a restored cluster.
+    SessionIdsOfCluster,
+    /// 69. Only a log entry trims the history.
+    TrimByEntry,
+    /// 70. A transaction touches a bounded number of keys.
+    TransactionKeysBounded,
+    /// 70. The ranges of all transactions count towards the keys of an entry.
+    EntryKeysBounded,
+    /// 70. A turn applies a bounded number of keys in ranges.
+    TurnKeysBounded,
 }
 
 /// Whether production code applies the rule.

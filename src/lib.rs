@@ -37,14 +37,16 @@
 //! ```
 //! use std::time::Duration;
 //!
+//! use raftkv::api::{Action, Condition, Transaction};
 //! use raftkv::client::{Client, ClientSettings, Error};
 //! use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 //!
 //! /// A part of your program.
 //! fn rename(client: &mut Client, old: &str, new: &str) -> Result<bool, Error> {
 //!     let Some(found) = client.get(old)? else { return Ok(false) };
-//!     client.put(new, found.value)?;
-//!     client.delete(old)
+//!     let unchanged = Transaction::new().when(Condition::revision(old, found.mod_revision));
+//!     let rename = unchanged.then(Action::delete(old)).then(Action::put(new, found.value));
+//!     Ok(client.transact(rename)?.is_committed())
 //! }
 //!
 //! // The body of your test:
@@ -95,6 +97,7 @@
 //! | | take the events of a turn | `Consensus::turn` | `node/consensus.rs` | consensus |
 //! | 3 | admit it: propose, read, forward, hold or refuse | `Replica::on_net` | `node/replica.rs` | consensus |
 //! | 4 | encode all writes of the turn, once | `propose_writes` | `node/replica/writes.rs` | consensus |
+//! | | check that all members know sessions | `prepare_commands` | `node/replica/commands.rs` | consensus |
 //! | | refuse those for which the members have no memory | `refuse_growth` | `node/replica/budget.rs` | consensus |
 //! | | append them to the log as entries | `on_propose` | `raft/replication.rs` | consensus |
 //! | | pass the entries to the wal and to the peers | `Consensus::pass_on` | `node/consensus.rs` | consensus |

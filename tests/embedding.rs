@@ -6,10 +6,11 @@ mod common;
 use std::time::Duration;
 
 use common::{PATIENCE, id};
-use raftkv::api::ReadBy;
+use raftkv::api::{Action, Condition, ErrorCode, KeyRange, ReadBy, Scan, Transaction};
+use raftkv::base::Revision;
 use raftkv::client::{Client, ClientSettings, Error};
 use raftkv::node::embedded::Storage;
-use raftkv::node::settings::{Leases, Tuning};
+use raftkv::node::settings::{Leases, MoreSettings, Tuning};
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings, Node, Settings};
 
 const MS: Duration = Duration::from_millis(1);
@@ -153,4 +154,27 @@ fn a_client_of_an_embedded_cluster_outlives_its_leader() {
     let brief = ClientSettings { timeout: Duration::from_millis(10), ..ClientSettings::default() };
     let mut client = Client::new(client.addresses().to_vec(), brief);
     assert!(client.put("k", "x").is_err(), "a client by TCP reached an embedded node");
+}
+
+#[test]
+fn an_embedded_cluster_runs_transactions_and_keeps_its_budget_of_history() {
+    let mut more = MoreSettings::default();
+    more.history.bytes_max = 1000;
+    let cluster =
+        EmbeddedCluster::start_with(EmbeddedSettings { nodes: 1, ..EmbeddedSettings::default() }, &more).unwrap();
+    let mut client = cluster.client(cluster.wait_for_leader(PATIENCE).unwrap());
+    client.set_timeout(PATIENCE);
+    assert_eq!(client.add("n", 2), Ok(2));
+    let change = Transaction::new().when(Condition::exists("n")).when(Condition::version("n", 1));
+    let change = change.then(Action::add("n", 1)).then(Action::put("large", vec![0; 2000]));
+    assert!(client.transact(change.clone()).unwrap().is_committed());
+    assert_eq!(client.transact(change).unwrap().unmet.unwrap().condition, 1);
+    assert_eq!(client.get_at("n", Revision(1)).unwrap().unwrap().value, "2");
+    let (revision, page) = client.scan_page(Scan::count(KeyRange::default()), None).unwrap();
+    assert_eq!((revision, page.count), (Revision(2), 2));
+    client.delete("large").unwrap();
+    let deadline = std::time::Instant::now() + PATIENCE;
+    while client.get_at("n", Revision(1)).map_err(|error| error.code) != Err(ErrorCode::RevisionCompacted) {
+        assert!(std::time::Instant::now() < deadline, "the history stays above its budget");
+    }
 }

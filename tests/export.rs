@@ -10,9 +10,10 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use common::commands::{command, finish, run, succeed, text};
 use common::terminal::Terminal;
 use common::{PATIENCE, Processes, RAFTKV, signal};
 use raftkv::base::limits::{IMAGES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -20,38 +21,6 @@ use raftkv::base::{Operation, Random};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
-
-fn command(servers: &[String], arguments: &[&str]) -> Command {
-    let mut command = Command::new(RAFTKV);
-    command.args(arguments).env_remove("RAFTKV_SERVERS").arg("--server").arg(servers.join(","));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
-}
-
-/// Runs a command whose standard input is a pipe.
-fn run(cluster: &Processes, arguments: &[&str], input: impl AsRef<[u8]>) -> Output {
-    finish(command(&cluster.addresses(), arguments).spawn().expect("it starts"), input.as_ref())
-}
-
-fn finish(mut child: Child, input: &[u8]) -> Output {
-    let mut stdin = child.stdin.take().expect("it is piped");
-    std::thread::scope(|scope| {
-        // Ignores an error, because the command may end before it has read everything.
-        scope.spawn(move || drop(stdin.write_all(input)));
-        child.wait_with_output().expect("it ends")
-    })
-}
-
-/// The output of a command that succeeds and reports nothing.
-fn succeed(cluster: &Processes, arguments: &[&str], input: impl AsRef<[u8]>) -> Vec<u8> {
-    let output = run(cluster, arguments, input);
-    assert_eq!((output.status.code(), text(&output.stderr)), (Some(0), ""), "{arguments:?}");
-    output.stdout
-}
-
-fn text(bytes: &[u8]) -> &str {
-    str::from_utf8(bytes).expect("it is text")
-}
 
 fn keys(cluster: &Processes) -> Vec<Vec<u8>> {
     let mut client = cluster.client();

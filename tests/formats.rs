@@ -12,6 +12,7 @@
 //! | `directory.txt`, or one for each node | the files. After a line `file NAME BYTES`, each line has an offset and the bytes there, both in hexadecimal. All other bytes are zero |
 //! | `backup-N.txt` | a backup of version N, in the same form |
 //! | `contents.jsonl` | each key, and what `raftkv get --json` of that version answered for it |
+//! | `questions.txt`, `answers.jsonl` | commands that change nothing, and what `raftkv client --json` of that version answered |
 
 mod common;
 
@@ -21,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
+use common::commands::{run, text};
 use common::golden::{expand, from_hex};
 use common::{Processes, RAFTKV, id};
 use raftkv::api::{Outcome, Request};
@@ -113,10 +115,10 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.start_all();
     check_contents(&cluster, contents);
     // All members of this cluster run the new version, so its next start finds the new format.
-    cluster.await_log(1, "feature level 5", 1);
+    cluster.await_log(1, "feature level 6", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 3 ("), "{identity}");
+    assert!(identity.contains("\nformat: 4 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }
@@ -131,12 +133,9 @@ fn damage_last_snapshot(data_dir: &Path) {
 
 /// Node 1 has dropped the beginning of its log. Node 3 was away meanwhile, and got the first of its snapshots from
 /// another node. Both took their second snapshot themselves. Node 2 does not run.
-#[test]
-fn two_of_three_directories_of_format_3_open_from_either_of_their_snapshots() {
-    let contents = include_str!("golden/format-3/contents.jsonl");
-    let nodes = [(1, include_str!("golden/format-3/node1.txt")), (3, include_str!("golden/format-3/node3.txt"))];
-    let [older, newer] = [41, 44];
-    for is_damaged in [false, true] {
+/// `snapshots` are the last entries of the two snapshots.
+fn open_from_either_snapshot(nodes: [(usize, &str); 2], snapshots: [u64; 2], check: impl Fn(&Processes)) {
+    for (is_damaged, used) in [true, false].into_iter().zip(snapshots) {
         let mut cluster = Processes::prepare(3);
         for (node, directory) in nodes {
             expand(directory, &cluster.data_dir(node));
@@ -146,12 +145,36 @@ fn two_of_three_directories_of_format_3_open_from_either_of_their_snapshots() {
             cluster.spawn(node);
         }
         cluster.leader();
-        check_contents(&cluster, contents);
-        let used = if is_damaged { older } else { newer };
+        check(&cluster);
         for (node, _) in nodes {
             cluster.await_log(node, &format!("a snapshot after entry {used}\n"), 1);
         }
     }
+}
+
+#[test]
+fn two_of_three_directories_of_format_3_open_from_either_of_their_snapshots() {
+    let nodes = [(1, include_str!("golden/format-3/node1.txt")), (3, include_str!("golden/format-3/node3.txt"))];
+    let contents = include_str!("golden/format-3/contents.jsonl");
+    open_from_either_snapshot(nodes, [41, 44], |cluster| check_contents(cluster, contents));
+}
+
+/// The questions repeat writes of a session, and read past revisions.
+#[test]
+fn directories_of_format_4_open_with_their_sessions_and_their_history() {
+    let nodes = [(1, include_str!("golden/format-4/node1.txt")), (3, include_str!("golden/format-4/node3.txt"))];
+    let without_sentence = |line: &str| {
+        let mut answer: Value = serde_json::from_str(line).expect("each line is an object");
+        for part in ["error", "unmet"] {
+            answer.get_mut(part).and_then(Value::as_object_mut).map(|part| part.remove("message"));
+        }
+        answer
+    };
+    let objects = |lines: &str| lines.lines().map(without_sentence).collect::<Vec<_>>();
+    open_from_either_snapshot(nodes, [79, 89], |cluster| {
+        let answers = run(cluster, &["client", "--json"], include_str!("golden/format-4/questions.txt")).stdout;
+        assert_eq!(objects(text(&answers)), objects(include_str!("golden/format-4/answers.jsonl")));
+    });
 }
 
 /// The backup is of the cluster whose directories have format 3.

@@ -137,7 +137,11 @@ fn ten_thousand_announced_frames_take_no_memory() {
     println!("{} connections that each announce 16 MiB", connections.len());
     // Closes some connections, so that the node can accept the next client.
     connections.truncate(connections.len() - 20);
-    is_alive(&cluster);
+    // The node may see the next client before it sees these closes.
+    let deadline = std::time::Instant::now() + PATIENCE;
+    while exchange(&cluster, b"PING\n") != b"PONG\n" {
+        assert!(std::time::Instant::now() < deadline, "the node takes no further client");
+    }
     let grown_mib = resident_mib(&cluster).saturating_sub(before_mib);
     assert!(grown_mib < 256, "memory grew by {grown_mib} MiB");
     drop(connections);

@@ -26,13 +26,13 @@ fn rows() -> Vec<Row> {
     lines.map(row).collect()
 }
 
-/// The numbers of the bugs that the table covers: 1 to 63, with 39a to 39d.
+/// The numbers of the bugs that the table covers: 1 to 70, with 39a to 39d.
 fn list() -> Vec<String> {
     let with_letters = |number: u32| match number {
         39 => ["", "a", "b", "c", "d"].map(|letter| format!("39{letter}")).to_vec(),
         number => vec![number.to_string()],
     };
-    (1..=66).flat_map(with_letters).collect()
+    (1..=70).flat_map(with_letters).collect()
 }
 
 #[test]

@@ -63,6 +63,26 @@ fn the_table_of_limits_is_the_limits() {
         ("value", bytes(limits::VALUE_BYTES_MAX as u64)),
         ("frame", bytes(limits::FRAME_BYTES_MAX as u64)),
         ("list of writes in one request", writes),
+        (
+            "keys that a transaction or the delete of a range touches; each condition counts",
+            count(limits::TRANSACTION_KEYS_MAX),
+        ),
+        (
+            "keys and values in a transaction, and 32 bytes for each condition and operation",
+            bytes(limits::TRANSACTION_BYTES_MAX as u64),
+        ),
+        ("stored values that a transaction replaces or deletes", bytes(limits::TRANSACTION_REPLACED_BYTES_MAX as u64)),
+        (
+            "keys and values that a transaction reads, and 64 bytes for each key",
+            bytes(limits::TRANSACTION_ANSWER_BYTES_MAX as u64),
+        ),
+        ("keys that one log entry touches", count(limits::ENVELOPE_OPERATIONS_MAX)),
+        ("history", format!("{}, {}", bytes(limits::HISTORY_BYTES), seconds(limits::HISTORY_AGE))),
+        ("sessions", format!("{}, with {}", count(limits::SESSIONS_MAX), bytes(limits::SESSIONS_BYTES_MAX as u64))),
+        (
+            "unconfirmed results of a session",
+            format!("{}, {}", count(limits::SESSION_RESULTS_MAX), bytes(limits::SESSION_BYTES_MAX as u64)),
+        ),
         ("keys in one answer", count(limits::RESULT_KEYS_MAX)),
         ("connections", count(limits::CONNECTIONS_MAX)),
         ("buffered for one connection", bytes(limits::CONNECTION_BUFFERED_BYTES_MAX as u64)),

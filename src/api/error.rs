@@ -58,10 +58,10 @@ codes! {
     NotLeader = 9, "not_leader", true;
     /// A read got no answer in time.
     Timeout = 10, "timeout", true;
-    /// A write began, but the node never learned its result. The write may have been applied. With all other codes, it
-    /// was not applied.
+    /// A write began, but the node never learned its result. The write may have been applied. With all other codes,
+    /// this copy of the write was not applied.
     OutcomeUnknown = 11, "outcome_unknown", false;
-    /// The node no longer has the requested revision.
+    /// The node no longer has the requested revision. The message names the oldest revision that is left.
     RevisionCompacted = 12, "revision_compacted", false;
     /// The requested revision does not exist yet.
     RevisionFuture = 13, "revision_future", true;
@@ -75,6 +75,19 @@ codes! {
     BadFrame = 16, "bad_frame", false;
     /// The node can't take a snapshot or give an image at the moment, or no longer has the image.
     NoSnapshot = 17, "no_snapshot", false;
+    /// A counter's key has a value that is no decimal number. The transaction has changed nothing.
+    NotANumber = 18, "not_a_number", false;
+    /// A sum does not fit 64 bits with a sign. The transaction has changed nothing.
+    Overflow = 19, "overflow", false;
+    /// A transaction or the delete of a range would touch too many keys, and has changed nothing.
+    TooManyKeys = 20, "too_many_keys", false;
+    /// A transaction has too many bytes, or would replace too many.
+    TransactionTooLarge = 21, "transaction_too_large", false;
+    /// The cluster does not know the session, or no longer has the result for the write's number. This request was not
+    /// applied. An earlier request with the same number may have been.
+    SessionExpired = 22, "session_expired", false;
+    /// The request needs a newer version of raftkv on some members.
+    UpgradeNeeded = 23, "upgrade_needed", false;
 }
 
 impl ErrorCode {

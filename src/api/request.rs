@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Error, ErrorCode, ImageChunk, Latency, MemberChange, MemberList, Report, StoredData};
-use crate::base::limits::{ADDRESS_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, WRITES_BYTES_MAX, WRITES_MAX};
-use crate::base::{LogIndex, NodeId, Operation, Revision, Role, Term, Value, Written};
+use super::{
+    ActionResult, Error, ErrorCode, Found, ImageChunk, Latency, MemberChange, MemberList, Report, Scan, ScanPage,
+    StoredData, Transaction, TransactionResult,
+};
+use crate::base::{LogIndex, NodeId, Operation, Revision, Role, SessionId, Term, Written};
 
 /// A client's request to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,9 +21,12 @@ pub enum Request {
     /// A list of writes. They take effect in this order at consecutive revisions, and no other write comes between
     /// them. An error holds for the whole list. A list has at most [`WRITES_MAX`] writes and [`WRITES_BYTES_MAX`]
     /// bytes.
+    ///
+    /// [`WRITES_MAX`]: crate::base::limits::WRITES_MAX
+    /// [`WRITES_BYTES_MAX`]: crate::base::limits::WRITES_BYTES_MAX
     Writes(Vec<Operation>),
     /// Reads the value of a key. `None` as the revision reads the current value (linearizable). Otherwise the answer is
-    /// the value at that revision, if the node still has it.
+    /// the value at that revision, if the history has that revision or the key is unchanged since.
     Get { key: Bytes, revision: Option<Revision> },
     /// Lists the keys that start with `prefix` and come after the key `after`, in ascending order. Returns at most
     /// `limit` keys, or all keys with 0.
@@ -60,15 +65,32 @@ pub enum Request {
     /// The leader hands over the lead to the voter `to`, or to the one that can lead soonest. The answer is the status of the
     /// node that has led until then. It follows when another node leads.
     Transfer { to: Option<NodeId> },
+    /// Reads the value of a key at a revision of the history. Unlike [`Request::Get`], it refuses every trimmed revision.
+    GetAt { key: Bytes, revision: Revision },
+    /// Reads one page of a range, at `revision` or now. [`Scan::rest`] gives the scan for the next page.
+    Scan { scan: Box<Scan>, revision: Option<Revision> },
+    /// Runs a transaction. It goes through the log, even if it only reads.
+    Transaction(Arc<Transaction>),
+    /// Opens a session for [`Request::Once`]. It makes no revision.
+    OpenSession,
+    /// A write, a list of writes or a transaction that takes effect once, however often it is sent. Each copy gets the answer
+    /// of the first.
+    Once { id: WriteId, write: Box<Request> },
 }
 
 impl Request {
     /// Whether the request changes the state. A client may repeat any read. It must not repeat a write with an unknown
-    /// outcome.
+    /// outcome, except for [`Request::Once`].
     pub fn is_write(&self) -> bool {
         matches!(
             self,
-            Request::Write(_) | Request::Writes(_) | Request::ChangeMembers { .. } | Request::Transfer { .. }
+            Request::Write(_)
+                | Request::Writes(_)
+                | Request::Transaction(_)
+                | Request::OpenSession
+                | Request::Once { .. }
+                | Request::ChangeMembers { .. }
+                | Request::Transfer { .. }
         )
     }
 
@@ -77,100 +99,58 @@ impl Request {
         matches!(self, Request::ChangeMembers { .. } | Request::Members | Request::Transfer { .. })
     }
 
-    /// Refuses requests that no node would accept, for example an empty key or a value that is too large.
-    pub fn check(&self) -> Result<(), Error> {
+    /// Whether nodes below [`TRANSACTIONS_LEVEL`](crate::base::limits::TRANSACTIONS_LEVEL) don't know this request.
+    pub(crate) fn needs_transactions(&self) -> bool {
+        matches!(self, Request::Transaction(_) | Request::Scan { .. } | Request::OpenSession | Request::Once { .. })
+    }
+
+    /// Whether the answer comes from a scan, which may visit many more keys than it returns.
+    pub(crate) fn scans(&self) -> bool {
+        matches!(self, Request::Scan { .. } | Request::List { revision: Some(_), .. })
+    }
+
+    /// Whether [`Request::Once`] can carry this request.
+    pub(crate) fn fits_session(&self) -> bool {
+        matches!(self, Request::Write(_) | Request::Writes(_) | Request::Transaction(_))
+    }
+
+    /// This write in a session, if there is an `id`.
+    pub(crate) fn numbered(self, id: Option<WriteId>) -> Request {
+        match id {
+            Some(id) => Request::Once { id, write: Box::new(self) },
+            None => self,
+        }
+    }
+
+    /// The transaction of this request, also in a session.
+    pub(crate) fn transaction(&self) -> Option<&Transaction> {
         match self {
-            Request::Write(operation) => check_operation(operation),
-            Request::Writes(operations) => check_operations(operations),
-            Request::Get { key, .. } => check_key(key),
-            Request::List { prefix, after, .. } => {
-                check_length("prefix", prefix)?;
-                after.as_ref().map_or(Ok(()), |after| check_length("key after AFTER", after))
-            }
-            Request::Image { prefix } => check_length("prefix", prefix),
-            Request::Status
-            | Request::Scrub
-            | Request::Latency
-            | Request::Snapshot { .. }
-            | Request::ImageChunk { .. }
-            | Request::Storage
-            | Request::Report
-            | Request::Members
-            | Request::Transfer { .. } => Ok(()),
-            Request::ChangeMembers { change, .. } => check_change(change),
+            Request::Transaction(transaction) => Some(transaction),
+            Request::Once { write, .. } => write.transaction(),
+            _ => None,
         }
     }
 }
 
-fn check_operation(operation: &Operation) -> Result<(), Error> {
-    match operation {
-        Operation::Put { key, value } => {
-            check_key(key)?;
-            check_value(value)
-        }
-        Operation::Delete { key } => check_key(key),
-    }
+/// Names one write of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteId {
+    pub session: SessionId,
+    /// 1 or more. Each write of the session has its own number, and keeps it when it is sent again.
+    pub number: u64,
+    /// The client will never again send a number up to this one, so the cluster forgets their results. Less than `number`.
+    pub confirmed: u64,
 }
 
-fn check_operations(operations: &[Operation]) -> Result<(), Error> {
-    let count = operations.len();
-    if count == 0 || count > WRITES_MAX {
-        let message = format!("the list has {count} writes, and a list has 1 to {WRITES_MAX}; send several lists");
-        return Err(Error::new(ErrorCode::BadArguments, message));
-    }
-    operations.iter().try_for_each(check_operation)?;
-    let bytes: usize = operations.iter().map(Operation::cost_bytes).sum();
-    if count > 1 && bytes > WRITES_BYTES_MAX {
-        let message = format!("the list has {bytes} bytes, the limit is {WRITES_BYTES_MAX}; send several lists");
-        return Err(Error::new(ErrorCode::BadArguments, message));
-    }
-    Ok(())
-}
+/// Reads `session:number`, and confirms nothing.
+impl FromStr for WriteId {
+    type Err = String;
 
-fn check_change(change: &MemberChange) -> Result<(), Error> {
-    let address = match change {
-        MemberChange::Add { address, .. } | MemberChange::Join { address, .. } | MemberChange::Move { address, .. } => {
-            Some(address)
-        }
-        MemberChange::Replace { address, .. } => address.as_ref(),
-        MemberChange::Remove { .. } | MemberChange::Promote { .. } | MemberChange::Demote { .. } => None,
-    };
-    match address.filter(|address| address.is_empty() || address.len() > ADDRESS_BYTES_MAX) {
-        None => Ok(()),
-        Some(address) => {
-            let message = format!(
-                "the address of the member has {} bytes, and it must have 1 to {ADDRESS_BYTES_MAX}; write HOST:PORT",
-                address.len()
-            );
-            Err(Error::new(ErrorCode::BadArguments, message))
-        }
+    fn from_str(text: &str) -> Result<WriteId, String> {
+        let numbers = text.split_once(':').and_then(|(id, number)| id.parse().ok().zip(number.parse().ok()));
+        let id = numbers.map(|(id, number)| WriteId { session: SessionId(id), number, confirmed: 0 });
+        id.ok_or_else(|| "write the id of the session, a colon, and the number of the write".to_string())
     }
-}
-
-/// Checks a key that is to be written, read or deleted.
-pub fn check_key(key: &[u8]) -> Result<(), Error> {
-    if key.is_empty() {
-        return Err(Error::new(ErrorCode::BadArguments, "the key is empty; a key has at least one byte"));
-    }
-    check_length("key", key)
-}
-
-fn check_length(what: &str, key: &[u8]) -> Result<(), Error> {
-    if key.len() > KEY_BYTES_MAX {
-        let length = key.len();
-        let message = format!("the {what} has {length} bytes, the limit is {KEY_BYTES_MAX}; use a shorter one");
-        return Err(Error::new(ErrorCode::KeyTooLarge, message));
-    }
-    Ok(())
-}
-
-fn check_value(value: &Bytes) -> Result<(), Error> {
-    if value.len() > VALUE_BYTES_MAX {
-        let length = value.len();
-        let message = format!("the value has {length} bytes, the limit is {VALUE_BYTES_MAX}; store it in parts");
-        return Err(Error::new(ErrorCode::ValueTooLarge, message));
-    }
-    Ok(())
 }
 
 /// The action of a node that gets a client's request but does not lead.
@@ -212,7 +192,10 @@ impl ReadBy {
     /// The instruction for a node that gets `request` but does not lead.
     pub fn if_not_leading(self, request: &Request) -> IfNotLeading {
         match (self, request) {
-            (ReadBy::Any, Request::Get { .. } | Request::List { .. }) => IfNotLeading::Read,
+            (
+                ReadBy::Any,
+                Request::Get { .. } | Request::GetAt { .. } | Request::List { .. } | Request::Scan { .. },
+            ) => IfNotLeading::Read,
             (_, Request::Image { .. }) => IfNotLeading::Read,
             _ => IfNotLeading::Forward,
         }
@@ -287,6 +270,25 @@ pub enum Outcome {
     Storage(Box<StoredData>),
     Report(Box<Report>),
     Members(Box<MemberList>),
+    /// One page of a scan, atomic at `revision`.
+    Scanned {
+        revision: Revision,
+        page: Box<ScanPage>,
+    },
+    Transaction(Box<TransactionResult>),
+    /// The id of a new session.
+    Session {
+        revision: Revision,
+        id: SessionId,
+    },
+}
+
+impl Outcome {
+    /// The result of a transaction that has run a single action.
+    pub(crate) fn only_result(&self) -> Option<&ActionResult> {
+        let Outcome::Transaction(transaction) = self else { return None };
+        transaction.results.first().filter(|_| transaction.results.len() == 1)
+    }
 }
 
 impl Written {
@@ -301,16 +303,6 @@ impl Written {
             }
         })
     }
-}
-
-/// A value, and the revisions at which its key was created and last changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    pub value: Value,
-    pub create_revision: Revision,
-    pub mod_revision: Revision,
-    /// 1 after the key was created. Each later put adds 1.
-    pub version: u64,
 }
 
 /// The status of a node.

@@ -1,9 +1,11 @@
 //! A queue of any length that never does much work in one step.
 //!
 //! A single buffer would be copied as a whole each time it grows: millions of log entries in one step. This queue adds
-//! another chunk instead, and frees a chunk once it is empty.
+//! another chunk instead, and frees a chunk once it is empty. A clone shares the chunks, and a change copies only its own
+//! chunk.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Number of items in a full chunk.
 const CHUNK: usize = 1024;
@@ -11,7 +13,7 @@ const CHUNK: usize = 1024;
 #[derive(Clone, Debug)]
 pub struct ChunkedQueue<T> {
     /// No chunk is empty, and all chunks except the first and the last are full.
-    chunks: VecDeque<VecDeque<T>>,
+    chunks: VecDeque<Arc<VecDeque<T>>>,
 }
 
 impl<T> Default for ChunkedQueue<T> {
@@ -20,9 +22,9 @@ impl<T> Default for ChunkedQueue<T> {
     }
 }
 
-impl<T> ChunkedQueue<T> {
+impl<T: Clone> ChunkedQueue<T> {
     pub fn len(&self) -> usize {
-        let [first, last] = [self.chunks.front(), self.chunks.back()].map(|chunk| chunk.map_or(0, VecDeque::len));
+        let [first, last] = [self.chunks.front(), self.chunks.back()].map(|chunk| chunk.map_or(0, |chunk| chunk.len()));
         match self.chunks.len() {
             0 | 1 => first,
             chunks => first + (chunks - 2) * CHUNK + last,
@@ -53,9 +55,22 @@ impl<T> ChunkedQueue<T> {
         chunks.flat_map(move |(number, chunk)| chunk.range(if number == 0 { within } else { 0 }..))
     }
 
+    /// The number of items at the front for which `is_before` is true. It must be false for all later items.
+    pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
+        let number = self.chunks.partition_point(|chunk| chunk.back().is_some_and(&is_before));
+        let Some(chunk) = self.chunks.get(number) else { return self.len() };
+        let before = number.checked_sub(1).map_or(0, |full| self.chunks[0].len() + full * CHUNK);
+        before + chunk.partition_point(is_before)
+    }
+
+    /// Drops at most `chunks` chunks from the front.
+    pub fn drop_chunks(&mut self, chunks: usize) {
+        self.chunks.drain(..chunks.min(self.chunks.len()));
+    }
+
     /// The chunk of position `at`, and the position within that chunk. `at` may be past the end.
     fn place_of(&self, at: usize) -> (usize, usize) {
-        let first = self.chunks.front().map_or(0, VecDeque::len);
+        let first = self.chunks.front().map_or(0, |chunk| chunk.len());
         match at.checked_sub(first) {
             Some(behind) => (1 + behind / CHUNK, behind % CHUNK),
             None => (0, at),
@@ -64,18 +79,18 @@ impl<T> ChunkedQueue<T> {
 
     pub fn push_back(&mut self, item: T) {
         match self.chunks.back_mut().filter(|chunk| chunk.len() < CHUNK) {
-            Some(last) => last.push_back(item),
+            Some(last) => Arc::make_mut(last).push_back(item),
             None => {
                 let mut chunk = VecDeque::with_capacity(CHUNK);
                 chunk.push_back(item);
-                self.chunks.push_back(chunk);
+                self.chunks.push_back(Arc::new(chunk));
             }
         }
     }
 
     pub fn pop_front(&mut self) -> Option<T> {
         let first = self.chunks.front_mut()?;
-        let item = first.pop_front();
+        let item = Arc::make_mut(first).pop_front();
         if first.is_empty() {
             self.chunks.pop_front();
         }
@@ -84,7 +99,7 @@ impl<T> ChunkedQueue<T> {
 
     pub fn pop_back(&mut self) -> Option<T> {
         let last = self.chunks.back_mut()?;
-        let item = last.pop_back();
+        let item = Arc::make_mut(last).pop_back();
         if last.is_empty() {
             self.chunks.pop_back();
         }
@@ -92,7 +107,7 @@ impl<T> ChunkedQueue<T> {
     }
 }
 
-impl<T> FromIterator<T> for ChunkedQueue<T> {
+impl<T: Clone> FromIterator<T> for ChunkedQueue<T> {
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> ChunkedQueue<T> {
         let mut queue = ChunkedQueue::default();
         items.into_iter().for_each(|item| queue.push_back(item));

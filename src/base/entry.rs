@@ -4,11 +4,16 @@
 //! once. The data are decoded when the entry is applied: `Commands` hold an [`Envelope`], `Members` hold a
 //! [`crate::base::Members`], a `Level` holds a number, and a `Noop` has none.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use super::limits::{COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES};
-use super::{LogIndex, NodeId, Term};
+use super::limits::{
+    COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
+    TRANSACTIONS_ENVELOPE_VERSION,
+};
+use super::{LogIndex, NodeId, Revision, SessionId, Term, Transaction};
 
 /// One entry of the replicated log. Cloning shares `data`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +71,12 @@ impl EntryKind {
     }
 }
 
+/// Reads the data of an entry of kind `Level`.
+pub fn decode_level(data: &[u8]) -> Result<u32, String> {
+    let bytes = data.try_into().map_err(|_| format!("a feature level has 4 bytes, and this one has {}", data.len()))?;
+    Ok(u32::from_be_bytes(bytes))
+}
+
 /// The part of the election state that must survive a restart (Raft paper, figure 2: currentTerm and votedFor). The
 /// term never decreases, and a vote never changes within its term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,30 +87,59 @@ pub struct HardState {
 
 /// The data of a `Commands` entry: a batch of commands from several clients, in the order in which they take effect.
 ///
-/// Some fields are still empty: group, session, sequence, principal, auth revision. With them, sessions, access control
-/// and more Raft groups will need no new format. They are in each [`Command`], because one entry has the commands of
-/// many clients.
+/// Some fields are still empty: group, principal, auth revision. With them, access control and more Raft groups will
+/// need no new format. They are in each [`Command`], because one entry has the commands of many clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Envelope {
-    /// Tells which operations a reader must know: [`crate::base::limits::ENVELOPE_VERSION`].
+    /// Tells which operations a reader must know: the highest [`Command::version`].
     pub version: u32,
-    /// Cluster time in milliseconds. It never goes back and is not wall-clock time. Leases of keys will use it.
+    /// Cluster time in milliseconds. It never goes back and is not wall-clock time. The history ages by it.
     pub cluster_time_ms: u64,
     pub commands: Vec<Command>,
 }
 
-/// One client's atomic list of operations. Either all of them take effect, at one revision, or none does.
+/// One step of the state machine. It takes effect as a whole or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
     pub group: u64,
+    /// The session that makes the command take effect once. 0: none.
     pub session: u64,
+    /// The number of the write in its session.
     pub sequence: u64,
+    /// The session may forget the results up to this number.
+    pub confirmed: u64,
+    pub kind: CommandKind,
     pub principal: Bytes,
     pub auth_revision: u64,
     /// Nearly always one operation, which needs no separate allocation. Together with the results of a command, which
     /// are stored in the same way, this gives 1.07 times the rate of writes with 16 clients that keep 32 requests in
     /// flight.
     pub operations: SmallVec<[Operation; 1]>,
+}
+
+/// What a [`Command`] does. Only the first two kinds have operations.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum CommandKind {
+    /// Runs the operations at one new revision.
+    #[default]
+    Plain,
+    /// Runs each operation at a revision of its own. A session keeps one result for the whole list.
+    List,
+    Transaction(Arc<Transaction>),
+    /// Opens a session whose id is greater than `after` and than all earlier ids.
+    OpenSession {
+        after: SessionId,
+    },
+    /// Drops the history before `oldest`.
+    Trim {
+        oldest: Revision,
+    },
+}
+
+impl From<CommandKind> for Command {
+    fn from(kind: CommandKind) -> Command {
+        Command { kind, ..Command::default() }
+    }
 }
 
 impl From<Operation> for Command {
@@ -111,7 +151,37 @@ impl From<Operation> for Command {
 impl Command {
     /// The most bytes that the command takes in a log entry.
     pub fn cost_bytes(&self) -> usize {
-        self.operations.iter().map(Operation::cost_bytes).sum()
+        let operations: usize = self.operations.iter().map(Operation::cost_bytes).sum();
+        match self.version() {
+            ENVELOPE_VERSION => operations,
+            _ => operations + self.transaction().map_or(0, Transaction::cost_bytes) + SESSION_OVERHEAD_BYTES,
+        }
+    }
+
+    /// The lowest version of an envelope with this command.
+    pub fn version(&self) -> u32 {
+        match (&self.kind, self.session) {
+            (CommandKind::Plain, 0) => ENVELOPE_VERSION,
+            _ => TRANSACTIONS_ENVELOPE_VERSION,
+        }
+    }
+
+    pub fn transaction(&self) -> Option<&Transaction> {
+        if let CommandKind::Transaction(transaction) = &self.kind { Some(transaction) } else { None }
+    }
+
+    /// The share of an entry's limit on keys that the command takes.
+    pub fn keys_max(&self) -> usize {
+        self.transaction().map_or(self.operations.len().max(1), Transaction::keys_max)
+    }
+
+    /// Each key that may get a value, and the greatest length of that value.
+    pub fn puts(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        let puts = self.operations.iter().filter_map(|operation| match operation {
+            Operation::Put { key, value } => Some((&key[..], value.len())),
+            Operation::Delete { .. } => None,
+        });
+        puts.chain(self.transaction().into_iter().flat_map(Transaction::puts))
     }
 }
 
@@ -147,4 +217,23 @@ pub enum Written {
     Put,
     /// The key is absent now. `existed` tells whether it was there before.
     Deleted { existed: bool },
+}
+
+impl Written {
+    /// The numbers are part of the disk and wire formats.
+    pub(crate) fn to_byte(self) -> u8 {
+        match self {
+            Written::Put => 0,
+            Written::Deleted { existed: true } => 1,
+            Written::Deleted { existed: false } => 2,
+        }
+    }
+
+    pub(crate) fn from_byte(byte: u8) -> Option<Written> {
+        match byte {
+            0 => Some(Written::Put),
+            1 | 2 => Some(Written::Deleted { existed: byte == 1 }),
+            _ => None,
+        }
+    }
 }

@@ -18,17 +18,26 @@ use std::time::Duration;
 // ---- format constants --------------------------------------------------------------------------------------
 
 /// Newest format of a data directory, as its identity names it. A node refuses to start on a directory of a newer one.
-/// A directory gets this format before the first entry of kind `Level` is written to it.
-pub const DATA_FORMAT_VERSION: u32 = 3;
+pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
+
+/// The format that a directory gets before it holds an entry or a snapshot of this feature level.
+pub const fn data_format_of(level: u32) -> u32 {
+    if level >= TRANSACTIONS_LEVEL { 4 } else { 3 }
+}
+
 /// The format of a new data directory, and the oldest that this version opens.
 pub const DATA_FORMAT_VERSION_MIN: u32 = 2;
 /// Version of the log's segments and of the term slots. A node refuses to start on files of another version.
 pub const LOG_FORMAT_VERSION: u32 = 2;
-/// Version of the envelope in a log entry. A node that has to apply an unknown version stops; it never skips an entry.
+/// Version of an envelope that has only puts and deletes without a session. All releases read it.
 pub const ENVELOPE_VERSION: u32 = 1;
+/// Version of an envelope with a transaction, a session or a trim.
+pub const TRANSACTIONS_ENVELOPE_VERSION: u32 = 2;
+/// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
+pub const ENVELOPE_VERSION_MAX: u32 = TRANSACTIONS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 5;
+pub const PEER_PROTOCOL_LEVEL: u32 = 6;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -41,6 +50,8 @@ pub const SNAPSHOTS_LEVEL: u32 = 4;
 /// The first level with changes of the members, and with transfers of leadership. Before it, a leader knows only the followers
 /// that it had when it was elected.
 pub const MEMBER_CHANGES_LEVEL: u32 = 5;
+/// The first level with transactions, sessions, scans and history. The history begins at the entry that announces it.
+pub const TRANSACTIONS_LEVEL: u32 = 6;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// A restored cluster begins this many revisions after its backup. The old cluster may have used the revisions in between:
@@ -53,14 +64,45 @@ pub const RESTORE_REVISIONS_PER_MS: u64 = 1000;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes. Reached: `value_too_large`.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
-/// Most operations in one atomic command. So far, no request has more than one. Reached: a node that has to apply the
-/// command stops.
+/// Most operations in one command that is no transaction. Reached: a node that has to apply the command stops.
 pub const COMMAND_OPERATIONS_MAX: usize = 1024;
-/// Most operations in one log entry, over the commands of all its clients. A command has at least one operation.
-/// Reached: the leader begins another entry.
+/// Most keys that one log entry touches, over the commands of all its clients. A transaction with a range counts as
+/// [`TRANSACTION_KEYS_MAX`] keys. Reached: the leader begins another entry.
 pub const ENVELOPE_OPERATIONS_MAX: usize = 16 * 1024;
 /// Longest data of one log entry: the largest key and value, and room for the envelope.
 pub const ENTRY_DATA_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + 4 * 1024;
+/// Most conditions and actions of a transaction. Also the most keys that it touches: each condition, each action on one key
+/// and each key in a range counts. Reached: `too_many_keys`.
+pub const TRANSACTION_KEYS_MAX: usize = 4096;
+/// Most bytes of a transaction: keys, values, and [`COMMAND_OVERHEAD_BYTES`] for each condition and action. One log entry
+/// holds the whole transaction. Reached: `transaction_too_large`.
+pub const TRANSACTION_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + 3 * 1024;
+/// Most bytes of stored values that a transaction replaces or deletes. Each node hashes them for its digest. Reached:
+/// `transaction_too_large`.
+pub const TRANSACTION_REPLACED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Most bytes that the reads of a transaction return: keys, values, and [`FOUND_OVERHEAD_BYTES`] for each key. A session's
+/// copy of the answer must fit a chunk of a snapshot. Reached: `result_too_large`.
+pub const TRANSACTION_ANSWER_BYTES_MAX: usize = VALUE_BYTES_MAX + 16 * 1024;
+/// The most that a key which was read takes in an answer in addition to the key and the value, in bytes.
+pub const FOUND_OVERHEAD_BYTES: usize = 64;
+/// Bytes of a value that the report of an unmet condition shows. Reached: the report has the beginning and the length.
+pub const UNMET_VALUE_BYTES_MAX: usize = 256;
+/// Longest value that a counter can have: a sign and 19 digits. Reached: `not_a_number`.
+pub const NUMBER_BYTES_MAX: usize = 20;
+/// A cluster numbers its sessions from a base up to this one, which it takes from its random id.
+pub const SESSION_BASE_MAX: u64 = (1 << 62) - 1;
+/// Most sessions of a cluster. Reached: the session that was unused for the longest time expires.
+pub const SESSIONS_MAX: usize = 32 * 1024;
+/// Most bytes of results in all sessions. Reached: of the sessions with more than an equal share, the one that was
+/// unused for the longest time drops its results.
+pub const SESSIONS_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Most unconfirmed results of one session. Reached: the session forgets the result with the lowest number, and answers
+/// `session_expired` to all numbers up to it.
+pub const SESSION_RESULTS_MAX: usize = 1024;
+/// The memory of a kept result in addition to its content. The limits on the bytes of results include it.
+pub const RESULT_OVERHEAD_BYTES: usize = 64;
+/// Most bytes of unconfirmed results of one session. Reached: as for [`SESSION_RESULTS_MAX`].
+pub const SESSION_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The longest promise that a node gives to its leader: until it ends, the node helps no other node to lead. A node
 /// that has just started behaves as if it had given this promise, since it may have done so before. Until the promise
@@ -92,6 +134,8 @@ pub const APPEND_ENTRIES_MAX: usize = 64 * 1024;
 pub const BATCH_BYTES_MAX: usize = 128 * 1024;
 /// The most that a command of one operation takes in a log entry in addition to its key and value, in bytes.
 pub const COMMAND_OVERHEAD_BYTES: usize = 32;
+/// The most that a session's numbers and the kind of a command take in a log entry, in bytes.
+pub const SESSION_OVERHEAD_BYTES: usize = 64;
 /// Most writes in one list of a client. Without lists, a client may have the same number of writes in progress.
 /// Reached: the node does not decode the list, and closes the connection.
 pub const WRITES_MAX: usize = 1024;
@@ -118,6 +162,25 @@ pub const REFILL_WAITING_MAX: usize = 1024;
 pub const SHORT_READ_KEYS_MAX: usize = 1024;
 /// Keys in one page of a listing for a line client, unless the client asks for fewer keys.
 pub const PAGE_KEYS_DEFAULT: usize = 1000;
+/// Most bytes in one page of a scan. A larger pair gets a page of its own.
+pub const SCAN_PAGE_BYTES_MAX: usize = 192 * 1024;
+/// Most keys and past versions that one page of a scan visits. Reached: the page ends, even if it is empty.
+pub const SCAN_VISITS_MAX: usize = 4096;
+/// Most pages of scans that one turn of the net or consensus thread takes. Reached: the others wait for the next turn.
+pub const TURN_SCANS_MAX: usize = 16;
+
+// ---- history -----------------------------------------------------------------------------------------------
+
+/// The memory for past versions of keys, in bytes. The default of a setting. Reached: the leader trims the history.
+pub const HISTORY_BYTES: u64 = 64 * 1024 * 1024;
+/// How long a replaced version stays readable, in cluster time. The default of a setting.
+pub const HISTORY_AGE: Duration = Duration::from_secs(60 * 60);
+/// The most memory for the history, in percent of the budget for the data. The history comes on top of that budget.
+pub const HISTORY_DATA_PERCENT: u64 = 15;
+/// Most past versions that one trim drops, apart from the rest of their last revision. Reached: another trim follows.
+pub const TRIM_VERSIONS_MAX: usize = 8192;
+/// Most trims that one tick proposes. Reached: the next tick goes on.
+pub const TICK_TRIMS_MAX: usize = 4;
 
 // ---- connections (defaults of settings) --------------------------------------------------------------------
 
@@ -294,6 +357,11 @@ pub const MEMORY_SHORT_PERCENT: u64 = 90;
 pub const MEMORY_FULL_PERCENT: u64 = 95;
 /// After applying this many bytes of entries, consensus lets the readers on other threads read the store.
 pub const APPLY_SLICE_BYTES: usize = 256 * 1024;
+/// The size of an entry does not show the work for its ranges, or for large stored values. A turn applies entries until this
+/// work equals so many keys. Reached: the next turn goes on, after the heartbeats.
+pub const TURN_APPLIED_KEYS_MAX: u64 = 8192;
+/// Hashing or copying this many bytes of a stored value counts as the work for one key.
+pub const KEY_WORK_BYTES: usize = 4096;
 /// Bytes of committed entries that a follower collects while no request waits for them. Reached: the follower applies
 /// them. Each tick and each heartbeat applies them, too.
 pub const APPLY_DEFERRED_BYTES_MAX: usize = 32 * 1024;

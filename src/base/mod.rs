@@ -28,6 +28,8 @@ pub(crate) mod prefetch;
 #[doc(hidden)]
 pub mod random;
 #[doc(hidden)]
+pub mod range;
+#[doc(hidden)]
 pub mod record;
 #[doc(hidden)]
 pub mod role;
@@ -39,26 +41,30 @@ pub mod stage;
 #[doc(hidden)]
 pub mod steps;
 #[doc(hidden)]
+pub mod transaction;
+#[doc(hidden)]
 pub mod words;
 
 pub use entry::{Operation, Written};
-pub use ids::{LogIndex, NodeId, Revision, Term};
+pub use ids::{LogIndex, NodeId, Revision, SessionId, Term};
 pub use record::Value;
 pub use role::Role;
 pub use stage::Stage;
 
-// No program needs these.
+// Programs need none of these, or find them in `api`.
 #[doc(hidden)]
 pub use self::{
     address::{is_dialable, is_same_address},
     chunked::ChunkedQueue,
-    entry::{Command, Entry, EntryId, EntryKind, Envelope, HardState},
+    entry::{Command, CommandKind, Entry, EntryId, EntryKind, Envelope, HardState, decode_level},
     ids::{ClusterId, InstanceId, PersistSeq},
     members::{Joining, Member, Members, Moved},
     moment::Moment,
     random::Random,
-    record::{Record, RecordMaker, RecordParts},
+    range::{KeyRange, Order, Scan, ScanContent, ScanPage},
+    record::{Found, Record, RecordMaker, RecordParts},
     space::{Shortage, Space},
+    transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
     words::{brief, counted, mebibytes},
 };
 #[cfg(feature = "node")]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use triomphe::{Arc, ThinArc};
 
 use super::Revision;
-use super::limits::KEY_BYTES_MAX;
+use super::limits::{FOUND_OVERHEAD_BYTES, KEY_BYTES_MAX};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch};
 
 /// A key with its value and revisions. Clones share one allocation, and shared memory never changes.
@@ -64,6 +64,8 @@ impl About {
 #[derive(Debug, Default)]
 pub struct RecordMaker(Vec<u8>);
 
+/// The longest key and value that [`RecordMaker::replace`] copies.
+const COPIED_BYTES_MAX: usize = 1024;
 const KEPT_BYTES: usize = 64 * 1024;
 /// Enough for the header of a record, which has 40 bytes, and for a key and a value of usual sizes.
 const PREFETCHED_BYTES: usize = 3 * CACHE_LINE_BYTES;
@@ -82,6 +84,17 @@ impl RecordMaker {
         if !record.overwrite(about, value) {
             *record = self.make(about, record.key(), value);
         }
+    }
+
+    /// Like [`RecordMaker::change`], but returns the old record. A small record still changes in place, and the caller gets
+    /// a copy. Otherwise the current records would spread over all the memory of the history.
+    pub fn replace(&mut self, record: &mut Record, value: &[u8], revision: Revision) -> Record {
+        let old = match record.value().len() == value.len() && record.0.slice.len() <= COPIED_BYTES_MAX {
+            true => Record(ThinArc::from_header_and_slice(record.about(), &record.0.slice)),
+            false => record.clone(),
+        };
+        self.change(record, value, revision);
+        old
     }
 
     /// A record that existed before, with all its numbers.
@@ -150,6 +163,21 @@ impl Record {
         }
     }
 
+    /// The record as a client gets it. The value shares the record's memory.
+    pub fn found(&self) -> Found {
+        self.found_with(self.clone().into())
+    }
+
+    /// Like [`Record::found`], with a copy of at most `bytes_max` bytes of the value.
+    pub fn found_cut(&self, bytes_max: usize) -> Found {
+        self.found_with(self.value()[..self.value().len().min(bytes_max)].into())
+    }
+
+    fn found_with(&self, value: Value) -> Found {
+        let RecordParts { create_revision, mod_revision, version, .. } = self.parts();
+        Found { value, create_revision, mod_revision, version }
+    }
+
     fn about(&self) -> About {
         self.0.header.header
     }
@@ -173,6 +201,23 @@ impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "b\"{}\": b\"{}\", ", self.key().escape_ascii(), self.value().escape_ascii())?;
         write!(f, "created at {}, put at {}, version {}", self.create_revision(), self.mod_revision(), self.version())
+    }
+}
+
+/// A value, and the revisions at which its key was created and last changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    pub value: Value,
+    pub create_revision: Revision,
+    pub mod_revision: Revision,
+    /// 1 after the key was created. Each later put adds 1.
+    pub version: u64,
+}
+
+impl Found {
+    /// The most bytes that the value and its numbers take in an answer.
+    pub(crate) fn cost_bytes(&self) -> usize {
+        self.value.len() + FOUND_OVERHEAD_BYTES
     }
 }
 

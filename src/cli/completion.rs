@@ -19,9 +19,13 @@ use crate::base::limits::KEY_BYTES_MAX;
 use crate::client::{Client, ClientSettings, Error};
 use crate::wire::{self, Quotes};
 
-const VERBS: &[&str] =
-    &["ANY", "DELETE", "EXIT", "GET", "HELP", "LIST", "PING", "PUT", "QUIT", "SCRUB", "SNAPSHOT", "STATUS"];
-const READS: &[&str] = &["GET", "LIST"];
+const VERBS: &[&str] = &[
+    "ABORT", "ADD", "ANY", "AT", "COMMIT", "COUNT", "DELETE", "ELSE", "EXIT", "GET", "HELP", "IF", "LIST", "PING",
+    "PREFIX", "PUT", "QUIT", "RANGE", "REVERSE", "SCAN", "SCRUB", "SESSION", "SNAPSHOT", "STAT", "STATUS", "TXN",
+];
+const READS: &[&str] = &["COUNT", "GET", "LIST", "SCAN", "STAT"];
+const WRITES: &[&str] = &["ADD", "DELETE", "PUT"];
+const SUBJECTS: &[&str] = &["ABSENT", "CREATED", "EXISTS", "REVISION", "VALUE", "VERSION"];
 const LIST_WORDS: &[&str] = &["AFTER", "LIMIT"];
 
 /// The longest time for which Tab blocks the prompt.
@@ -36,7 +40,7 @@ const NARROWINGS_MAX: usize = 8;
 // ---- the word under the cursor -----------------------------------------------------------------------------
 
 #[derive(Debug, PartialEq, Eq)]
-enum Expected {
+enum NextWord {
     Word(&'static [&'static str]),
     /// A key. The string is inserted after a complete key.
     Key(&'static str),
@@ -65,19 +69,36 @@ fn split(typed: &str) -> (Vec<&str>, usize) {
     (words, start)
 }
 
-fn expected(before: &[&str]) -> Expected {
+fn expected(before: &[&str]) -> NextWord {
     let is = |word: &str, command: &str| word.eq_ignore_ascii_case(command);
     match before {
-        [] => Expected::Word(VERBS),
-        [any] if is(any, "ANY") => Expected::Word(READS),
+        [] => NextWord::Word(VERBS),
+        [any] if is(any, "ANY") => NextWord::Word(READS),
         [any, rest @ ..] if is(any, "ANY") => expected(rest),
-        [put] if is(put, "PUT") => Expected::Key(" "),
-        [verb] if is(verb, "GET") || is(verb, "DELETE") => Expected::Key(""),
-        [list] if is(list, "LIST") => Expected::PrefixOrWord(LIST_WORDS),
-        [list, .., after] if is(list, "LIST") && is(after, "AFTER") => Expected::Key(""),
-        [list, .., limit] if is(list, "LIST") && is(limit, "LIMIT") => Expected::Nothing,
-        [list, ..] if is(list, "LIST") => Expected::Word(LIST_WORDS),
-        _ => Expected::Nothing,
+        [at, _] if is(at, "AT") => NextWord::Word(READS),
+        [at, _, rest @ ..] if is(at, "AT") => expected(rest),
+        [word, rest @ ..]
+            if word.starts_with('@') || ["REVERSE", "PREFIX", "RANGE"].iter().any(|front| is(word, front)) =>
+        {
+            expected(rest)
+        }
+        [word] if is(word, "IF") => NextWord::Word(SUBJECTS),
+        [word, subject, rest @ ..] if is(word, "IF") => {
+            let operands = usize::from(!is(subject, "ABSENT") && !is(subject, "EXISTS"));
+            match rest.get(operands..) {
+                None => NextWord::Nothing,
+                Some([]) => NextWord::PrefixOrWord(WRITES),
+                Some(command) => expected(command),
+            }
+        }
+        [verb, rest @ ..] if is(verb, "SCAN") || is(verb, "COUNT") => expected(&[&["LIST"], rest].concat()),
+        [verb] if is(verb, "PUT") || is(verb, "ADD") => NextWord::Key(" "),
+        [verb] if is(verb, "GET") || is(verb, "STAT") || is(verb, "DELETE") => NextWord::Key(""),
+        [list] if is(list, "LIST") => NextWord::PrefixOrWord(LIST_WORDS),
+        [list, .., after] if is(list, "LIST") && is(after, "AFTER") => NextWord::Key(""),
+        [list, .., limit] if is(list, "LIST") && is(limit, "LIMIT") => NextWord::Nothing,
+        [list, ..] if is(list, "LIST") => NextWord::Word(LIST_WORDS),
+        _ => NextWord::Nothing,
     }
 }
 
@@ -240,16 +261,16 @@ impl Completion {
         let (before, start) = split(&line[..cursor]);
         let word = &line[start..cursor];
         let candidates = match expected(&before) {
-            Expected::Word(words) => matching(word, words),
-            Expected::Key(behind) => self.keys(word, behind),
-            Expected::PrefixOrWord(words) => {
+            NextWord::Word(words) => matching(word, words),
+            NextWord::Key(behind) => self.keys(word, behind),
+            NextWord::PrefixOrWord(words) => {
                 let keys = self.keys(word, "");
                 let words = if word.is_empty() { Vec::new() } else { matching(word, words) };
                 let both = !keys.is_empty() && !words.is_empty();
                 let as_typed = |pair: Pair| if both { Pair { replacement: word.to_string(), ..pair } } else { pair };
                 keys.into_iter().chain(words).map(as_typed).collect()
             }
-            Expected::Nothing => Vec::new(),
+            NextWord::Nothing => Vec::new(),
         };
         (start, candidates)
     }
@@ -282,12 +303,14 @@ mod tests {
     #[test]
     fn commands_complete_in_any_case() {
         assert_eq!(words("pu"), (0, vec!["put ".to_string()]));
-        assert_eq!(words("P"), (0, vec!["PING ".to_string(), "PUT ".to_string()]));
+        assert_eq!(words("P"), (0, vec!["PING ".to_string(), "PREFIX ".to_string(), "PUT ".to_string()]));
         assert_eq!(words("Li"), (0, vec!["LIST ".to_string()]));
         assert_eq!(words("").1.len(), VERBS.len());
         assert_eq!(words("any l"), (4, vec!["list ".to_string()]));
         assert_eq!(words("list a li"), (7, vec!["limit ".to_string()]));
         assert_eq!(words("list \"a b\" "), (11, vec!["AFTER ".to_string(), "LIMIT ".to_string()]));
+        assert_eq!(words("@1:2 if ab"), (8, vec!["absent ".to_string()]));
+        assert_eq!(words("at 12 sc"), (6, vec!["scan ".to_string()]));
         assert_eq!(words("x"), (0, vec![]));
         assert_eq!(words("put a b"), (6, vec![]), "values are not completed");
     }
@@ -295,15 +318,15 @@ mod tests {
     #[test]
     fn keys_stand_where_a_command_takes_them() {
         for (line, expects) in [
-            ("GET ", Expected::Key("")),
-            ("  any get ", Expected::Key("")),
-            ("delete \"a b", Expected::Key("")),
-            ("PUT a", Expected::Key(" ")),
-            ("PUT \"a b\" ", Expected::Nothing),
-            ("LIST ", Expected::PrefixOrWord(LIST_WORDS)),
-            ("LIST a AFTER ", Expected::Key("")),
-            ("LIST LIMIT ", Expected::Nothing),
-            ("STATUS ", Expected::Nothing),
+            ("GET ", NextWord::Key("")),
+            ("  any get ", NextWord::Key("")),
+            ("delete \"a b", NextWord::Key("")),
+            ("PUT a", NextWord::Key(" ")),
+            ("PUT \"a b\" ", NextWord::Nothing),
+            ("LIST ", NextWord::PrefixOrWord(LIST_WORDS)),
+            ("LIST a AFTER ", NextWord::Key("")),
+            ("LIST LIMIT ", NextWord::Nothing),
+            ("STATUS ", NextWord::Nothing),
         ] {
             assert_eq!(expected(&split(line).0), expects, "{line}");
         }

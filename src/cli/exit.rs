@@ -15,6 +15,8 @@ pub enum Exit {
     OutcomeUnknown = 4,
     /// With `--exit-status`: the key is absent, or a listing found no key.
     Absent = 5,
+    /// A condition of a write or transaction did not hold.
+    Unmet = 6,
     /// An option is out of its range, or contradicts another option or the data directory. Also a locked directory, or
     /// an address in use.
     NodeConfiguration = 10,

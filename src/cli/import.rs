@@ -11,7 +11,7 @@
 //! In the text of a pipe, the lines before the wrong one are stored.
 //!
 //! The writes take effect in the order of their lines. After an error, `--skip` goes on at the line where it happened. A
-//! write with an unknown outcome is not sent again by itself: a delayed copy of it could undo a later line.
+//! write whose outcome stays unknown ends the import: a delayed copy of it could undo a later line.
 
 mod records;
 

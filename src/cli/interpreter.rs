@@ -1,25 +1,35 @@
 //! The interpreter of commands, for the prompt and for scripts: reads a line, runs its command and prints the answer.
 
 use std::io::{self, Write};
+use std::ops::ControlFlow;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use serde_json::json;
 
 use super::output::{self, Format, complain};
-use super::{Exit, VERSION, scrub, snapshot, status};
+use super::{Exit, VERSION, results, scrub, snapshot, status};
 use crate::api;
-use crate::api::{ErrorCode, Outcome, ReadBy, Request};
+use crate::api::{ErrorCode, Outcome, PagedScan, ReadBy, Request};
 use crate::base::NodeId;
 use crate::client::{Client, Error, Page};
-use crate::wire::{self, LineCommand};
+use crate::wire::{self, LineCommand, LineForm, LineReader};
 
 const HELP: &str = "\
 PUT key value...                       store; one space ends the key, the rest of the line is the value
 GET key                                the value, or (nil)
 DELETE key                             OK, or (nil) if it was absent
 LIST [prefix] [LIMIT n] [AFTER key]    keys in order, or (empty)
-ANY GET key, ANY LIST ...              the same, answered by the connected node even if it does not lead
+SCAN ..., COUNT ...                    like LIST, with values, or only the number; all take FROM key, BEFORE key
+REVERSE LIST ..., REVERSE SCAN ...     the greatest key first
+STAT key                               the key's revision, version, create revision and value
+AT 12 GET key, AT 12 SCAN ...          a read as of revision 12
+ADD key 5                              adds to a decimal value, and shows the sum
+PREFIX DELETE p, RANGE DELETE a b      deletes many keys in one step, and shows their number
+IF ABSENT PUT key value                OK, or (unmet); also IF EXISTS, IF VALUE \"old\", IF REVISION 12, IF VERSION 3
+TXN                                    then conditions (IF ABSENT key), operations, ELSE, others; COMMIT or ABORT
+SESSION, @id:7 PUT key value           a write that is applied once, however often it is sent
+ANY GET key, ANY LIST ...              a read, answered by the connected node even if it does not lead
 STATUS                                 shows all nodes
 STATUS LATENCY                         how long each stage of a request takes in the connected node
 SCRUB                                  makes all nodes check their disks for damage, and waits for the results
@@ -42,19 +52,24 @@ pub enum Command {
 
 impl Command {
     /// Reads a line without its line end.
-    pub fn read(line: &[u8]) -> Command {
+    pub fn read(line: &[u8], reader: &mut LineReader) -> Command {
         let text = wire::without_mark(line).trim_ascii();
         let verb = text.split(|byte| *byte == b' ').next().unwrap_or_default();
         // A node does not know these commands as lines.
         let own = [("EXIT", Command::Leave), ("SCRUB", Command::Scrub), ("SNAPSHOT", Command::Snapshot)];
-        if let Some((name, own)) = own.into_iter().find(|(name, _)| verb.eq_ignore_ascii_case(name.as_bytes())) {
+        if let Some((name, own)) = own.into_iter().find(|(name, _)| verb.eq_ignore_ascii_case(name.as_bytes()))
+            && (!reader.is_in_transaction() || text.eq_ignore_ascii_case(b"EXIT"))
+        {
             if verb.len() == text.len() {
                 return own;
             }
             let message = format!("{name} takes no arguments: write this word alone on its line");
             return Command::Wrong(api::Error::new(ErrorCode::BadArguments, message));
         }
-        match wire::parse_line(line) {
+        if reader.is_in_transaction() && text.eq_ignore_ascii_case(b"HELP") {
+            return Command::Line(LineCommand::Help);
+        }
+        match reader.read(line) {
             Ok(LineCommand::Quit) => Command::Leave,
             Ok(command) => Command::Line(command),
             Err(error) => Command::Wrong(error),
@@ -71,6 +86,8 @@ pub enum Flow {
 pub struct Interpreter {
     pub client: Client,
     pub printer: Printer,
+    /// Holds the lines of an open transaction.
+    pub reader: LineReader,
     /// The leader that was reported last.
     leader: Option<NodeId>,
 }
@@ -105,7 +122,12 @@ impl Printer {
 
 impl Interpreter {
     pub fn new(client: Client, format: Format) -> Interpreter {
-        Interpreter { client, printer: Printer { format, worst: Exit::Done, line: None }, leader: None }
+        Interpreter {
+            client,
+            printer: Printer { format, worst: Exit::Done, line: None },
+            reader: LineReader::default(),
+            leader: None,
+        }
     }
 
     /// Prints the version, the connected node and the leader.
@@ -127,7 +149,7 @@ impl Interpreter {
     /// Runs one command, and prints its answer to `out`. An error comes from `out`.
     pub fn run(&mut self, command: Command, out: &mut dyn Write) -> io::Result<Flow> {
         match command {
-            Command::Leave => return Ok(Flow::Leave),
+            Command::Leave => return self.end_input(out).map(|()| Flow::Leave),
             Command::Scrub => return self.run_on_all(scrub::pass, out),
             Command::Snapshot => return self.run_on_all(snapshot::take, out),
             Command::Line(command) => self.run_line(command, out)?,
@@ -136,6 +158,11 @@ impl Interpreter {
         out.flush()?;
         self.maybe_tell_leader();
         Ok(Flow::GoOn)
+    }
+
+    /// Reports a transaction that is still open.
+    pub fn end_input(&mut self, out: &mut dyn Write) -> io::Result<()> {
+        self.reader.finish().or_else(|error| self.printer.fail(&Error::Refused(error), out))
     }
 
     /// Runs a command that asks all nodes. It prints each result to standard output as soon as it arrives.
@@ -152,19 +179,43 @@ impl Interpreter {
 
     fn run_line(&mut self, command: LineCommand, out: &mut dyn Write) -> io::Result<()> {
         match command {
-            LineCommand::Empty | LineCommand::Quit => Ok(()),
+            LineCommand::Empty | LineCommand::Quit | LineCommand::Begin { .. } => Ok(()),
+            LineCommand::Aborted if self.printer.format == Format::Json => {
+                writeln!(out, "{}", json!({ "aborted": true }))
+            }
+            LineCommand::Aborted => out.write_all(b"aborted\n"),
             LineCommand::Help if self.printer.format == Format::Json => writeln!(out, "{}", json!({ "help": HELP })),
             LineCommand::Help => out.write_all(HELP.as_bytes()),
             LineCommand::Ping => self.ping(out),
             LineCommand::Request { request: Request::Status, .. } => self.status(out),
-            LineCommand::Request { request, read_by } => {
-                let answer = self.reading_by(read_by, |interpreter| interpreter.client.call(&request));
-                self.printer.answer(answer, out)
+            LineCommand::Request { request, read_by, form } => {
+                self.reading_by(read_by, |interpreter| interpreter.ask(&request, form, out))
             }
+            LineCommand::Scan { scan, read_by } => self.reading_by(read_by, |interpreter| interpreter.scan(scan, out)),
             LineCommand::ListAll { prefix, after, limit, read_by } => {
                 self.reading_by(read_by, |interpreter| interpreter.list(prefix, after, limit, Listing::Whole, out))
             }
         }
+    }
+
+    /// An unmet condition is an answer, like an absent key. Its explanation goes to standard error.
+    fn ask(&mut self, request: &Request, form: LineForm, out: &mut dyn Write) -> io::Result<()> {
+        let outcome = match self.client.call(request) {
+            Ok(outcome) => outcome,
+            Err(error) => return self.printer.fail(&error, out),
+        };
+        let unmet = results::why_unmet(request, &outcome).filter(|_| self.printer.format != Format::Json);
+        out.write_all(&results::answer(request, outcome, form, self.printer.format))?;
+        if let Some(why) = unmet {
+            out.flush()?;
+            complain(&format!("{}{why}", self.printer.line.map_or(String::new(), |line| format!("line {line}: "))));
+        }
+        Ok(())
+    }
+
+    fn scan(&mut self, scan: PagedScan, out: &mut dyn Write) -> io::Result<()> {
+        let print = |page| self.printer.answer(page, out).map_or_else(ControlFlow::Break, ControlFlow::Continue);
+        results::print_scan(&mut self.client, scan, print).break_value().map_or(Ok(()), Err)
     }
 
     /// `ANY` applies to one line. Lines without it follow the settings.
@@ -249,9 +300,11 @@ mod tests {
 
     #[test]
     fn a_command_without_arguments_says_so() {
-        assert!(matches!(Command::read(b" snapshot "), Command::Snapshot));
-        assert!(matches!(Command::read(b"Exit"), Command::Leave));
-        let Command::Wrong(error) = Command::read(b"SNAPSHOT now") else { panic!("it has an argument") };
+        assert!(matches!(Command::read(b" snapshot ", &mut LineReader::default()), Command::Snapshot));
+        assert!(matches!(Command::read(b"Exit", &mut LineReader::default()), Command::Leave));
+        let Command::Wrong(error) = Command::read(b"SNAPSHOT now", &mut LineReader::default()) else {
+            panic!("it has an argument")
+        };
         assert_eq!(error.to_string(), "bad_arguments SNAPSHOT takes no arguments: write this word alone on its line");
     }
 }

@@ -8,12 +8,15 @@
 //! | 3 | no node can be reached, or no node answered in time | |
 //! | 4 | the outcome of a write is unknown | |
 //! | 5 | with `--exit-status`: there is no such key | |
+//! | 6 | a condition did not hold | |
 //! | 10, 11, 12 | | configuration, damaged data, input or output |
 //!
 //! | file | content |
 //! |---|---|
 //! | `usage`, `common`, `peers` | parsing the arguments; options that several commands share; addresses |
-//! | `oneshot` | `raftkv put`, `get`, `delete` and `list` |
+//! | `oneshot`, `write_args` | `raftkv put`, `get`, `delete`, `add` and `session`; their conditions |
+//! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
+//! | `results` | prints the results of transactions and scans |
 //! | `repl`, `interpreter` | `raftkv client`, and the commands that it runs |
 //! | `terminal`, `completion`, `hints` | the prompt of `raftkv client` |
 //! | `script`, `lines`, `encoding` | `raftkv client` without a terminal, and its input |
@@ -58,6 +61,7 @@ mod interpreter;
 mod interrupt;
 mod latency;
 mod lines;
+mod list;
 mod manual;
 mod member;
 mod memory_args;
@@ -72,6 +76,7 @@ mod progress;
 mod recover;
 mod repl;
 mod restore;
+mod results;
 mod safe_to_stop;
 mod script;
 mod scrub;
@@ -82,10 +87,12 @@ mod storage;
 mod support;
 mod table;
 mod terminal;
+mod transaction;
 mod transfer;
 mod usage;
 mod utc;
 mod verify;
+mod write_args;
 mod writes;
 
 use common::{SERVERS, SERVERS_VARIABLE};
@@ -113,7 +120,7 @@ Examples:
   raftkv put greeting 'hello world' && raftkv get greeting
   printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc 127.0.0.1 5001    every node answers commands in plain text
 
-Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e).
+Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e), 6 unmet.
 Exit status of a node: 0 stopped cleanly, 10 configuration, 11 damaged data, 12 input or output failed.")]
 struct Arguments {
     #[command(subcommand)]
@@ -127,7 +134,10 @@ enum Command {
     Put(oneshot::PutArgs),
     Get(oneshot::GetArgs),
     Delete(oneshot::DeleteArgs),
-    List(oneshot::ListArgs),
+    List(list::ListArgs),
+    Add(oneshot::CounterArgs),
+    Txn(transaction::TransactionArgs),
+    Session(oneshot::SessionArgs),
     Status(status::StatusArgs),
     #[command(alias = "members")]
     Member(member::MemberArgs),
@@ -191,7 +201,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
         Command::Put(args) => oneshot::put(args).into(),
         Command::Get(args) => oneshot::get(args).into(),
         Command::Delete(args) => oneshot::delete(args).into(),
-        Command::List(args) => oneshot::list(args).into(),
+        Command::List(args) => list::run(args).into(),
+        Command::Add(args) => oneshot::add(args).into(),
+        Command::Txn(args) => transaction::run(&args).into(),
+        Command::Session(args) => oneshot::session(&args).into(),
         Command::Status(args) => status::run(args).into(),
         Command::Member(args) => member::run(args).into(),
         Command::Transfer(args) => transfer::run(args).into(),

@@ -15,7 +15,7 @@ use crate::base::limits;
 use crate::net::NetLimits;
 use crate::node::checks::{self, Audience};
 use crate::node::listen::resolves_to_this_machine;
-use crate::node::settings::{Leases, MoreSettings, Settings, Tuning};
+use crate::node::settings::{HistoryBudget, Leases, MoreSettings, Settings, Tuning};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -29,6 +29,8 @@ const SPIN_US: RangeInclusive<u64> = 0..=100_000;
 const SCRUB_HOURS: RangeInclusive<u64> = 0..=24 * 365;
 const SNAPSHOT_LOG_MIB: RangeInclusive<u64> = 0..=1024 * 1024;
 const DATA_MIB: RangeInclusive<u64> = 1..=64 * 1024 * 1024;
+const HISTORY_MIB: RangeInclusive<u64> = 0..=16 * 1024;
+const HISTORY_SECONDS: RangeInclusive<u64> = 0..=10 * 365 * 24 * 3600;
 const MEMORY_MIB: RangeInclusive<u64> = 64..=64 * 1024 * 1024;
 const SEGMENT_MIB: RangeInclusive<u64> = limits::SEGMENT_BYTES_MIN / MIB..=1024;
 const LOG_MEMORY_MIB: RangeInclusive<u64> = 1..=1024 * 1024;
@@ -141,6 +143,14 @@ pub struct NodeArgs {
     /// the limit, writes that add data get `no_space` [default: 40 % of the memory]
     #[arg(long, value_name = "MIB", value_parser = number::<u64>(DATA_MIB))]
     pub data_mib: Option<u64>,
+
+    /// Most memory for past versions of keys, in MiB, and at most 15 % of --data-mib. The leader's setting counts
+    #[arg(long, value_name = "MIB", default_value_t = limits::HISTORY_BYTES / MIB, value_parser = number::<u64>(HISTORY_MIB))]
+    pub history_mib: u64,
+
+    /// How long a replaced or deleted version stays readable, in seconds. The leader's setting counts
+    #[arg(long, value_name = "SECONDS", default_value_t = limits::HISTORY_AGE.as_secs(), value_parser = number::<u64>(HISTORY_SECONDS))]
+    pub history_seconds: u64,
 
     /// Memory that the node may use, in MiB. Name a part of the machine's memory if several nodes share the machine
     /// [default: the memory of the machine, or the limit of the control group]
@@ -331,6 +341,10 @@ impl NodeArgs {
             snapshot_log_bytes_min: Some(bytes(self.snapshot_log_mib)).filter(|bytes| *bytes > 0),
             data_bytes_max: self.data_mib.map(bytes),
             memory_bytes_max: self.memory_mib.map(bytes),
+            history: HistoryBudget {
+                bytes_max: bytes(self.history_mib),
+                age_max: Duration::from_secs(self.history_seconds),
+            },
             join: self.join.iter().map(Address::to_string).collect(),
         }
     }
@@ -342,6 +356,8 @@ impl NodeArgs {
         within("--segment-mib", self.segment_mib, SEGMENT_MIB)?;
         within("--snapshot-log-mib", self.snapshot_log_mib, SNAPSHOT_LOG_MIB)?;
         within("--data-mib", self.data_mib.unwrap_or(1), DATA_MIB)?;
+        within("--history-mib", self.history_mib, HISTORY_MIB)?;
+        within("--history-seconds", self.history_seconds, HISTORY_SECONDS)?;
         within("--memory-mib", self.memory_mib.unwrap_or(64), MEMORY_MIB)?;
         within("--log-memory-mib", self.log_memory_mib, LOG_MEMORY_MIB)?;
         within("--connections-max", self.connections_max as u64, CONNECTIONS)?;

@@ -1,31 +1,37 @@
-//! `put`, `get`, `delete` and `list`: one command, for scripts.
+//! `put`, `get`, `delete`, `add` and `session`: one request, for scripts.
 
 use std::ffi::OsString;
 use std::io::Read;
-use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use clap::Args;
 
-use super::Exit;
 use super::common::{ReadArgs, ServerArgs};
-use super::output::{self, Format, complain, emit, emit_part};
-use crate::api::{self, ErrorCode, Outcome, Request};
-use crate::base::Operation;
+use super::output::{self, Format, complain, emit};
+use super::write_args::{ConditionArgs, OnceArgs};
+use super::{Exit, results};
+use crate::api::{self, Action, ActionResult, ErrorCode, Outcome, Request};
 use crate::base::limits::VALUE_BYTES_MAX;
-use crate::client::{Error, Page};
+use crate::base::{Operation, Revision};
+use crate::client::Error;
+use crate::wire::{self, LineForm};
 
 /// Stores a value under a key
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   raftkv put greeting 'hello world'
+  raftkv put --if-absent owner me             exits with status 6 if the key exists
   raftkv put picture - < picture.png          reads the value from standard input
   raftkv put --server a:5001,b:5001 -- -k -v  the key is -k and the value is -v: there are no options after --")]
 pub struct PutArgs {
     #[command(flatten)]
     server: ServerArgs,
+    #[command(flatten)]
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    once: OnceArgs,
     /// The key: any bytes, at most 4 KiB
     #[arg(allow_negative_numbers = true)]
     key: OsString,
@@ -48,6 +54,9 @@ pub struct GetArgs {
     server: ServerArgs,
     #[command(flatten)]
     read: ReadArgs,
+    /// Print the value that the key had at this revision [default: the current value]
+    #[arg(long, value_name = "REVISION", allow_negative_numbers = true)]
+    revision: Option<u64>,
     /// Print the value's bytes and nothing else: no quotes, no line end, nothing for an absent key
     #[arg(long, conflicts_with = "json")]
     raw: bool,
@@ -61,10 +70,22 @@ pub struct GetArgs {
 
 /// Removes a key; prints OK, or (nil) if it was absent
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  raftkv delete greeting\n  raftkv delete -e greeting || echo 'there was none'")]
+#[command(
+    after_help = "Examples:\n  raftkv delete greeting\n  raftkv delete -e greeting || echo 'there was none'\n  raftkv delete --prefix user/"
+)]
 pub struct DeleteArgs {
     #[command(flatten)]
     server: ServerArgs,
+    #[command(flatten)]
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    once: OnceArgs,
+    /// Remove all keys that start with KEY, in one step, and print their number
+    #[arg(long, conflicts_with_all = ["ConditionArgs", "before"])]
+    prefix: bool,
+    /// Remove all keys from KEY up to, but without, this key, in one step, and print their number
+    #[arg(long, value_name = "END", conflicts_with = "ConditionArgs", allow_negative_numbers = true)]
+    before: Option<OsString>,
     /// If the key was absent, print nothing (also with --json) and exit with status 5
     #[arg(short = 'e', long)]
     exit_status: bool,
@@ -73,76 +94,100 @@ pub struct DeleteArgs {
     key: OsString,
 }
 
-/// Prints keys in order, one a line, or (empty)
+/// Adds a number to the decimal value of a key, and prints the sum. An absent key counts as 0
 #[derive(Args, Debug)]
-#[command(after_help = "\
-Examples:
-  raftkv list user/ --limit 10
-  raftkv list --null user/ | xargs -0 -n1 raftkv delete --
-  raftkv list --json | jq -r '.keys[]'        prints one object for each page of up to 1,000 keys")]
-pub struct ListArgs {
+#[command(after_help = "Examples:\n  raftkv add visits 1\n  raftkv add --if-exists stock/apples -3")]
+pub struct CounterArgs {
     #[command(flatten)]
     server: ServerArgs,
     #[command(flatten)]
-    read: ReadArgs,
-    /// Print the bytes of the keys without quotes, and nothing if there are no keys
-    #[arg(long, conflicts_with = "json")]
-    raw: bool,
-    /// Like --raw, but with a zero byte after each key in place of a line end, because keys may contain line ends
-    #[arg(short = '0', long, conflicts_with = "json")]
-    null: bool,
-    /// If there are no keys, print nothing (also with --json) and exit with status 5
-    #[arg(short = 'e', long)]
-    exit_status: bool,
-    /// Only keys that start with this prefix [default: all]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
-    /// Only keys that come after this one in the order of the list [default: all]
-    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
-    after: Option<OsString>,
-    /// At most this many keys [default: all]
-    #[arg(long, value_name = "COUNT", value_parser = key_count, allow_negative_numbers = true)]
-    limit: Option<usize>,
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    once: OnceArgs,
+    /// The key: any bytes, at most 4 KiB
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+    /// A whole number of 64 bits, with or without a sign
+    #[arg(allow_negative_numbers = true)]
+    amount: i64,
 }
 
-/// Refuses 0, as the line protocol does, because 0 means "no limit" in a request.
-fn key_count(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|count| *count > 0).ok_or_else(|| "use a whole number of keys, 1 or more".to_string())
+/// Prints the id of a new session, for writes with --once
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  id=$(raftkv session)
+  raftkv add --once $id:1 visits 1            adds 1 once, however often this command runs")]
+pub struct SessionArgs {
+    #[command(flatten)]
+    server: ServerArgs,
 }
 
 pub fn put(args: PutArgs) -> Exit {
-    let format = format(&args.server);
-    let value = match read_value(args.value) {
-        Ok(value) => value,
-        Err(error) => return failed(&error, format),
-    };
-    match args.server.client().call(&Request::Write(Operation::Put { key: bytes(args.key), value })) {
-        Ok(outcome) => written(outcome, format),
-        Err(error) => failed(&error, format),
-    }
+    let request = read_value(args.value).map(|value| Operation::Put { key: bytes(args.key), value });
+    let request = request.map(|operation| args.once.number(args.conditions.request_for(operation)));
+    write(&args.server, request, LineForm::Plain, |_| false)
 }
 
 pub fn delete(args: DeleteArgs) -> Exit {
-    let format = format(&args.server);
-    match args.server.client().call(&Request::Write(Operation::Delete { key: bytes(args.key) })) {
-        Ok(Outcome::Deleted { existed: false, .. }) if args.exit_status => Exit::Absent,
-        Ok(outcome) => written(outcome, format),
-        Err(error) => failed(&error, format),
-    }
+    let key = bytes(args.key);
+    let of_range = |range| Action::DeleteRange(range).into_request(Vec::new());
+    let request = match args.before {
+        Some(end) => wire::range_to_delete(&key, &bytes(end)).map(of_range),
+        None if args.prefix => wire::prefix_to_delete(&key).map(of_range),
+        None => Ok(args.conditions.request_for(Operation::Delete { key })),
+    };
+    let request = request.map(|request| args.once.number(request)).map_err(Error::Refused);
+    write(&args.server, request, LineForm::Plain, |outcome| args.exit_status && has_deleted_nothing(outcome))
 }
 
-/// Prints the answer to a write that took effect.
-fn written(outcome: Outcome, format: Format) -> Exit {
-    let exit = emit(&output::outcome(outcome, format));
-    if exit != Exit::Done {
-        complain("the write has taken effect; only its answer could not be printed");
+fn has_deleted_nothing(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Deleted { existed: false, .. })
+        || matches!(
+            outcome.only_result(),
+            Some(ActionResult::Deleted { existed: false } | ActionResult::DeletedRange { count: 0 })
+        )
+}
+
+pub fn add(args: CounterArgs) -> Exit {
+    let request = Action::add(bytes(args.key), args.amount).into_request(args.conditions.expected());
+    write(&args.server, Ok(args.once.number(request)), LineForm::Plain, |_| false)
+}
+
+pub fn session(args: &SessionArgs) -> Exit {
+    write(&args.server, Ok(Request::OpenSession), LineForm::Plain, |_| false)
+}
+
+/// Sends a write, and prints its answer. An answer for which `is_absent` is true only sets the exit status.
+pub fn write(
+    server: &ServerArgs,
+    request: Result<Request, Error>,
+    form: LineForm,
+    is_absent: impl Fn(&Outcome) -> bool,
+) -> Exit {
+    let format = format(server);
+    let (outcome, request) = match request.and_then(|request| Ok((server.client().call(&request)?, request))) {
+        Ok((outcome, _)) if is_absent(&outcome) => return Exit::Absent,
+        Ok(answered) => answered,
+        Err(error) => return failed(&error, format),
+    };
+    let unmet = results::why_unmet(&request, &outcome);
+    let exit = emit(&results::answer(&request, outcome, form, format));
+    match &unmet {
+        Some(why) if format != Format::Json => complain(why),
+        None if exit != Exit::Done => complain("the write has taken effect; only its answer could not be printed"),
+        _ => {}
     }
-    exit
+    if unmet.is_some() { Exit::Unmet } else { exit }
 }
 
 pub fn get(args: GetArgs) -> Exit {
     let format = format(&args.server);
-    match args.server.reader(args.read).call(&Request::Get { key: bytes(args.key), revision: None }) {
+    let request = match args.revision {
+        Some(revision) => Request::GetAt { key: bytes(args.key), revision: Revision(revision) },
+        None => Request::Get { key: bytes(args.key), revision: None },
+    };
+    match args.server.reader(args.read).call(&request) {
         Ok(Outcome::Value { found: None, .. }) if args.exit_status => Exit::Absent,
         Ok(Outcome::Value { found, .. }) if args.raw => {
             emit(&found.map_or_else(Bytes::new, |found| found.value.into()))
@@ -152,40 +197,8 @@ pub fn get(args: GetArgs) -> Exit {
     }
 }
 
-pub fn list(args: ListArgs) -> Exit {
-    let format = if args.raw || args.null { Format::Raw } else { format(&args.server) };
-    let end = if args.null { 0 } else { b'\n' };
-    let mut client = args.server.reader(args.read);
-    let (mut found, mut ambiguous) = (false, false);
-    for page in client.list_all(bytes(args.prefix), args.after.map(bytes), args.limit) {
-        let Page { revision, keys, more } = match page {
-            Ok(page) => page,
-            Err(error) => return failed(&error, format),
-        };
-        if keys.is_empty() && (found || args.exit_status) {
-            continue;
-        }
-        found |= !keys.is_empty();
-        let answer = if format == Format::Raw {
-            ambiguous |= keys.iter().any(|key| key.contains(&end));
-            output::raw_keys(&keys, end)
-        } else {
-            output::outcome(Outcome::Keys { revision, keys, more }, format)
-        };
-        if let ControlFlow::Break(exit) = emit_part(&answer) {
-            return exit;
-        }
-    }
-    if ambiguous {
-        let way_out =
-            if args.null { "--json tells them apart" } else { "--null ends each key with a zero byte instead" };
-        complain(&format!("some keys contain the byte that also marks the end of each key; {way_out}"));
-    }
-    if args.exit_status && !found { Exit::Absent } else { Exit::Done }
-}
-
 /// Prints an error: as JSON to standard output, or as text to standard error.
-fn failed(error: &Error, format: Format) -> Exit {
+pub fn failed(error: &Error, format: Format) -> Exit {
     match format {
         Format::Json => {
             emit(&output::failure(error, format));
@@ -195,11 +208,11 @@ fn failed(error: &Error, format: Format) -> Exit {
     Exit::from(error)
 }
 
-fn format(server: &ServerArgs) -> Format {
+pub fn format(server: &ServerArgs) -> Format {
     if server.answers.json { Format::Json } else { Format::Text }
 }
 
-fn bytes(argument: OsString) -> Bytes {
+pub fn bytes(argument: OsString) -> Bytes {
     argument.into_vec().into()
 }
 

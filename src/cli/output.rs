@@ -10,9 +10,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat, stat};
 use serde_json::{Value, json};
 
-use super::{Exit, hex, interrupt};
+use super::{Exit, hex, interrupt, results};
 use crate::api::{
-    Applied, ErrorCode, Found, Latency, MemberList, Outcome, Percentiles, Reply, StageLatency, Status, Written,
+    Applied, ErrorCode, Found, Latency, MemberList, Outcome, Percentiles, Reply, ScanContent, StageLatency, Status,
+    Written,
 };
 use crate::base::NodeId;
 use crate::client::{Census, Error, Leading, Seen};
@@ -154,11 +155,19 @@ pub fn shell_word(word: &str) -> String {
 pub fn outcome(outcome: Outcome, format: Format) -> BytesMut {
     let mut out = BytesMut::new();
     match (format, outcome) {
-        (Format::Json, outcome @ Outcome::Keys { .. }) => json_line(&mut out, &outcome_json(&outcome), Purpose::Name),
+        (Format::Json, outcome @ (Outcome::Keys { .. } | Outcome::Scanned { .. })) => {
+            json_line(&mut out, &outcome_json(&outcome), Purpose::Name)
+        }
         (Format::Json, outcome) => line(&mut out, &outcome_json(&outcome)),
         // A program that writes a line to `raftkv client` waits for an answer, so an empty listing prints a line even
         // with --raw.
         (_, Outcome::Keys { keys, .. }) if keys.is_empty() => out.extend_from_slice(b"(empty)\n"),
+        (_, Outcome::Scanned { page, .. }) if page.count == 0 && page.content != ScanContent::Count => {
+            out.extend_from_slice(b"(empty)\n")
+        }
+        (Format::Raw, Outcome::Scanned { page, .. }) if !page.pairs.is_empty() => {
+            out = results::raw_page(&page, b' ', b'\n')
+        }
         (Format::Raw, Outcome::Value { found: Some(found), .. }) => {
             out.extend_from_slice(&found.value);
             out.extend_from_slice(b"\n");
@@ -254,7 +263,15 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
             Written::each(written, *revision).map(|outcome| outcome_json(&outcome)).collect()
         }
         Outcome::Value { revision, found: None } => json!({ "found": false, "revision": revision.0 }),
-        Outcome::Value { revision, found: Some(found) } => found_json(revision.0, found),
+        Outcome::Value { revision, found: Some(found) } => {
+            let mut object = found_json(found);
+            (object["found"], object["revision"]) = (json!(true), json!(revision.0));
+            object
+        }
+        Outcome::Scanned { revision, page } => results::page_json(page, *revision),
+        Outcome::Transaction(result) => results::transaction_json(result, wire::LineForm::Block),
+        // A string, because many readers of JSON round numbers of more than 53 bits.
+        Outcome::Session { revision, id } => json!({ "session": id.to_string(), "revision": revision.0 }),
         Outcome::Keys { revision, keys, more } => {
             let keys: Vec<Value> = keys.iter().map(|key| bytes_json(key)).collect();
             json!({ "keys": keys, "more": more, "revision": revision.0 })
@@ -271,14 +288,12 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
     }
 }
 
-fn found_json(revision: u64, found: &Found) -> Value {
+pub fn found_json(found: &Found) -> Value {
     json!({
-        "found": true,
         "value": bytes_json(&found.value),
         "create_revision": found.create_revision.0,
         "mod_revision": found.mod_revision.0,
         "version": found.version,
-        "revision": revision,
     })
 }
 

@@ -16,8 +16,11 @@ use super::output::{Format, complain};
 use super::peers::Servers;
 use super::script::{self, OnError};
 use super::terminal::{Ask, Terminal};
-use crate::api::ReadBy;
+use crate::api::{self, ReadBy};
 use crate::client::{Client, ClientSettings};
+
+const PROMPT: &str = "raftkv> ";
+const TRANSACTION_PROMPT: &str = "   txn> ";
 
 /// Opens a prompt. If standard input is a file or a pipe, runs the commands in it, one a line
 #[derive(Args, Debug)]
@@ -129,28 +132,40 @@ fn at_prompt(interpreter: &mut Interpreter, interrupt: &Arc<AtomicBool>) -> io::
     interpreter.greet();
     let mut terminal = Terminal::open(interpreter.client.addresses())?;
     loop {
-        match terminal.ask()? {
+        match terminal.ask(if interpreter.reader.is_in_transaction() { TRANSACTION_PROMPT } else { PROMPT })? {
             Ask::Line(lines) => {
                 interrupt.store(false, Ordering::Relaxed);
                 if run_lines(interpreter, &lines, interrupt)? == Flow::Leave {
                     break;
                 }
             }
-            Ask::Cleared => {}
+            // The transaction would lack the discarded line. It stays open, so that its later lines don't run alone.
+            Ask::Cleared => tell_refusal(interpreter.reader.discard_line()),
             Ask::End => break,
         }
     }
+    interpreter.end_input(&mut io::stdout())?;
     signal_hook::low_level::unregister(registered);
     Ok(())
+}
+
+/// Tells the user at once that a line has spoiled the open transaction.
+fn tell_refusal(refusal: Option<&api::Error>) {
+    if let Some(error) = refusal {
+        complain(&format!("{}; this transaction will not run: end it with ABORT", error.message));
+    }
 }
 
 /// Runs each line that was typed or pasted. Ctrl-C skips the lines that are left.
 fn run_lines(interpreter: &mut Interpreter, lines: &str, interrupt: &AtomicBool) -> io::Result<Flow> {
     for line in lines.lines() {
-        if interpreter.run(Command::read(line.as_bytes()), &mut io::stdout())? == Flow::Leave {
+        let command = Command::read(line.as_bytes(), &mut interpreter.reader);
+        tell_refusal(interpreter.reader.new_refusal());
+        if interpreter.run(command, &mut io::stdout())? == Flow::Leave {
             return Ok(Flow::Leave);
         }
         if interrupt.load(Ordering::Relaxed) {
+            tell_refusal(interpreter.reader.discard_line());
             break;
         }
     }

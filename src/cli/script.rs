@@ -26,7 +26,7 @@ use crate::api::{self, Outcome, ReadBy, Request};
 use crate::base::Operation;
 use crate::base::limits::{PAGE_KEYS_DEFAULT, WRITES_MAX};
 use crate::client::Error;
-use crate::wire::LineCommand;
+use crate::wire::{LineCommand, LineForm};
 
 /// Most reads in progress, and the most bytes of their requests. These few requests always fit the buffers of the
 /// connection, even while the node waits for this program to read its answers.
@@ -55,9 +55,19 @@ pub fn run(interpreter: &mut Interpreter, mut lines: Lines, out: &mut dyn Write,
         };
         let (is_line, is_last) = (matches!(next, Next::Line(_)), matches!(next, Next::End | Next::Fault(_)));
         let flow = match next {
-            Next::Line(line) => script.take(lines.number(), Command::read(&line))?,
+            Next::Line(line) => {
+                let command = Command::read(&line, &mut script.interpreter.reader);
+                if script.interpreter.reader.new_refusal().is_some() {
+                    complain(&format!(
+                        "line {}: this line is refused, so its transaction will not run",
+                        lines.number()
+                    ));
+                }
+                script.take(lines.number(), command)?
+            }
             Next::Fault(error) => script.take(lines.number(), Command::Wrong(error))?,
-            Next::Nothing | Next::End => Flow::GoOn,
+            Next::End => script.take(lines.number(), Command::Leave)?,
+            Next::Nothing => Flow::GoOn,
         };
         if !is_line {
             script.run_group()?;
@@ -124,9 +134,11 @@ impl Script<'_> {
             Command::Line(LineCommand::Request { request: Request::Write(operation), .. }) => {
                 (Some(Kind::Writes), operation.cost_bytes(), Wanted::Write(operation))
             }
-            Command::Line(LineCommand::Request { request: Request::Get { key, .. }, read_by }) => {
-                (Some(Kind::Reads(read_by)), key.len(), Wanted::Get { key })
-            }
+            Command::Line(LineCommand::Request {
+                request: Request::Get { key, .. },
+                read_by,
+                form: LineForm::Plain,
+            }) => (Some(Kind::Reads(read_by)), key.len(), Wanted::Get { key }),
             Command::Line(LineCommand::ListAll { prefix, after, limit, read_by }) => {
                 let bytes = prefix.len() + after.as_ref().map_or(0, Bytes::len);
                 (Some(Kind::Reads(read_by)), bytes, Wanted::List { prefix, after, limit })

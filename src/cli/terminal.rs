@@ -14,7 +14,6 @@ use super::completion::Completion;
 use super::hints::hint;
 use super::output::complain;
 
-const PROMPT: &str = "raftkv> ";
 /// Lines of history that are kept.
 const HISTORY_LINES_MAX: usize = 1000;
 
@@ -52,8 +51,8 @@ impl Terminal {
         Ok(Terminal { editor, history })
     }
 
-    pub fn ask(&mut self) -> io::Result<Ask> {
-        match self.editor.readline(PROMPT) {
+    pub fn ask(&mut self, prompt: &str) -> io::Result<Ask> {
+        match self.editor.readline(prompt) {
             Ok(line) => {
                 self.remember(&line);
                 if let Some(hint) = line.lines().find_map(hint) {

@@ -69,6 +69,12 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
         // The commands below `raftkv member` have no other names.
         ErrorKind::InvalidSubcommand => {
             let typed = text(error, ContextKind::InvalidSubcommand).filter(|typed| *typed == name)?;
+            match typed.to_lowercase().as_str() {
+                "scan" | "range" => return Some("use 'raftkv list --values'".to_string()),
+                "stat" => return Some("use 'raftkv get --json' for a key, or 'raftkv status'".to_string()),
+                "count" => return Some("use 'raftkv list --count'".to_string()),
+                _ => {}
+            }
             let own = match wire::instead_of(typed.as_bytes()) {
                 Some(Instead::Use(own)) => own.split([' ', ',']).next().unwrap_or_default(),
                 Some(Instead::Nothing(why)) => return Some(why.to_string()),
@@ -80,7 +86,7 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
         }
         ErrorKind::UnknownArgument => {
             let unknown = text(error, ContextKind::InvalidArg).filter(|argument| !argument.starts_with('-'))?;
-            let takes_keys = ["put", "get", "delete", "list"].contains(&name);
+            let takes_keys = ["put", "get", "delete", "list", "add"].contains(&name);
             let asks_for = arguments.get(2).and_then(|name| name.to_str());
             let takes_servers =
                 ["status", "scrub", "snapshot"].contains(&name) || (name == "member" && asks_for == Some("list"));

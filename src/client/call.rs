@@ -11,11 +11,9 @@ use bytes::Bytes;
 use super::addresses::Addresses;
 use super::connection::Tcp;
 use super::error::why;
+use super::session::OwnSession;
 use super::{Channel, Dialer, Error, Page, Pages, Patience, Tried};
-use crate::api::{
-    Applied, ErrorCode, Found, IfNotLeading, IntoBytes, Latency, Leader, MemberChange, MemberList, Outcome, ReadBy,
-    Reply, Report, Request, Status, StoredData,
-};
+use crate::api::{Applied, ErrorCode, Found, IfNotLeading, IntoBytes, Leader, Outcome, ReadBy, Reply, Request, Status};
 use crate::base::{NodeId, Operation, Random, Revision};
 use crate::guard::{Guard, holds};
 
@@ -71,6 +69,7 @@ pub struct Client {
     addresses: Addresses,
     link: Option<CurrentNode>,
     random: Random,
+    pub(super) session: OwnSession,
 }
 
 /// The connection to the node that the client currently uses.
@@ -92,12 +91,23 @@ impl RefUnwindSafe for Client {}
 pub(super) enum Failure {
     /// Another attempt would be unsafe or useless.
     Final(Error),
-    /// The request was certainly not applied, so another attempt is safe. If there is no time for one, the call returns
-    /// this error.
+    /// Another attempt is safe. If there is no time for one, the call returns this error.
     Again(Error),
     /// The request was certainly not applied, and this node would refuse it again. The client asks each other node
     /// once.
     Elsewhere(Error),
+}
+
+impl Failure {
+    pub(super) fn error(&self) -> &Error {
+        let (Failure::Final(error) | Failure::Again(error) | Failure::Elsewhere(error)) = self;
+        error
+    }
+}
+
+/// Whether it matters to the caller if the request took effect without an answer. An unused session does no harm.
+fn has_effect(request: &Request) -> bool {
+    request.is_write() && *request != Request::OpenSession
 }
 
 impl Client {
@@ -111,14 +121,21 @@ impl Client {
         settings.timeout = settings.timeout.min(TIMEOUT_MAX);
         settings.dial_timeout = settings.dial_timeout.min(TIMEOUT_MAX);
         let random = Random::new(settings.seed);
-        Client { settings, dialer: Arc::new(dialer), addresses: Addresses::new(addresses), link: None, random }
+        Client {
+            settings,
+            dialer: Arc::new(dialer),
+            addresses: Addresses::new(addresses),
+            link: None,
+            random,
+            session: OwnSession::Closed,
+        }
     }
 
     /// A client that knows only one address, and connects in the same way.
     pub(super) fn only(&self, address: &str) -> Client {
         let (settings, dialer) = (self.settings.clone(), Arc::clone(&self.dialer));
         let (addresses, random) = (Addresses::new(vec![address.to_string()]), Random::new(settings.seed));
-        Client { settings, dialer, addresses, link: None, random }
+        Client { settings, dialer, addresses, link: None, random, session: OwnSession::Closed }
     }
 
     /// Stores a value under a key. Returns the revision of this write.
@@ -164,88 +181,6 @@ impl Client {
         Pages::new(self, prefix.into_bytes(), after, limit)
     }
 
-    /// Returns the status of the node at `address`. Uses a new connection, and asks no other node.
-    pub fn status(&self, address: &str) -> Result<Status, Error> {
-        self.ask_for_status(address, &Request::Status)
-    }
-
-    /// Makes the node at `address` check its log and its snapshots for damage. Returns at once. [`Client::status`] shows
-    /// the progress: `scrub.passes` rises by one when the check is done.
-    pub fn scrub(&self, address: &str) -> Result<Status, Error> {
-        self.ask_for_status(address, &Request::Scrub)
-    }
-
-    /// Returns how long each stage of a request takes in the node at `address`. A node of an older version, which does
-    /// not measure this, refuses with [`ErrorCode::BadFrame`].
-    pub fn latency(&self, address: &str) -> Result<Latency, Error> {
-        match self.ask_one(address, &Request::Latency)? {
-            Outcome::Latency(latency) => Ok(*latency),
-            other => Err(another_answer(address, &other)),
-        }
-    }
-
-    /// Returns the members of the cluster, as the leader sees them. Nodes of an older version refuse with
-    /// [`ErrorCode::BadFrame`].
-    pub fn members(&mut self) -> Result<MemberList, Error> {
-        self.ask_about_members(&Request::Members)
-    }
-
-    /// Changes the members of the cluster, and returns them when the change is complete. A new node is a learner by then, and
-    /// becomes a voter later. If the cluster could write nothing afterwards, as far as the leader knows, it refuses with
-    /// [`ErrorCode::BadArguments`], unless `force` is true.
-    pub fn change_members(&mut self, change: MemberChange, force: bool) -> Result<MemberList, Error> {
-        self.ask_about_members(&Request::ChangeMembers { change, force })
-    }
-
-    /// Makes the leader hand over the lead to the voter `to`, or to the one that can lead soonest. Returns the status of the
-    /// node that has led until then, as soon as another node leads. No request of a client fails for it.
-    pub fn transfer(&mut self, to: Option<NodeId>) -> Result<Status, Error> {
-        let request = Request::Transfer { to };
-        match self.call(&request)? {
-            Outcome::Status(status) => Ok(*status),
-            other => Err(self.unexpected(&request, &other)),
-        }
-    }
-
-    fn ask_about_members(&mut self, request: &Request) -> Result<MemberList, Error> {
-        match self.call(request)? {
-            Outcome::Members(list) => Ok(*list),
-            other => Err(self.unexpected(request, &other)),
-        }
-    }
-
-    /// Returns which data the node at `address` stores, and how much space they take. A node of an older version
-    /// refuses with [`ErrorCode::BadFrame`].
-    pub fn storage(&self, address: &str) -> Result<StoredData, Error> {
-        match self.ask_one(address, &Request::Storage)? {
-            Outcome::Storage(storage) => Ok(*storage),
-            other => Err(another_answer(address, &other)),
-        }
-    }
-
-    /// Returns facts about the node at `address` for a support archive: its settings, its machine, and the last lines
-    /// of its log. They hold no keys, values or secrets. A node of an older version refuses with
-    /// [`ErrorCode::BadFrame`].
-    pub fn report(&self, address: &str) -> Result<Report, Error> {
-        match self.ask_one(address, &Request::Report)? {
-            Outcome::Report(report) => Ok(*report),
-            other => Err(another_answer(address, &other)),
-        }
-    }
-
-    fn ask_for_status(&self, address: &str, request: &Request) -> Result<Status, Error> {
-        match self.ask_one(address, request)? {
-            Outcome::Status(status) => Ok(*status),
-            other => Err(another_answer(address, &other)),
-        }
-    }
-
-    /// Sends `request` on a new connection. It must be a request that the node answers by itself and at once.
-    fn ask_one(&self, address: &str, request: &Request) -> Result<Outcome, Error> {
-        let (_, answer) = self.greet(address, request, self.settings.patience())?;
-        answer.result.map_err(Error::Refused)
-    }
-
     /// Connects to a node, unless the client is connected already. Afterwards, [`Client::server`] returns this node,
     /// and [`Client::leader`] returns the leader if the node knows it.
     pub fn connect(&mut self) -> Result<(), Error> {
@@ -283,6 +218,9 @@ impl Client {
     /// Sends any request, and repeats it as long as this is safe and may help.
     pub fn call(&mut self, request: &Request) -> Result<Outcome, Error> {
         request.check().map_err(Error::Refused)?;
+        if request.fits_session() || matches!(request, Request::Once { .. }) {
+            return self.write_once(request);
+        }
         self.with_retries(|client, patience| client.attempt(request, patience))
     }
 
@@ -319,15 +257,17 @@ impl Client {
         }
     }
 
-    fn attempt(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
+    pub(super) fn attempt(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
         self.connected(patience)?;
         let mut link = self.link.take().expect("connected() leaves a link or an error");
-        let patience = self.share(request, patience);
+        let share = self.share(request, patience);
         let if_not_leading = self.settings.read_by.if_not_leading(request);
         link.channel.queue(request, if_not_leading);
-        let sent = link.channel.flush(patience);
+        let sent = link.channel.flush(if request.is_write() { patience } else { share });
+        // On a slow connection, sending a large write may use up its share.
+        let patience = if request.is_write() { self.share(request, patience) } else { share };
         // A request that was sent only in part never takes effect.
-        let may_be_applied = sent.is_ok() && request.is_write();
+        let may_be_applied = sent.is_ok() && has_effect(request);
         match sent.and_then(|()| link.channel.receive(patience)) {
             Ok((_, reply)) => {
                 self.link = Some(link);
@@ -338,12 +278,13 @@ impl Client {
     }
 
     /// How long one node may take to answer. If there are other nodes, a read waits for half of the remaining time,
-    /// because this node may hang. A write waits for all of the time, because the client does not send it to another
-    /// node.
+    /// because this node may hang. So does a write in a session. Any other write waits for all of the time, because the
+    /// client does not send it to another node.
     pub(super) fn share<'a>(&self, request: &Request, patience: Patience<'a>) -> Patience<'a> {
         let left = patience.until.saturating_duration_since(Instant::now());
         let alone = self.addresses.known().len() < 2 || left < self.settings.dial_timeout;
-        if request.is_write() || alone { patience } else { patience.half() }
+        let is_sent_once = has_effect(request) && !matches!(request, Request::Once { .. });
+        if is_sent_once || alone { patience } else { patience.half() }
     }
 
     fn on_reply(&mut self, request: &Request, reply: Reply) -> Result<Outcome, Failure> {
@@ -354,6 +295,10 @@ impl Client {
         };
         if error.code.applied() == Applied::Maybe && request.is_write() {
             let address = self.link.as_ref().map_or_else(String::new, |link| link.address.clone());
+            if !has_effect(request) {
+                self.leave();
+                return Err(Failure::Again(Error::Timeout { address, after: self.settings.timeout }));
+            }
             return Err(Failure::Final(Error::OutcomeUnknown { address, why: error.message }));
         }
         // Another node may have room, know the leader, or have a version that knows the request.
@@ -366,11 +311,17 @@ impl Client {
                 | ErrorCode::Timeout
                 | ErrorCode::BadFrame
         );
-        if elsewhere && self.addresses.known().len() > 1 {
+        // An older node is as good as any other for a write without a session.
+        let is_older = error.code == ErrorCode::BadFrame && *request == Request::OpenSession;
+        if elsewhere && !is_older && self.addresses.known().len() > 1 {
             self.leave();
         }
         Err(match error.code {
             ErrorCode::BadFrame => Failure::Elsewhere(Error::Refused(error)),
+            // Every read sees all revisions that exist, so this revision is a mistake.
+            ErrorCode::RevisionFuture if matches!(request, Request::GetAt { .. } | Request::Scan { .. }) => {
+                Failure::Final(Error::Refused(error))
+            }
             code if code.worth_a_retry() => Failure::Again(Error::Refused(error)),
             _ => Failure::Final(Error::Refused(error)),
         })
@@ -417,7 +368,7 @@ impl Client {
         }
     }
 
-    fn leave(&mut self) {
+    pub(super) fn leave(&mut self) {
         if let Some(link) = self.link.take() {
             self.addresses.avoid(&link.address, Instant::now());
             self.addresses.on_failure(&link.address);
@@ -503,7 +454,7 @@ impl Client {
     pub(super) fn unexpected(&mut self, request: &Request, outcome: &Outcome) -> Error {
         let address = self.link.take().map_or_else(String::new, |link| link.address);
         match another_answer(&address, outcome) {
-            Error::BadAnswer { address, why } if request.is_write() => Error::OutcomeUnknown { address, why },
+            Error::BadAnswer { address, why } if has_effect(request) => Error::OutcomeUnknown { address, why },
             error => error,
         }
     }

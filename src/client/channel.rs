@@ -46,10 +46,13 @@ pub trait Dialer: Debug + Send + Sync {
 /// 1. Each request gets exactly one answer. Answers arrive in the order of the requests.
 /// 2. Requests take effect in the order in which they were queued. Each request sees the effects of all earlier ones.
 /// 3. If [`Channel::flush`] fails, the request that was queued last never takes effect, and the client may send it to
-///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown, and the client never repeats it.
+///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown, and the client repeats it only
+///    in a session.
 /// 4. A wait ends with its [`Patience`]: with [`io::ErrorKind::TimedOut`] at the deadline, and with
 ///    [`io::ErrorKind::Interrupted`] soon after the flag is set.
 /// 5. After any error the client drops the channel.
+/// 6. [`Request::OpenSession`] comes before the first write, and writes then come inside [`Request::Once`]. A channel that
+///    refuses the session with `bad_frame` gets plain writes.
 pub trait Channel: Debug + Send + Sync {
     /// Queues a request, which [`Channel::flush`] sends. Returns the id that the answer will carry.
     fn queue(&mut self, request: &Request, if_not_leading: IfNotLeading) -> u64;

@@ -17,13 +17,13 @@ pub enum Error {
     #[error("no server can be reached: {}", list(tried))]
     Unreachable { tried: Vec<Tried> },
     /// A write was sent, but its outcome is unknown. It may have been applied, or may still be applied later. The
-    /// client did not send it again.
+    /// client sends it no more.
     #[error(
         "the outcome of the write is unknown, {address}: {why}; it may have been applied: read the key before \
          writing it again"
     )]
     OutcomeUnknown { address: String, why: String },
-    /// A read was sent, and got no answer in time.
+    /// A read, or the request for a session before a write, got no answer in time. No write was sent.
     #[error("no answer from {address} within {} ms; a longer time may help", after.as_millis())]
     Timeout { address: String, after: Duration },
     /// The caller's flag [`interrupt`](super::ClientSettings::interrupt) was set before the request was sent, or while

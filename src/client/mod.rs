@@ -21,10 +21,11 @@
 //! | `bad_frame`: the node does not know the request | goes to each other node once | the same |
 //! | refused for another reason | [`Error::Refused`] | [`Error::Refused`] |
 //! | the connection broke before the whole request was sent | goes to another node | the same: it was not applied |
-//! | the connection broke later, or no answer came | goes to another node | [`Error::OutcomeUnknown`] |
+//! | the connection broke later, or no answer came | goes to another node | the same, in a session |
 //!
-//! In the last case, the write may have been applied. The node can't recognize a repeated write, so a second attempt
-//! could apply it twice.
+//! In the last case, the write may have been applied. The client numbers its writes in a session, so the cluster
+//! recognizes the second attempt. [`Error::OutcomeUnknown`] remains for a write without an answer at the end of its time,
+//! for an expired session, and for clusters with older members.
 //!
 //! If there are other addresses to try, the client spends at most half of the remaining time on an unreachable address.
 //! It tries all IP addresses of one host name at the same time (`race`).
@@ -39,11 +40,14 @@ mod channel;
 mod connection;
 mod error;
 mod image;
+mod operating;
 mod pages;
 mod patience;
 mod pipeline;
 mod race;
+mod session;
 mod snapshot;
+mod transactions;
 
 pub use call::{Client, ClientSettings};
 pub use census::{Census, Leading, Seen};
@@ -55,6 +59,7 @@ pub use pages::{Page, Pages};
 pub use patience::Patience;
 pub use pipeline::Pipeline;
 pub use snapshot::TakenSnapshot;
+pub use transactions::ScanPages;
 
 #[cfg(test)]
 mod tests;

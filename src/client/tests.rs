@@ -18,6 +18,7 @@ use crate::wire::{self, ClientRequest};
 
 mod images;
 mod places;
+mod sessions;
 mod turned_away;
 
 fn id(id: u32) -> NodeId {
@@ -59,6 +60,8 @@ struct Server {
 struct State {
     /// The answer to greetings, in place of the status.
     refusal: Option<api::Error>,
+    /// The number of opened sessions. `None`: the server is of a version without sessions.
+    sessions: Option<u64>,
     leader: Option<Leader>,
     peers: Vec<PeerStatus>,
     asked: Vec<Request>,
@@ -159,6 +162,7 @@ impl Server {
             let request = asked.request.unwrap();
             let act = match request {
                 Request::Status => Act::Answer(self.greeting()),
+                Request::OpenSession => self.open_session(),
                 request => {
                     let at = self.asked();
                     let mut state = self.state.lock().unwrap();
@@ -222,7 +226,7 @@ fn the_client_moves_to_the_leader_that_an_answer_names() {
     let leader = Server::start(2, |_, _| put_done());
     let leader = leader.clone().led_by(&leader);
     let follower = Server::start(1, |_, _| put_done()).led_by(&leader);
-    let mut client = client(&[&follower.address], 5000);
+    let mut client = client(&[&follower.address], 5000).without_session();
     for _ in 0..3 {
         client.put("k", "v").unwrap();
     }

@@ -13,20 +13,20 @@
 //! The file is replaced as a whole (`replace_small`), so that either the old or the new one exists at any moment. It is
 //! damaged if its content does not encode to exactly the same bytes.
 //!
-//! # The format rises once
+//! # When the format rises
 //!
 //! Older versions can't read log entries of kind `Level`. They read this file first, and refuse a directory of a newer
 //! format. So the format is 2 until the first such entry or the first snapshot of another node, and an older version can still
-//! open the directory. The wal makes format 3 durable before it writes either ([`IdentityFile::raise_format`]). From then on,
-//! the line also tells the operator which version to use, because older versions print it in their refusal:
+//! open the directory. The wal makes the format of their level durable before it writes either ([`IdentityFile::raise_format`]).
+//! From then on, the line also tells the operator which version to use, because older versions print it in their refusal:
 //!
 //! ```text
-//! format: 3 (use a raftkv whose --version shows data format 3)
+//! format: 4 (use a raftkv whose --version shows data format 4)
 //! ```
 //!
 //! Two threads change this file: the wal raises the format, and the background thread records the cluster id. Both do it
 //! through the same [`IdentityFile`], whose lock covers the change in memory and the write. So neither can undo the
-//! other's change. The wal may have to wait for one small write, once in the life of a directory.
+//! other's change. The wal may have to wait for one small write, once for each format.
 
 use std::fmt::Write;
 use std::io;
@@ -38,7 +38,9 @@ use super::disk::{Disk, is_full, read_small, replace_small};
 use super::error::{Damage, OpenError};
 use super::segment::WAL_DIR;
 use super::slots::TERM_FILE;
-use crate::base::limits::{CLUSTER_NAME_BYTES_MAX, DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, IDENTITY_BYTES_MAX};
+use crate::base::limits::{
+    CLUSTER_NAME_BYTES_MAX, DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, IDENTITY_BYTES_MAX, data_format_of,
+};
 use crate::base::{ClusterId, InstanceId, NodeId};
 
 pub(super) const IDENTITY_FILE: &str = "identity";
@@ -89,9 +91,10 @@ impl IdentityFile {
         Ok(())
     }
 
-    /// Gives the directory the newest format. It is durable when this returns.
-    pub fn raise_format(&self) -> io::Result<()> {
-        self.change(|identity| identity.format = DATA_FORMAT_VERSION).map_err(|error| match is_full(&error) {
+    /// Gives the directory at least the format for this feature level. It is durable when this returns.
+    pub fn raise_format(&self, level: u32) -> io::Result<()> {
+        let raise = |identity: &mut Identity| identity.format = identity.format.max(data_format_of(level));
+        self.change(raise).map_err(|error| match is_full(&error) {
             // Each attempt writes a new file. So the next one may follow even if the full disk made the fsync fail,
             // and the error must not name the operation: see `may_write_again`.
             true => io::Error::new(error.kind(), format!("the data directory can't get its new format: {error}")),

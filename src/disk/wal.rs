@@ -8,7 +8,7 @@
 //! A batch holds consecutive entries of one term, so that the next batch can describe it. The wal splits the queued
 //! entries at the size limit, where the term changes, and where entries replace earlier ones. The last two are rare.
 //!
-//! The data directory has its newest format before the first entry of kind `Level` is written, and before a snapshot of
+//! The data directory has the format of a feature level before an entry of kind `Level` is written, and before a snapshot of
 //! another node is installed (see [`super::identity`]). On a full disk, this change waits like a refused write to the log.
 //!
 //! [`super::allocator`] finds the room for each batch, and says what happens when the disk is nearly full.
@@ -43,7 +43,7 @@ use super::segment::SEGMENT_HEADER_BYTES;
 use super::slots::TermSlots;
 use super::snapshot::{self, Head, LoadedState, Snapshot, Snapshots};
 use crate::base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES, SEGMENT_BYTES_MAX};
-use crate::base::{ClusterId, Entry, EntryKind, LogIndex, Moment, Space};
+use crate::base::{ClusterId, Entry, EntryKind, LogIndex, Moment, Space, decode_level};
 use crate::guard::{Guard, asserting, holds};
 use crate::raft::{Install, Persist, Recovered};
 
@@ -277,9 +277,13 @@ impl Wal {
     /// `install` and `rest` hold what is not durable yet.
     fn write_from(&mut self, install: &mut Option<Install>, rest: &mut &[&Entry]) -> io::Result<()> {
         self.slots.write()?;
-        let is_new = install.is_some() || rest.iter().any(|entry| entry.kind == EntryKind::Level);
-        if is_new && holds(Guard::FormatRaisedFirst) {
-            self.identity.as_ref().expect("the log was opened in a data directory").raise_format()?;
+        // An unreadable level counts as the highest one, which locks out all older versions.
+        let announced =
+            rest.iter().filter(|entry| entry.kind == EntryKind::Level).map(|entry| decode_level(&entry.data).ok());
+        let installed = install.map(|install| snapshot::received_level(&*self.disk, install.last));
+        let level = announced.chain(installed).map(|level| level.unwrap_or(u32::MAX)).max();
+        if let Some(level) = level.filter(|_| holds(Guard::FormatRaisedFirst)) {
+            self.identity.as_ref().expect("the log was opened in a data directory").raise_format(level)?;
         }
         if let Some(wanted) = install {
             self.installed = Some(self.install(wanted)?);

@@ -1,22 +1,21 @@
-//! Makes a store from the records of a snapshot. Pure.
+//! Makes a store from the records and the annex of a snapshot. Pure.
 
-use super::digest::Digest;
+use super::annex::{Counters, Item};
+use super::digest;
+use super::history::History;
 use super::size::record_bytes;
 use super::store::Store;
 use super::tree::TreeBuilder;
-use crate::base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::base::{Record, RecordMaker, RecordParts, Revision};
+use crate::base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
+use crate::base::{Record, RecordParts, Revision};
 
 /// Takes records in ascending order of their keys. This is faster than a put for each record, and gives full tree
 /// nodes.
 #[derive(Debug)]
 pub struct StoreBuilder {
     records: TreeBuilder<Record>,
-    revision: Revision,
-    readable_from: Revision,
-    digest: Digest,
-    maker: RecordMaker,
-    bytes: u64,
+    /// The store without its records.
+    store: Box<Store>,
 }
 
 /// Why a record can't be part of the state. Only a damaged or foreign source has such a record.
@@ -33,6 +32,8 @@ pub enum BadRecord {
          version {version}, in a state of revision {revision}"
     )]
     Numbers { create_revision: Revision, mod_revision: Revision, version: u64, revision: Revision },
+    #[error("an item of the history or of a session is malformed or out of place")]
+    Annex,
 }
 
 impl BadRecord {
@@ -59,29 +60,61 @@ impl BadRecord {
 impl StoreBuilder {
     /// `revision` is the revision of the whole state.
     pub fn new(revision: Revision) -> StoreBuilder {
-        let (records, digest, maker) = (TreeBuilder::default(), Digest::default(), RecordMaker::default());
-        StoreBuilder { records, revision, readable_from: Revision::ZERO, digest, maker, bytes: 0 }
+        let mut store = Box::<Store>::default();
+        store.revision = revision;
+        StoreBuilder { records: TreeBuilder::default(), store }
     }
 
     /// See [`View::readable_from`](super::View::readable_from).
-    pub fn readable_from(self, readable_from: Revision) -> StoreBuilder {
-        StoreBuilder { readable_from, ..self }
+    pub fn readable_from(mut self, readable_from: Revision) -> StoreBuilder {
+        self.store.readable_from = readable_from;
+        self
+    }
+
+    /// Sets the feature level and the cluster time of the state. Call it after [`StoreBuilder::readable_from`].
+    pub fn level_and_time(mut self, level: u32, cluster_time_ms: u64) -> StoreBuilder {
+        self.store.history = (level >= TRANSACTIONS_LEVEL).then(|| History::new(self.store.readable_from));
+        self.store.on_time(cluster_time_ms);
+        self
     }
 
     /// Adds a record. After an error, the builder is as it was before.
     pub fn push(&mut self, parts: RecordParts<'_>) -> Result<(), BadRecord> {
-        BadRecord::check(parts, self.revision, self.records.last().map(Record::key))?;
-        let record = self.maker.restore(parts);
-        self.digest.add(record.parts());
+        BadRecord::check(parts, self.store.revision, self.records.last().map(Record::key))?;
+        let record = self.store.maker.restore(parts);
+        self.store.digest.add(record.parts());
         self.records.push(record);
-        self.bytes += record_bytes(parts.key.len(), parts.value.len());
+        self.store.bytes += record_bytes(parts.key.len(), parts.value.len());
         Ok(())
     }
 
-    /// The digest of the store is computed from the records.
-    pub fn finish(self) -> Store {
-        let StoreBuilder { records, revision, readable_from, digest, bytes, .. } = self;
-        Store::restored(records.finish(), revision, readable_from, digest, bytes)
+    /// Adds the next item of the annex.
+    pub fn push_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
+        let Store { history, sessions, maker, revision, readable_from, .. } = &mut *self.store;
+        let require = |is_possible: bool| if is_possible { Ok(()) } else { Err(BadRecord::Annex) };
+        let history = history.as_mut().ok_or(BadRecord::Annex)?;
+        match Item::unpack(item).ok_or(BadRecord::Annex)? {
+            Item::Counters(Counters { trimmed, last_session }) => {
+                let oldest = Revision(readable_from.0.saturating_add(trimmed));
+                require(oldest <= *revision && (sessions.last_id..=u64::MAX / 2).contains(&last_session))?;
+                history.trim(oldest);
+                sessions.last_id = last_session;
+            }
+            Item::Version(replacement, parts) => {
+                require(replacement.revision <= *revision && history.may_follow(replacement.revision, parts.key))?;
+                BadRecord::check(parts, Revision(replacement.revision.0 - 1), None)?;
+                history.push(maker.restore(parts), digest::hash(parts), replacement);
+            }
+            Item::Session(head) => require(sessions.restore(head))?,
+            Item::Result { session, number, .. } => require(sessions.restore_result(session, number, item))?,
+        }
+        Ok(())
+    }
+
+    /// The digest of the store is computed from the records and the items.
+    pub fn finish(mut self) -> Store {
+        self.store.records = self.records.finish();
+        *self.store
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The digest is the sum, modulo 2^64, of one hash (XXH3, 64 bits) for each record. So it depends on the stored records
 //! and not on the order of the changes. When a record is replaced, the hash of the old record, as it is in memory, is
-//! subtracted. Then the hash of the new record is added.
+//! subtracted. Then the hash of the new record is added. Each item of the annex adds a hash in the same way.
 //!
 //! Two states that differ by chance or by a mistake have the same digest with a probability of 1 in 2^64. The digest
 //! does not protect against malice. The hash is a format constant, because nodes of different versions compare their
@@ -21,8 +21,26 @@ impl Digest {
         self.0 = self.0.wrapping_add(hash(record));
     }
 
-    pub fn remove(&mut self, record: RecordParts<'_>) {
-        self.0 = self.0.wrapping_sub(hash(record));
+    /// Returns the hash of the record, which the history uses again.
+    pub fn remove(&mut self, record: RecordParts<'_>) -> u64 {
+        let hash = hash(record);
+        self.0 = self.0.wrapping_sub(hash);
+        hash
+    }
+
+    /// The sum for a single item of the annex.
+    pub(super) fn of(bytes: &[u8], seed: u64) -> Digest {
+        Digest(xxh3_64_with_seed(bytes, seed))
+    }
+
+    #[must_use]
+    pub(super) fn plus(self, other: Digest) -> Digest {
+        Digest(self.0.wrapping_add(other.0))
+    }
+
+    #[must_use]
+    pub(super) fn minus(self, other: Digest) -> Digest {
+        Digest(self.0.wrapping_sub(other.0))
     }
 
     /// The sum for the records of a state whose digest at `revision` is known: the reverse of [`Digest::at`].
@@ -40,7 +58,7 @@ impl Digest {
 /// Hashes the numbers, then the key, then the value. Each hash is the seed of the next. Three short hashes are faster
 /// than a streaming hash, which would first initialize half a kilobyte. The numbers include both lengths, so that no
 /// byte can move between key and value unnoticed.
-fn hash(record: RecordParts<'_>) -> u64 {
+pub(super) fn hash(record: RecordParts<'_>) -> u64 {
     let RecordParts { key, value, create_revision, mod_revision, version } = record;
     let mut numbers = [0; 40];
     let parts = [key.len() as u64, value.len() as u64, create_revision.0, mod_revision.0, version];

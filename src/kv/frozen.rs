@@ -10,11 +10,12 @@ use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::store::View;
+use super::annex::{Annex, AnnexCursor};
+use super::store::Store;
 use super::tree::{Remains, Tree};
 use crate::base::{Record, Revision};
 
-/// The state at one revision. Only [`Store::freeze`](super::Store::freeze) makes it.
+/// The state at one revision. [`Store::freeze`] makes it.
 ///
 /// Dropping the copy frees all nodes that only the copy holds, in one step. With many keys, use [`Frozen::free_some`].
 #[derive(Debug)]
@@ -23,29 +24,36 @@ pub struct Frozen {
     revision: Revision,
     readable_from: Revision,
     digest: u64,
+    annex: Box<Annex>,
     /// The nodes that [`Frozen::free_some`] has not visited yet.
     remains: Remains<Record>,
-    /// See [`Store::has_copies`](super::Store::has_copies).
+    /// See [`Store::has_copies`].
     _counted: Arc<()>,
 }
 
 impl Frozen {
-    /// `view` shows the state with these records.
-    pub(super) fn new(records: Tree<Record>, view: View<'_>, counted: Arc<()>) -> Frozen {
-        let (revision, readable_from, digest) = (view.revision(), view.readable_from(), view.digest());
-        Frozen { records, revision, readable_from, digest, remains: Remains::default(), _counted: counted }
+    pub(super) fn new(store: &Store, annex: Annex, counted: Arc<()>) -> Frozen {
+        Frozen {
+            records: store.records.clone(),
+            revision: store.revision,
+            readable_from: store.readable_from,
+            digest: store.digest.plus(annex.digest).at(store.revision),
+            annex: Box::new(annex),
+            remains: Remains::default(),
+            _counted: counted,
+        }
     }
 
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// See [`View::readable_from`].
+    /// See [`View::readable_from`](super::View::readable_from).
     pub fn readable_from(&self) -> Revision {
         self.readable_from
     }
 
-    /// Equals [`View::digest`] at the time of the freeze.
+    /// Equals [`View::digest`](super::View::digest) at the time of the freeze, if the copy has the annex.
     pub fn digest(&self) -> u64 {
         self.digest
     }
@@ -70,13 +78,21 @@ impl Frozen {
         self.records.iter_from(start)
     }
 
+    /// Passes the items of the annex to `take`, from `cursor` on, until `take` returns false. The next call begins with the
+    /// declined item.
+    pub fn annex_items(&self, cursor: &mut AnnexCursor, take: impl FnMut(&[u8]) -> bool) {
+        self.annex.offer(cursor, take);
+    }
+
     /// Visits at most `nodes` tree nodes, and frees those that only this copy holds. Returns true if no node is left.
     /// The first call takes all records away from the copy: it is empty from then on.
     pub fn free_some(&mut self, nodes: usize) -> bool {
         if !self.records.is_empty() {
             self.remains = mem::take(&mut self.records).into();
         }
-        self.remains.free_some(nodes)
+        // A chunk of the history has as many records as 16 nodes.
+        self.annex.versions.drop_chunks(nodes.div_ceil(16));
+        self.remains.free_some(nodes) && self.annex.versions.is_empty()
     }
 }
 

@@ -139,6 +139,11 @@ impl<K: Keyed> Keys<K> {
         Iter(self.slots[at..].iter())
     }
 
+    /// The items before position `at`, in descending order.
+    pub fn iter_below(&self, at: usize) -> impl Iterator<Item = &K> {
+        self.slots[..at].iter().rev().map(|slot| &slot.keyed)
+    }
+
     /// `Ok` has the position of `key`, `Err` the position at which `key` would be inserted.
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
         match self.compare_prefix(key) {

@@ -10,8 +10,13 @@ const HEADER_BYTES: u64 = 40;
 
 /// The memory of a key with its value, in bytes.
 pub fn record_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
+    allocation_bytes(key_bytes, value_bytes) + TREE_BYTES
+}
+
+/// The memory of a record outside the tree, in bytes.
+pub fn allocation_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
     let bytes = HEADER_BYTES + (key_bytes + value_bytes) as u64;
-    bytes.next_multiple_of(1 << ((bytes - 1).ilog2() - 2)) + TREE_BYTES
+    bytes.next_multiple_of(1 << ((bytes - 1).ilog2() - 2))
 }
 
 #[cfg(test)]

@@ -122,6 +122,28 @@ impl<R: Keyed> Tree<R> {
         }
     }
 
+    /// The items with keys less than `end`, in descending order. `None`: all items.
+    pub fn iter_below<'a>(&'a self, mut end: Option<&'a [u8]>) -> impl Iterator<Item = &'a R> {
+        let mut levels = vec![slice::from_ref(&self.root).iter()];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                match levels.last_mut()?.next_back().map(|node| &**node) {
+                    // Only the way to the first leaf needs `end`.
+                    Some(Node::Leaf(leaf)) => {
+                        let (Ok(at) | Err(at)) = end.take().map_or(Err(leaf.len()), |end| leaf.search(end));
+                        return Some(leaf.iter_below(at));
+                    }
+                    Some(Node::Inner(inner)) => {
+                        let last = end.map_or(inner.separators.len(), |end| inner.child_of(end));
+                        levels.push(inner.children[..=last].iter());
+                    }
+                    None => drop(levels.pop()),
+                }
+            }
+        });
+        leaves.flatten()
+    }
+
     /// The items from `start` on, in ascending order.
     pub fn iter_from(&self, start: Bound<&[u8]>) -> Iter<'_, R> {
         let (Bound::Included(key) | Bound::Excluded(key)) = start else {
@@ -164,6 +186,17 @@ impl<R: Keyed + Clone> Tree<R> {
             self.root = Arc::new(Node::Inner(Inner { separators: Keys::of(separator), children }));
         }
         self.len += usize::from(is_new);
+    }
+
+    /// Stores a clone of `item`. Returns the item that had its key.
+    pub fn insert(&mut self, item: &R) -> Option<R> {
+        let mut old = None;
+        self.upsert(item.key(), |stored| {
+            let Some(stored) = stored else { return Some(item.clone()) };
+            old = Some(std::mem::replace(stored, item.clone()));
+            None
+        });
+        old
     }
 
     /// Removes and returns the item under `key`. If there is none, no node is copied.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 
 use super::peers::dial::Resolved;
-use crate::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use crate::api::{Action, ActionResult, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult};
 use crate::base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Operation, Term};
 use crate::raft::Message;
 use crate::threads::InboxSender;
@@ -209,10 +209,14 @@ pub fn request_cost_bytes(request: &Request) -> usize {
         Request::Writes(operations) => {
             operations.iter().map(|operation| operation.cost_bytes() + size_of::<Operation>()).sum()
         }
-        Request::Write(Operation::Delete { key }) | Request::Get { key, .. } => key.len(),
+        Request::Write(Operation::Delete { key }) | Request::Get { key, .. } | Request::GetAt { key, .. } => key.len(),
+        Request::Scan { scan, .. } => scan.range.bytes() + size_of_val(&**scan),
+        Request::Transaction(transaction) => transaction.cost_bytes() + transaction.parts() * size_of::<Action>(),
+        Request::Once { write, .. } => request_cost_bytes(write),
         Request::List { prefix, after, .. } => prefix.len() + after.as_ref().map_or(0, Bytes::len),
         Request::Image { prefix } => prefix.len(),
         Request::Status
+        | Request::OpenSession
         | Request::Scrub
         | Request::Latency
         | Request::Snapshot { .. }
@@ -231,6 +235,8 @@ pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
     let held = match &reply.result {
         Ok(Outcome::Value { found: Some(found), .. }) => found.value.held_bytes(),
         Ok(Outcome::Keys { keys, .. }) => keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum(),
+        Ok(Outcome::Scanned { page, .. }) => page_held_bytes(page),
+        Ok(Outcome::Transaction(result)) => result_held_bytes(result),
         Ok(Outcome::Latency(latency)) => size_of_val(&latency.stages[..]),
         Ok(Outcome::Writes { written, .. }) => size_of_val(&written[..]),
         Ok(Outcome::ImageChunk(chunk)) => chunk.data.len(),
@@ -243,6 +249,20 @@ pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
         _ => 0,
     };
     held + 128
+}
+
+fn page_held_bytes(page: &ScanPage) -> usize {
+    page.cost_bytes() + size_of_val(&page.pairs[..])
+}
+
+fn result_held_bytes(TransactionResult { unmet, results, .. }: &TransactionResult) -> usize {
+    let read = results.iter().map(|result| match result {
+        ActionResult::Value(Some(found)) => found.value.held_bytes(),
+        ActionResult::Scanned(page) => page_held_bytes(page),
+        _ => 0,
+    });
+    let unmet = unmet.iter().flat_map(|unmet| &unmet.found).map(|found| found.value.held_bytes());
+    read.chain(unmet).sum::<usize>() + size_of_val(&results[..])
 }
 
 /// Puts events into the inbox of consensus. The functions must not block.

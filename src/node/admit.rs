@@ -3,14 +3,15 @@
 //! This file also collects the requests of a turn. All writes of a turn then share log entries, and all reads share one
 //! confirmation. Pure; runs on the consensus thread.
 
-use crate::api::{ErrorCode, IfNotLeading, Leader, Reply, Request};
+use crate::api::{ErrorCode, IfNotLeading, Leader, Reply, Request, WriteId};
 use crate::base::limits::{
-    BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, WRITES_BYTES_MAX, WRITES_MAX,
+    BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
+    TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
 };
-use crate::base::{Command, Envelope, Operation, Role, Term};
+use crate::base::{Command, CommandKind, Envelope, Role, SessionId, Term};
 use crate::guard::{Guard, holds};
+use crate::kv::record_bytes;
 
-use super::replica::size_after;
 use super::waiting::{Share, Waiter};
 
 /// The writes of one request, as commands.
@@ -39,10 +40,17 @@ impl Writes {
 
     fn into_request(self) -> Request {
         match self {
-            Writes::One(command) => Request::Write(command.operations.into_iter().next().expect("it has one")),
+            Writes::One(command) => request_of(command),
             Writes::List(commands) => {
                 Request::Writes(commands.into_iter().flat_map(|command| command.operations).collect())
             }
+        }
+    }
+
+    pub fn commands_mut(&mut self) -> &mut [Command] {
+        match self {
+            Writes::One(command) => std::slice::from_mut(command),
+            Writes::List(commands) => commands,
         }
     }
 
@@ -52,6 +60,33 @@ impl Writes {
             Writes::List(list) => commands.extend(list),
         }
     }
+}
+
+/// The single command for a write.
+fn command_of(request: Request) -> Command {
+    match request {
+        Request::Write(operation) => operation.into(),
+        Request::Writes(operations) => Command { operations: operations.into(), ..CommandKind::List.into() },
+        Request::Transaction(transaction) => CommandKind::Transaction(transaction).into(),
+        // `Replica::prepare_commands` sets the id.
+        Request::OpenSession => CommandKind::OpenSession { after: SessionId(0) }.into(),
+        Request::Once { id, write } => {
+            Command { session: id.session.0, sequence: id.number, confirmed: id.confirmed, ..command_of(*write) }
+        }
+        other => unreachable!("{other:?} changes no key and no session"),
+    }
+}
+
+/// The reverse of [`command_of`].
+fn request_of(Command { session, sequence, confirmed, kind, mut operations, .. }: Command) -> Request {
+    let request = match kind {
+        CommandKind::Plain => Request::Write(operations.pop().expect("it has one")),
+        CommandKind::List => Request::Writes(operations.into_vec()),
+        CommandKind::Transaction(transaction) => Request::Transaction(transaction),
+        CommandKind::OpenSession { .. } => Request::OpenSession,
+        CommandKind::Trim { .. } => unreachable!("no request trims"),
+    };
+    request.numbered((session != 0).then_some(WriteId { session: SessionId(session), number: sequence, confirmed }))
 }
 
 /// The requests of one turn that wait for the log or for the confirmation of reads.
@@ -67,11 +102,11 @@ pub struct Admitted {
 impl Admitted {
     pub fn add(&mut self, term: Term, waiter: Waiter, request: Request) {
         match request {
-            Request::Write(operation) => self.writes.push((term, waiter, Writes::One(operation.into()))),
             Request::Writes(operations) => {
                 let commands = operations.into_iter().map(Command::from).collect();
                 self.writes.push((term, waiter, Writes::List(commands)));
             }
+            write if write.is_write() => self.writes.push((term, waiter, Writes::One(command_of(write)))),
             read => self.reads.push((waiter, read)),
         }
     }
@@ -90,8 +125,7 @@ impl Admitted {
 
     /// Removes the writes that make the data grow.
     pub fn take_growing(&mut self) -> Vec<Waiter> {
-        let grows = |operation: &Operation| matches!(operation, Operation::Put { .. });
-        self.take_if(|commands| commands.iter().flat_map(|command| &command.operations).any(grows))
+        self.take_if(|commands| commands.iter().flat_map(Command::puts).next().is_some())
     }
 
     /// Calls `is_refused` with the commands of each request, in order, and removes the requests for which it is true.
@@ -102,27 +136,36 @@ impl Admitted {
 
     /// The most memory that the keys and values of all writes may need, in bytes.
     pub fn bytes_max(&self) -> u64 {
-        let commands = self.writes.iter().flat_map(|(.., writes)| writes.commands());
-        commands.flat_map(|command| &command.operations).map(size_after).sum()
+        self.commands().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes)).sum()
+    }
+
+    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.writes.iter().flat_map(|(.., writes)| writes.commands())
     }
 
     /// Turns the writes into log entries. Each entry comes with the waiters for its commands, in order. An entry takes
-    /// requests up to `BATCH_BYTES_MAX`. A larger request gets its own entry. No request is split.
+    /// requests up to `BATCH_BYTES_MAX` and `ENVELOPE_OPERATIONS_MAX`. A larger request gets its own entry. No request is
+    /// split.
     pub fn take_entries(&mut self, cluster_time_ms: u64) -> Vec<(Vec<(Waiter, Share)>, Envelope)> {
         let mut entries: Vec<(Vec<(Waiter, Share)>, Envelope)> = Vec::new();
-        let (mut room_bytes, mut room_operations) = (0, 0);
+        let (mut room_bytes, mut room_keys) = (0, 0);
         for (_, waiter, writes) in self.writes.drain(..) {
             let commands = writes.commands();
             let bytes = commands.iter().map(Command::cost_bytes).sum();
-            let count = commands.iter().map(|command| command.operations.len()).sum::<usize>();
-            if entries.is_empty() || bytes > room_bytes || count > room_operations {
+            let count = if holds(Guard::EntryKeysBounded) {
+                commands.iter().map(Command::keys_max).sum()
+            } else {
+                commands.len()
+            };
+            if entries.is_empty() || bytes > room_bytes || count > room_keys {
                 let envelope = Envelope { version: ENVELOPE_VERSION, cluster_time_ms, commands: Vec::new() };
                 entries.push((Vec::new(), envelope));
-                (room_bytes, room_operations) = (BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX);
+                (room_bytes, room_keys) = (BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX);
             }
             room_bytes = room_bytes.saturating_sub(bytes);
-            room_operations -= count;
+            room_keys -= count;
             let (waiters, envelope) = entries.last_mut().expect("one was pushed if there was none");
+            envelope.version = commands.iter().map(Command::version).fold(envelope.version, u32::max);
             waiters.push((waiter, writes.share()));
             writes.append_to(&mut envelope.commands);
         }
@@ -130,8 +173,10 @@ impl Admitted {
     }
 }
 
-// The largest list fits into one entry. The header of an envelope has less than 64 bytes.
-const _: () = assert!(WRITES_MAX <= ENVELOPE_OPERATIONS_MAX && WRITES_BYTES_MAX + 64 <= ENTRY_DATA_BYTES_MAX);
+// The largest list and the largest transaction fit into one entry. The header of an envelope has less than 64 bytes.
+const _: () = assert!(WRITES_MAX <= ENVELOPE_OPERATIONS_MAX && TRANSACTION_KEYS_MAX <= ENVELOPE_OPERATIONS_MAX);
+const _: () = assert!(WRITES_BYTES_MAX <= TRANSACTION_BYTES_MAX);
+const _: () = assert!(TRANSACTION_BYTES_MAX + SESSION_OVERHEAD_BYTES + 64 <= ENTRY_DATA_BYTES_MAX);
 
 /// A node's decision about a request.
 pub enum Decision {
@@ -166,7 +211,8 @@ pub fn judge(role: Role, leader: Option<Leader>, if_not_leading: IfNotLeading) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::NodeId;
+    use crate::api::{Action, KeyRange};
+    use crate::base::{NodeId, Operation};
     use crate::net::{ConnectionId, Origin};
     use crate::wire::encode_envelope;
 
@@ -181,6 +227,32 @@ mod tests {
 
     fn waiters(entries: &[(Vec<(Waiter, Share)>, Envelope)]) -> Vec<Vec<Waiter>> {
         entries.iter().map(|(waiters, _)| waiters.iter().map(|(waiter, _)| *waiter).collect()).collect()
+    }
+
+    #[test]
+    fn an_entry_holds_only_as_many_ranges_as_it_may_touch_keys() {
+        let mut admitted = Admitted::default();
+        for sequence in 0..9 {
+            admitted.add(
+                Term(1),
+                client(sequence),
+                Action::DeleteRange(KeyRange::prefix("k")).into_request(Vec::new()),
+            );
+        }
+        assert_eq!(waiters(&admitted.take_entries(0)).iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 1]);
+    }
+
+    #[test]
+    fn a_write_that_goes_to_the_next_leader_keeps_its_session_and_its_conditions() {
+        let id = Some(WriteId { session: SessionId(5), number: 7, confirmed: 3 });
+        let list = Request::Writes(vec![Operation::Delete { key: "k".into() }]);
+        let writes = [put(1), list, Action::add("k", 1).into_request(vec![crate::api::Expected::Exists])];
+        let numbered = writes.clone().map(|write| write.numbered(id));
+        for request in writes.into_iter().chain(numbered).chain([Request::OpenSession]) {
+            let mut admitted = Admitted::default();
+            admitted.add(Term(1), client(0), request.clone());
+            assert_eq!(admitted.take_stale(None), [(client(0), request)]);
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::base::limits::PEER_PROTOCOL_LEVEL;
-use crate::base::{Entry, EntryKind, LogIndex, Members, Step};
+use crate::base::{Entry, EntryKind, LogIndex, Members, Step, decode_level};
 use crate::kv::{CommandResult, Store};
 use crate::wire;
 
@@ -40,21 +40,22 @@ pub fn apply(store: &mut Store, entry: &Entry) -> Result<AppliedEntry, ApplyErro
         EntryKind::Commands => {
             let envelope = wire::decode_envelope(entry.data.clone()).map_err(fail)?;
             let mut results = Vec::with_capacity(envelope.commands.len());
+            store.on_time(envelope.cluster_time_ms);
             store.apply_all(&envelope.commands, |result| results.push(result));
             Step::Applied.pass(format_args!("entry {}", entry.index));
             let cluster_time_ms = Some(envelope.cluster_time_ms);
             Ok(AppliedEntry { results, cluster_time_ms, ..AppliedEntry::default() })
         }
         EntryKind::Level => {
-            let level = decode_level(&entry.data).map_err(fail)?;
+            let level = known_level(&entry.data).map_err(fail)?;
+            store.on_level(level);
             Ok(AppliedEntry { level: Some(level), ..AppliedEntry::default() })
         }
     }
 }
 
-fn decode_level(data: &[u8]) -> Result<u32, String> {
-    let bytes = data.try_into().map_err(|_| format!("a feature level has 4 bytes, and this one has {}", data.len()))?;
-    match u32::from_be_bytes(bytes) {
+fn known_level(data: &[u8]) -> Result<u32, String> {
+    match decode_level(data)? {
         level @ ..=PEER_PROTOCOL_LEVEL => Ok(level),
         level => Err(format!(
             "it raises the cluster to feature level {level}, and this version knows only levels up to \

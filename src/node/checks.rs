@@ -179,6 +179,7 @@ pub fn embedded(settings: &EmbeddedSettings) -> Result<(), String> {
 pub fn more(more: &MoreSettings) -> Result<(), String> {
     let MoreSettings {
         snapshot_log_bytes_min: _, // with zero, the node takes one snapshot after the other
+        history: _,                // with zero, the leader trims at each tick
         data_bytes_max,
         memory_bytes_max,
         join: _, // the client library says which address it can't use

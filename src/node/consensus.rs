@@ -14,7 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::{Error, ErrorCode, Outcome, Request, ScrubStatus};
-use crate::base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
+use crate::base::limits::{
+    APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX, TURN_SCANS_MAX,
+};
 use crate::base::{Entry, Moment, PersistSeq, Shortage};
 use crate::disk::LoadedState;
 use crate::guard::{Guard, holds};
@@ -153,7 +155,7 @@ impl Consensus {
         if self.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents }
     }
 
-    /// Whether the last turn has only replicated. The next append then follows an fsync, which is too late for polling.
+    /// Whether the last turn has deferred entries. The next append then follows an fsync, which is too late for polling.
     fn expects_pause(&self) -> bool {
         !self.effects.raft.committed.is_empty()
     }
@@ -385,11 +387,21 @@ impl Consensus {
     }
 }
 
-/// The share of a turn's limit that an event uses. A list of writes counts as single writes.
+/// The share of a turn's limit that an event uses.
 fn commands_of(event: &FromNet) -> usize {
     match event {
-        FromNet::Request { request: Request::Writes(operations), .. }
-        | FromNet::Forwarded { request: Request::Writes(operations), .. } => operations.len(),
+        FromNet::Request { request, .. } | FromNet::Forwarded { request, .. } => commands_in(request),
+        _ => 1,
+    }
+}
+
+/// Each write of a list and each part of a transaction counts as one request. A scan counts as many.
+fn commands_in(request: &Request) -> usize {
+    match request {
+        Request::Writes(operations) => operations.len(),
+        Request::Transaction(transaction) => transaction.parts().max(1),
+        Request::Once { write, .. } => commands_in(write),
+        read if read.scans() => TURN_REQUESTS_MAX / TURN_SCANS_MAX,
         _ => 1,
     }
 }

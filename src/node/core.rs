@@ -123,7 +123,7 @@ impl OpenedCore {
             served,
         };
         let snapshotting = Snapshotting::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
-        let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max);
+        let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
         let consensus = Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now).keeping_nothing(keeps_nothing);
         let consensus = ConsensusLoop {
             consensus: consensus.measured(stages.clone()),

@@ -97,5 +97,5 @@ pub use crate::disk::{Disk, MemoryDisk};
 pub use crate::net::NetLimits;
 pub use embedded::{EmbeddedClient, EmbeddedCluster, EmbeddedError, EmbeddedSettings, Storage};
 pub use end::End;
-pub use settings::{Leases, MoreSettings, Settings, Tuning};
+pub use settings::{HistoryBudget, Leases, MoreSettings, Settings, Tuning};
 pub use start::{Node, NodeError, Stopper};

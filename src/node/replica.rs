@@ -11,6 +11,8 @@
 //! |---|---|
 //! | `requests` | where each request goes |
 //! | `writes` | a write's way into the log, and its answer |
+//! | `commands` | when transactions and sessions may enter the log |
+//! | `trimming` | how much history stays |
 //! | `holding` | requests across a change of the leader |
 //! | `handover` | how this node hands over the lead |
 //! | `reads` | a read's confirmation, and its answer |
@@ -27,6 +29,7 @@
 
 mod budget;
 mod cluster_clock;
+mod commands;
 mod freeze;
 mod handover;
 mod holding;
@@ -39,6 +42,7 @@ mod reads;
 mod requests;
 mod snapshots;
 mod status;
+mod trimming;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -65,7 +69,7 @@ use super::reply;
 use super::snapshotting::FrozenState;
 use super::waiting::{Expired, Waiter, Waiting};
 use budget::Budget;
-pub use budget::{MemoryUse, size_after};
+pub use budget::MemoryUse;
 use cluster_clock::ClusterClock;
 use handover::{PendingTransfer, Stopping};
 use levels::Levels;
@@ -73,6 +77,7 @@ use members::PendingChange;
 use node_requests::NodeRequests;
 use peers::PeerLink;
 use snapshots::SnapshotRequests;
+use trimming::Trimming;
 
 #[derive(Debug)]
 pub struct ReplicaConfig {
@@ -158,7 +163,10 @@ pub struct Replica {
     /// Clients that wait for changes of the members.
     changes: Vec<PendingChange>,
     levels: Levels,
+    /// Since when the admitted writes wait until this leader knows the feature level.
+    level_awaited_since: Option<Moment>,
     budget: Budget,
+    trimming: Trimming,
     /// The node ids under which two processes run, each with the time and text of the last report. The net thread
     /// repeats a report while both processes are alive.
     rivals: BTreeMap<NodeId, (Moment, String)>,
@@ -210,7 +218,9 @@ impl Replica {
             known: KnownMembers::default(),
             changes: Vec::new(),
             levels: Levels::new(config.level),
+            level_awaited_since: None,
             budget: Budget::default(),
+            trimming: Trimming::default(),
             rivals: BTreeMap::new(),
             own_address: own,
             scrub: ScrubStatus::default(),
@@ -243,6 +253,7 @@ impl Replica {
         self.announce_members(effects);
         self.hold_stale(now, effects);
         self.maybe_release(now, effects);
+        self.retry_trim(now, effects);
         self.propose_writes(now, effects);
         self.ask_majority_for_reads(now, effects);
         self.ask_leader_for_reads(now, effects);
@@ -424,6 +435,7 @@ impl Replica {
         self.maybe_raise_level(now, effects);
         self.tend_members(now, effects);
         self.update_budget(now);
+        self.maybe_trim(now, effects);
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
         self.tend_held(now, effects);
         self.tend_transfers(now, effects);

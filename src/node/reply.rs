@@ -2,11 +2,15 @@
 //!
 //! Every accepted request gets exactly one answer. Pure; runs on the consensus thread.
 
-use crate::api::{ErrorCode, Leader, Outcome, Reply, Written};
-use crate::base::{Moment, NodeId, Shortage, Space, Step};
+use crate::api::{Error, ErrorCode, Leader, Outcome, Reply, Written};
+use crate::base::limits::{
+    NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
+};
+use crate::base::{Moment, NodeId, Revision, SessionId, Shortage, Space, Step, mebibytes};
 use crate::guard::{Guard, holds};
-use crate::kv::CommandResult;
+use crate::kv::{Barred, CommandResult, TransactionError};
 use crate::net::ToNet;
+use crate::wire::{Quotes, key_text};
 
 use super::waiting::{ConfirmedBy, Share, Waiter};
 
@@ -20,17 +24,85 @@ pub fn answer(waiter: Waiter, reply: Reply, net: &mut Vec<ToNet>) {
     });
 }
 
-/// Builds the answer to a write request from the results of its commands.
-pub fn of_write(share: Share, results: &[CommandResult]) -> Outcome {
-    let revision = results.last().expect("a request has at least one command").revision;
-    let mut written = results.iter().flat_map(|result| &result.results).copied();
-    match share {
-        Share::List { .. } => Outcome::Writes { revision, written: written.collect() },
-        Share::One => match written.next() {
-            Some(Written::Deleted { existed }) => Outcome::Deleted { revision, existed },
-            Some(Written::Put) | None => Outcome::Put { revision },
-        },
+/// Builds the answer to a write request from the results of its commands, which it takes off `results`.
+pub fn of_write(share: Share, mut results: impl Iterator<Item = CommandResult>) -> Result<Outcome, Error> {
+    let Share::List { length } = share else { return of_command(results.next().expect("a request has a command")) };
+    let (mut revision, mut written) = (Revision::ZERO, Vec::with_capacity(length));
+    for result in results.take(length) {
+        if let CommandResult::Written { revision: last, written: one } = result {
+            revision = last;
+            written.extend(one);
+        }
     }
+    Ok(Outcome::Writes { revision, written })
+}
+
+fn of_command(result: CommandResult) -> Result<Outcome, Error> {
+    match result {
+        CommandResult::Written { revision, written } => Ok(match written.first() {
+            Some(&Written::Deleted { existed }) => Outcome::Deleted { revision, existed },
+            Some(Written::Put) | None => Outcome::Put { revision },
+        }),
+        CommandResult::List { revision, written } => Ok(Outcome::Writes { revision, written }),
+        CommandResult::Transaction(result) => Ok(Outcome::Transaction(result)),
+        CommandResult::Session { revision, id } => Ok(Outcome::Session { revision, id }),
+        CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
+        CommandResult::Barred { session, number, why } => Err(of_barred(session, number, why)),
+    }
+}
+
+fn of_refusal(refusal: &TransactionError) -> Error {
+    let (code, what, way_out) = match refusal {
+        TransactionError::NotANumber { key, value_start } => {
+            let (key, value) = (key_text(key, Quotes::IfNeeded), key_text(value_start, Quotes::Always));
+            let more = if value_start.len() > NUMBER_BYTES_MAX { "..." } else { "" };
+            let what = format!("the key {key} has the value {value}{more}, which is no whole number of 64 bits");
+            (ErrorCode::NotANumber, what, "store a number there, or delete the key")
+        }
+        TransactionError::Overflow { key, number, amount } => {
+            let (key, least, most) = (key_text(key, Quotes::IfNeeded), i64::MIN, i64::MAX);
+            let what =
+                format!("the key {key} has the value {number}, and adding {amount} leaves the range {least} to {most}");
+            (ErrorCode::Overflow, what, "add less, or reset the counter")
+        }
+        TransactionError::TooManyKeys => {
+            let what = format!("the command would touch more than {TRANSACTION_KEYS_MAX} keys, which is the limit");
+            (ErrorCode::TooManyKeys, what, "use several smaller ranges")
+        }
+        TransactionError::ReadsTooMuch => {
+            let what = format!(
+                "the transaction would read more than {TRANSACTION_ANSWER_BYTES_MAX} bytes, which is the limit"
+            );
+            (ErrorCode::ResultTooLarge, what, "read the keys outside the transaction, at one revision")
+        }
+        TransactionError::ReplacesTooMuch => {
+            let limit = mebibytes(TRANSACTION_REPLACED_BYTES_MAX as u64);
+            let what = format!("the command would replace or delete more than {limit} of values, which is the limit");
+            (ErrorCode::TransactionTooLarge, what, "change fewer keys at once")
+        }
+    };
+    Error::new(code, format!("{what}; nothing was changed; {way_out}"))
+}
+
+fn of_barred(session: SessionId, number: u64, why: Barred) -> Error {
+    const UNCERTAIN: &str = "nothing was done now, but an earlier copy of the write may have been applied";
+    let (code, message) = match why {
+        Barred::UnknownSession => (
+            ErrorCode::SessionExpired,
+            format!("session {session} is unknown or has expired; {UNCERTAIN}; open a new session"),
+        ),
+        Barred::Forgotten => (
+            ErrorCode::SessionExpired,
+            format!(
+                "session {session} keeps no result for number {number} any more; {UNCERTAIN}; new writes need higher numbers"
+            ),
+        ),
+        Barred::NumberTaken => (
+            ErrorCode::BadArguments,
+            format!("session {session} has used number {number} for another write; nothing was done; use a new number"),
+        ),
+    };
+    Error::new(code, message)
 }
 
 /// A write reached its time limit.

@@ -45,13 +45,14 @@ pub fn settings_of_network(settings: &Settings, net: &NetLimits) -> Vec<Fact> {
 }
 
 fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
-    let MoreSettings { snapshot_log_bytes_min, data_bytes_max, memory_bytes_max, join } = more;
+    let MoreSettings { snapshot_log_bytes_min, data_bytes_max, memory_bytes_max, join, history } = more;
     let shown = |bytes: &Option<u64>| bytes.map_or("none".to_string(), mebibytes);
     vec![
         fact("tuning", format!("{tuning:?}")),
         fact("log between two snapshots", shown(snapshot_log_bytes_min)),
         fact("budget for the data", shown(data_bytes_max)),
         fact("budget for the memory", shown(memory_bytes_max)),
+        fact("budget for the history", format!("{}, {} s", mebibytes(history.bytes_max), history.age_max.as_secs())),
         fact("joins the cluster at", if join.is_empty() { "none".to_string() } else { join.join(", ") }),
     ]
 }

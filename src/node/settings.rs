@@ -86,6 +86,24 @@ pub struct MoreSettings {
     /// Addresses of a running cluster that is to take in this node, if its data directory belongs to no cluster yet. The node
     /// then forms no cluster with the peers in its [`Settings`]. Empty: it does. Has no effect in an embedded cluster.
     pub join: Vec<String>,
+    /// How much history the cluster keeps while this node leads.
+    pub history: HistoryBudget,
+}
+
+/// Past revisions stay readable as long as both limits allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryBudget {
+    /// The memory for past versions of keys on each node. [`bounds::HISTORY_DATA_PERCENT`] limits it, too.
+    pub bytes_max: u64,
+    /// The time for which a version stays after it was replaced or deleted.
+    pub age_max: Duration,
+}
+
+impl Default for HistoryBudget {
+    fn default() -> HistoryBudget {
+        HistoryBudget { bytes_max: bounds::HISTORY_BYTES, age_max: bounds::HISTORY_AGE }
+    }
 }
 
 impl Default for MoreSettings {
@@ -95,6 +113,7 @@ impl Default for MoreSettings {
             data_bytes_max: None,
             memory_bytes_max: None,
             join: Vec::new(),
+            history: HistoryBudget::default(),
         }
     }
 }

@@ -6,6 +6,7 @@ mod members;
 mod problems;
 mod snapshot_requests;
 mod snapshots;
+mod transactions;
 
 use std::time::Duration;
 

@@ -104,6 +104,13 @@ impl Raft {
             && self.log.get(self.delivery.delivered.next()).is_some()
     }
 
+    /// The driver had no time for the entries after `applied`, and has dropped them. Later steps hand them out again. The
+    /// driver must not call this while [`Outputs::adopted`] is set.
+    pub fn take_back(&mut self, applied: LogIndex) {
+        assert!(applied <= self.delivery.delivered, "only entries that were handed out come back");
+        self.delivery.delivered = applied;
+    }
+
     /// Whether the state machine has a state that the next entry can change.
     fn may_apply(&self) -> bool {
         !self.lacks_state() && !self.pauses_for_right_state()

@@ -23,7 +23,7 @@
 //!     if out.adopted         { kv.drop_state() }           // see duty 9
 //!     answer(out.proposed, out.reads_ready, out.reads_failed, out.truncated_from);
 //! }
-//! the wal, first in, first out:   write, fdatasync, THEN send p.messages, THEN DiskEvent::Persisted { p.seq }
+//! the wal, first in, first out:   write, fdatasync, THEN send Persist::promises(batch), THEN DiskEvent::Persisted
 //! ```
 //!
 //! The driver's duties:
@@ -31,12 +31,14 @@
 //!    ones are durable. These messages promise durability: append acknowledgements, votes, and vote *requests*. A
 //!    persist without entries and hard state only delays its messages.
 //! 2. `Persisted { seq }` acknowledges `seq` and all earlier persists. It names no log index, because a later persist
-//!    can overwrite an index while the fsync of the old entry is in flight.
+//!    can overwrite an index while the fsync of the old entry is in flight. It may wait for the next input while
+//!    [`super::Raft::awaits_disk`] is false.
 //! 3. The first entry of a persist may have an index that is already on disk. It then replaces the log from that index
 //!    on. Apply `cut_from` before the entries of the same persist: the disk no longer has to restore lost entries from
 //!    there on.
 //! 4. Apply `committed` in order; it has no gaps. An entry can be committed before the local fsync, because a majority
-//!    of the disks holds it.
+//!    of the disks holds it. A follower may defer them. [`super::Raft::take_back`] returns entries for which a turn has
+//!    no time.
 //! 5. The network may lose or repeat messages. `LinkDown` speeds up recovery after a loss, but is optional.
 //! 6. `now` never goes back. Sample it after you take the input from its queue, and before any output of the step
 //!    leaves. Promises and leases count from `now` (see `lease.rs`).

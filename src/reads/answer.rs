@@ -1,9 +1,9 @@
 //! Builds the answer to a read from the state at one revision. Pure. Consensus calls it, and so do the threads that
 //! read by lease.
 
-use crate::api::{Error, ErrorCode, Found, Leader, Outcome, Reply, Request};
-use crate::base::Record;
+use crate::api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan};
 use crate::base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, SHORT_READ_KEYS_MAX};
+use crate::base::{Record, Revision};
 use crate::kv;
 
 /// Room in a frame for everything except the keys of a listing.
@@ -13,70 +13,64 @@ const FRAME_SLACK_BYTES: usize = 4 * 1024;
 /// only do short reads.
 pub fn is_short(request: &Request) -> bool {
     match request {
-        Request::Get { .. } => true,
-        Request::List { limit, .. } => (1..=SHORT_READ_KEYS_MAX).contains(limit),
-        Request::Write(_)
-        | Request::Writes(_)
-        | Request::Status
-        | Request::Scrub
-        | Request::Latency
-        | Request::Snapshot { .. }
-        | Request::Image { .. }
-        | Request::ImageChunk { .. }
-        | Request::Storage
-        | Request::Report
-        | Request::ChangeMembers { .. }
-        | Request::Members
-        | Request::Transfer { .. } => false,
+        Request::Get { .. } | Request::GetAt { .. } | Request::Scan { .. } => true,
+        Request::List { limit, revision, .. } => (1..=SHORT_READ_KEYS_MAX).contains(limit) && revision.is_none(),
+        _ => false,
     }
 }
 
 pub fn answer(view: kv::View<'_>, request: &Request, leader: Option<Leader>) -> Reply {
-    let result = match request {
-        Request::Get { key, revision } => view.get_at(key, *revision).map(|found| Outcome::Value {
-            revision: revision.unwrap_or(view.revision()),
-            found: found.map(self::found),
-        }),
-        Request::List { prefix, after, limit, revision } => {
-            let bytes_max = FRAME_BYTES_MAX - FRAME_SLACK_BYTES;
-            let keys_max = if *limit == 0 { RESULT_KEYS_MAX } else { (*limit).min(RESULT_KEYS_MAX) };
-            match view.list_at(prefix, after.as_deref(), keys_max, bytes_max, *revision) {
-                Ok(page) if page.more && *limit == 0 => return too_large(leader),
-                Ok(page) => Ok(Outcome::Keys { revision: page.revision, keys: page.keys, more: page.more }),
-                Err(error) => Err(error),
-            }
-        }
-        Request::Write(_)
-        | Request::Writes(_)
-        | Request::Status
-        | Request::Scrub
-        | Request::Latency
-        | Request::Snapshot { .. }
-        | Request::Image { .. }
-        | Request::ImageChunk { .. }
-        | Request::Storage
-        | Request::Report
-        | Request::ChangeMembers { .. }
-        | Request::Members
-        | Request::Transfer { .. } => {
-            unreachable!("writes go through the log, and the other requests read no key")
-        }
-    };
-    Reply { result: result.map_err(revision_error), leader }
+    Reply { result: read(view, request), leader }
 }
 
-pub fn found(record: &Record) -> Found {
-    Found {
-        value: record.clone().into(),
-        create_revision: record.create_revision(),
-        mod_revision: record.mod_revision(),
-        version: record.version(),
+fn read(view: kv::View<'_>, request: &Request) -> Result<Outcome, Error> {
+    match request {
+        Request::Get { key, revision } => get(view, key, *revision),
+        Request::GetAt { key, revision } => {
+            view.check_revision(*revision).map_err(revision_error)?;
+            get(view, key, Some(*revision))
+        }
+        Request::Scan { scan, revision } => {
+            let revision = revision.unwrap_or(view.revision());
+            Ok(Outcome::Scanned { revision, page: Box::new(view.scan(scan, revision).map_err(revision_error)?) })
+        }
+        Request::List { prefix, after, limit, revision } => match revision.filter(|at| *at != view.revision()) {
+            None => list(view, prefix, after.as_deref(), *limit),
+            Some(at) => {
+                let range =
+                    after.iter().fold(KeyRange::prefix(prefix), |range, key| range.after(key, Order::Ascending));
+                list_past(view, &Scan::keys(range).limit(*limit as u64), at)
+            }
+        },
+        _ => unreachable!("writes go through the log, and the other requests read no key"),
     }
 }
 
-fn too_large(leader: Option<Leader>) -> Reply {
-    let message = format!("the listing exceeds the frame limit of {FRAME_BYTES_MAX} bytes; ask for pages with a limit");
-    Reply::refused(ErrorCode::ResultTooLarge, message, leader)
+fn get(view: kv::View<'_>, key: &[u8], at: Option<Revision>) -> Result<Outcome, Error> {
+    let found = view.get_at(key, at).map_err(revision_error)?.map(Record::found);
+    Ok(Outcome::Value { revision: at.unwrap_or(view.revision()), found })
+}
+
+fn list(view: kv::View<'_>, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Outcome, Error> {
+    let keys_max = if limit == 0 { RESULT_KEYS_MAX } else { limit.min(RESULT_KEYS_MAX) };
+    let kv::Page { revision, keys, more } = view.list(prefix, after, keys_max, FRAME_BYTES_MAX - FRAME_SLACK_BYTES);
+    if more && limit == 0 {
+        let message =
+            format!("the listing exceeds the frame limit of {FRAME_BYTES_MAX} bytes; ask for pages with a limit");
+        return Err(Error::new(ErrorCode::ResultTooLarge, message));
+    }
+    Ok(Outcome::Keys { revision, keys, more })
+}
+
+/// The client of a listing continues after the last key. So, unlike a scan, a listing can't have an empty page.
+fn list_past(view: kv::View<'_>, scan: &Scan, revision: Revision) -> Result<Outcome, Error> {
+    let page = view.scan(scan, revision).map_err(revision_error)?;
+    let more = page.next.is_some();
+    if more && (scan.limit == 0 || page.count == 0) {
+        let message = format!("one answer can't cover the keys of the past revision {revision}; ask with a scan");
+        return Err(Error::new(ErrorCode::ResultTooLarge, message));
+    }
+    Ok(Outcome::Keys { revision, keys: page.pairs.into_iter().map(|(key, _)| key).collect(), more })
 }
 
 fn revision_error(error: kv::RevisionError) -> Error {

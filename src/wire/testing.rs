@@ -7,13 +7,14 @@ use bytes::{Bytes, BytesMut};
 
 use super::{Hello, HelloReply, Identity, PeerFrame};
 use crate::api::{
-    Error, ErrorCode, Found, IfNotLeading, ImageChunk, Latency, Leader, MemberChange, MemberList, MemberRole,
-    MemberStatus, Outcome, PeerStatus, Percentiles, ReadBy, Reply, Report, Request, ScrubStatus, StageLatency, Status,
-    StoredData, StoredSnapshot, TakenBackup, Written,
+    Action, ActionResult, Comparison, Condition, Error, ErrorCode, Expected, Found, IfNotLeading, ImageChunk, KeyRange,
+    Latency, Leader, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, PeerStatus, Percentiles, ReadBy,
+    Reply, Report, Request, Scan, ScanPage, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
+    Transaction, TransactionResult, Unmet, WriteId, Written,
 };
 use crate::base::{
-    ClusterId, Command, Entry, EntryKind, Envelope, InstanceId, LogIndex, NodeId, Operation, Random, Revision, Role,
-    Space, Stage, Term,
+    ClusterId, Command, CommandKind, Entry, EntryKind, Envelope, InstanceId, LogIndex, NodeId, Operation, Random,
+    Revision, Role, SessionId, Space, Stage, Term,
 };
 use crate::raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
 
@@ -92,7 +93,12 @@ pub fn operation(random: &mut Random) -> Operation {
 }
 
 pub fn request(random: &mut Random) -> Request {
-    match random.below(16) {
+    match random.below(21) {
+        16 => Request::GetAt { key: bytes(random, 1), revision: revision(random) },
+        17 => Request::Scan { scan: Box::new(scan(random)), revision: maybe(random, revision) },
+        18 => transaction(random).into(),
+        19 => Request::OpenSession,
+        20 => once(random),
         0 | 1 => Request::Write(operation(random)),
         9 => Request::Image { prefix: bytes(random, 0) },
         10 => Request::ImageChunk { image: random.next(), chunk: random.next() as u32 },
@@ -143,7 +149,7 @@ pub fn reply(random: &mut Random) -> Reply {
 
 fn outcome(random: &mut Random) -> Outcome {
     let at = revision(random);
-    match random.below(12) {
+    match random.below(15) {
         0 => Outcome::Put { revision: at },
         8 => Outcome::ImageChunk(Box::new(image_chunk(random))),
         9 => Outcome::Storage(Box::new(storage(random))),
@@ -151,15 +157,10 @@ fn outcome(random: &mut Random) -> Outcome {
         11 => Outcome::Members(Box::new(member_list(random))),
         6 => Outcome::Writes { revision: at, written: several(random, written) },
         1 => Outcome::Deleted { revision: at, existed: flag(random) },
-        2 => Outcome::Value {
-            revision: at,
-            found: maybe(random, |random| Found {
-                value: bytes(random, 0).into(),
-                create_revision: revision(random),
-                mod_revision: revision(random),
-                version: number(random),
-            }),
-        },
+        2 => Outcome::Value { revision: at, found: maybe(random, found) },
+        12 => Outcome::Scanned { revision: at, page: Box::new(page(random)) },
+        13 => Outcome::Transaction(Box::new(transaction_result(random))),
+        14 => Outcome::Session { revision: at, id: SessionId(number(random)) },
         3 => Outcome::Keys { revision: at, keys: several(random, |random| bytes(random, 1)), more: flag(random) },
         4 => Outcome::Latency(Box::new(latency(random))),
         7 => Outcome::Snapshot {
@@ -419,14 +420,96 @@ fn entry(random: &mut Random) -> Entry {
 }
 
 pub fn envelope(random: &mut Random) -> Envelope {
-    let command = |random: &mut Random| Command {
-        group: random.next(),
-        session: number(random),
-        sequence: number(random),
-        principal: bytes(random, 0),
-        auth_revision: number(random),
-        operations: (0..1 + random.below(3)).map(|_| operation(random)).collect(),
+    let commands = several(random, command);
+    let version = commands.iter().map(Command::version).max().unwrap_or(1);
+    Envelope { version, cluster_time_ms: random.next(), commands }
+}
+
+fn command(random: &mut Random) -> Command {
+    let operations = (0..1 + random.below(3)).map(|_| operation(random)).collect();
+    let (kind, operations) = match random.below(16) {
+        0 => return CommandKind::OpenSession { after: SessionId(random.next() >> 2) }.into(),
+        1 => return CommandKind::Trim { oldest: revision(random) }.into(),
+        2..5 => (CommandKind::Transaction(transaction(random).into()), Default::default()),
+        5 => (CommandKind::List, operations),
+        _ => (CommandKind::Plain, operations),
     };
-    let cluster_time_ms = random.next();
-    Envelope { version: crate::base::limits::ENVELOPE_VERSION, cluster_time_ms, commands: several(random, command) }
+    let [session, sequence, confirmed, auth_revision] = [(); 4].map(|()| number(random));
+    let (group, principal) = (random.next(), bytes(random, 0));
+    Command { group, session, sequence, confirmed, kind, principal, auth_revision, operations }
+}
+
+// ---- transactions and scans --------------------------------------------------------------------------------
+
+fn range(random: &mut Random) -> KeyRange {
+    KeyRange { start: bytes(random, 0), end: maybe(random, |random| bytes(random, 0)) }
+}
+
+fn scan(random: &mut Random) -> Scan {
+    let scan = [Scan::pairs, Scan::keys, Scan::count][random.below(3) as usize](range(random)).limit(number(random));
+    if flag(random) { scan.descending() } else { scan }
+}
+
+pub fn transaction(random: &mut Random) -> Transaction {
+    let condition = |random: &mut Random| {
+        let how =
+            [Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater][random.below(4) as usize];
+        let expected = match random.below(6) {
+            0 => Expected::Exists,
+            1 => Expected::Absent,
+            2 => Expected::Value(how, bytes(random, 0)),
+            3 => Expected::Version(how, number(random)),
+            4 => Expected::Revision(how, revision(random)),
+            _ => Expected::Created(how, revision(random)),
+        };
+        Condition::new(bytes(random, 1), expected)
+    };
+    let action = |random: &mut Random| match random.below(8) {
+        0 => Action::add(bytes(random, 1), random.next().cast_signed() >> random.below(64)),
+        1 => Action::DeleteRange(range(random)),
+        2 => Action::get(bytes(random, 1)),
+        3 => Action::Scan(scan(random)),
+        _ => operation(random).into(),
+    };
+    let mut made = Transaction::new();
+    (made.conditions, made.then, made.otherwise) =
+        (several(random, condition), several(random, action), several(random, action));
+    made
+}
+
+fn once(random: &mut Random) -> Request {
+    let write = match random.below(3) {
+        0 => Request::Write(operation(random)),
+        1 => Request::Writes(vec![operation(random), operation(random)]),
+        _ => transaction(random).into(),
+    };
+    let (session, number) = (SessionId(number(random).max(1)), number(random).max(1));
+    Request::Once { id: WriteId { session, number, confirmed: random.below(number) }, write: Box::new(write) }
+}
+
+fn found(random: &mut Random) -> Found {
+    let (create_revision, mod_revision) = (revision(random), revision(random));
+    Found { value: bytes(random, 0).into(), create_revision, mod_revision, version: number(random) }
+}
+
+fn page(random: &mut Random) -> ScanPage {
+    let pairs = several(random, |random| (bytes(random, 1), found(random)));
+    let next = maybe(random, |random| bytes(random, 1));
+    ScanPage { content: scan(random).content, pairs, count: number(random), next }
+}
+
+fn transaction_result(random: &mut Random) -> TransactionResult {
+    let unmet = |random: &mut Random| {
+        let [condition, value_bytes] = [(); 2].map(|()| random.below(5000) as usize);
+        Unmet { condition, found: maybe(random, found), value_bytes }
+    };
+    let result = |random: &mut Random| match random.below(6) {
+        0 => ActionResult::Put,
+        1 => ActionResult::Deleted { existed: flag(random) },
+        2 => ActionResult::Number(random.next().cast_signed()),
+        3 => ActionResult::DeletedRange { count: number(random) },
+        4 => ActionResult::Value(maybe(random, found)),
+        _ => ActionResult::Scanned(page(random)),
+    };
+    TransactionResult { revision: revision(random), unmet: maybe(random, unmet), results: several(random, result) }
 }

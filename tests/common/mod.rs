@@ -2,6 +2,7 @@
 //! The module `embedded` starts nodes inside the test's process.
 #![allow(dead_code)] // each test file uses its own part of this
 
+pub mod commands;
 pub mod embedded;
 pub mod golden;
 pub mod small_file_system;

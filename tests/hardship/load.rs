@@ -268,7 +268,14 @@ fn check_logs(cluster: &mut Processes, history: &History) {
         assert!(log == &logs[0], "nodes 1 and {node} hold different logs");
     }
     let mut puts: BTreeMap<&Bytes, usize> = BTreeMap::new();
-    for operation in logs[0].iter().flat_map(|command| &command.operations) {
+    // A write that its client has sent again is in the log twice. Only one copy may make a revision.
+    let mut store = raftkv::kv::Store::new();
+    let effective = logs[0].iter().filter(|command| {
+        let before = store.view().revision();
+        store.apply(command);
+        store.view().revision() > before
+    });
+    for operation in effective.flat_map(|command| &command.operations) {
         if let base::Operation::Put { value, .. } = operation {
             *puts.entry(value).or_default() += 1;
         }

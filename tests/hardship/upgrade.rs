@@ -6,7 +6,7 @@ use crate::common::Processes;
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The log line about the new feature level.
-const LEVEL: &str = "feature level 5";
+const LEVEL: &str = "feature level 6";
 
 /// The node runs the old program from its next start on.
 fn use_old_program(cluster: &mut Processes, node: usize) {
@@ -46,6 +46,11 @@ fn formats(cluster: &Processes) -> Vec<String> {
     (1..=3).map(format).collect()
 }
 
+/// Runs an empty transaction, which makes no revision. An old node that is asked passes the client on to a new one.
+fn transact(cluster: &Processes) -> Result<(), &'static str> {
+    cluster.client().transact(raftkv::api::Transaction::new()).map(drop).map_err(|error| error.code())
+}
+
 /// Upgrades all nodes. The first one goes back to the old version once. Returns the number of restarts.
 fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     let last = cluster.leader();
@@ -66,18 +71,20 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     assert_links_stay(cluster, progress);
     assert_eq!(formats(cluster), ["2", "2", "2"], "node {last} still runs the old version");
     assert!((1..=3).all(|node| !cluster.log(node).contains(LEVEL)), "the level has risen too early");
+    assert_eq!(transact(cluster), Err("upgrade_needed"));
 
     restart(cluster, last, new(last));
     (1..=3).for_each(|node| cluster.await_log(node, LEVEL, 1));
     assert_links_stay(cluster, progress);
-    assert_eq!(formats(cluster), ["3", "3", "3"]);
+    assert_eq!(formats(cluster), ["4", "4", "4"]);
+    assert_eq!(transact(cluster), Ok(()));
 
     // Now the old program refuses the directory, and names the version to use.
     assert_eq!(cluster.stop(first), Some(0));
     use_old_program(cluster, first);
     cluster.spawn(first);
     assert_eq!(cluster.end(first), Some(10), "{}", cluster.log(first));
-    let sentence = "format version 3 (use a raftkv whose --version shows data format 3)";
+    let sentence = "format version 4 (use a raftkv whose --version shows data format 4)";
     assert!(cluster.log(first).contains(sentence), "{}", cluster.log(first));
     cluster.run_old_program(first, None);
     cluster.spawn(first);

@@ -1,7 +1,7 @@
 //! SAFETY 55: a data directory gets its new format before the first entry that older versions can't read. Otherwise an
 //! older version would open the directory, and take that entry for damage.
 
-use raftkv::base::limits::{DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN};
+use raftkv::base::limits::{DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, PEER_PROTOCOL_LEVEL};
 use raftkv::base::{Entry, EntryKind, InstanceId, LogIndex, NodeId, Random};
 use raftkv::disk::{DataDir, MemoryDisk, OpenedLog, Space, WalError, Wanted};
 use raftkv::raft::Persist;
@@ -16,7 +16,8 @@ fn open_directory(disk: &MemoryDisk) -> (DataDir, OpenedLog) {
 }
 
 fn level(index: u64) -> Persist {
-    let entry = Entry { kind: EntryKind::Level, data: vec![0, 0, 0, 4].into(), ..entry(index, 1, 0) };
+    let entry =
+        Entry { kind: EntryKind::Level, data: PEER_PROTOCOL_LEVEL.to_be_bytes().to_vec().into(), ..entry(index, 1, 0) };
     persist(None, vec![entry])
 }
 
@@ -51,6 +52,18 @@ fn an_entry_with_a_level_is_never_on_disk_before_the_new_format() {
         if is_done {
             return assert!(off_at > 4, "the format was not written");
         }
+    }
+}
+
+/// Until the last member is upgraded, the others can go back to their earlier version.
+#[test]
+fn the_format_rises_only_as_far_as_the_level_needs_and_never_falls() {
+    let (data_dir, mut opened) = open_directory(&used_directory());
+    for (index, (announced, format)) in (2..).zip([(5, 3), (6, 4), (5, 4)]) {
+        let mut persist = level(index);
+        persist.entries[0].data = vec![0, 0, 0, announced].into();
+        opened.wal.persist(&[persist]).unwrap();
+        assert_eq!(data_dir.format(), format);
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 
-use raftkv::base::limits::{DATA_FORMAT_VERSION, RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
+use raftkv::base::limits::{RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
 use raftkv::base::{Command, InstanceId, NodeId, Operation, Record, Revision};
 use raftkv::disk::{
     DataDir, DiskOperation, ImageError, ImageHead, ImageReader, LoadedState, LoadingStep, MemoryDisk, OpenedLog,
@@ -122,7 +122,7 @@ fn a_restored_directory_is_that_of_a_new_cluster_with_the_same_records() {
     let (restored, data_dir, opened) = restored();
     assert_ne!(restored.cluster, CLUSTER, "the old nodes would talk to the new one");
     assert_eq!(data_dir.cluster_id(), Some(restored.cluster));
-    assert_eq!((data_dir.format(), data_dir.instance()), (DATA_FORMAT_VERSION, InstanceId(5)));
+    assert_eq!((data_dir.format(), data_dir.instance()), (3, InstanceId(5)), "the image has level 4");
     assert_eq!((opened.report.damaged, opened.report.warnings), (Vec::new(), Vec::new()));
 
     let recovered = &opened.recovered;
@@ -154,11 +154,12 @@ fn no_revision_of_the_old_cluster_means_anything_in_the_new_one() {
         assert_eq!(found.value(), record.value());
         for asked in [record.mod_revision(), old.view().revision(), Revision(first.0 - 1)] {
             let refused = store.view().get_at(record.key(), Some(asked));
-            assert_eq!(refused, Err(RevisionError::Compacted { asked }), "{record:?}");
+            assert_eq!(refused, Err(RevisionError::Compacted { asked, oldest: first }), "{record:?}");
         }
     }
     let operation = Operation::Delete { key: "absent".into() };
-    assert_eq!(store.apply(&Command::from(operation)).revision, first.next());
+    store.apply(&Command::from(operation));
+    assert_eq!(store.view().revision(), first.next());
 }
 
 /// It was the wrong backup, or the new cluster is lost, too. Its clients remember revisions, like those of the old one.

@@ -9,7 +9,7 @@ use super::super::Exit;
 use super::super::output::{self, bytes_json, emit, emit_part};
 use super::super::table::or_dash;
 use super::{InspectArgs, members_json, members_text};
-use crate::base::{EntryId, EntryKind, LogIndex, Members, Operation};
+use crate::base::{Command, CommandKind, EntryId, EntryKind, LogIndex, Members, Operation, decode_level};
 use crate::disk::{InspectedEntry, Inspection, OpenError, StoppedDir};
 use crate::wire;
 
@@ -63,9 +63,9 @@ fn entry_text(entry: &InspectedEntry<'_>, with_data: bool, out: &mut BytesMut) {
     let shown = match kind {
         EntryKind::Noop => return,
         EntryKind::Members => Members::decode(data).map(|members| members_text(&members)),
-        EntryKind::Level => level(data).map(|level| level.to_string()),
-        EntryKind::Commands => match operations(data) {
-            Ok(operations) => return operations.iter().for_each(|operation| write_operation(operation, out)),
+        EntryKind::Level => decode_level(data).map(|level| level.to_string()),
+        EntryKind::Commands => match commands(data) {
+            Ok(commands) => return commands.iter().for_each(|command| write_command(command, out)),
             Err(why) => Err(why),
         },
     };
@@ -86,13 +86,42 @@ fn write_operation(operation: &Operation, out: &mut BytesMut) {
     }
 }
 
-fn operations(data: &Bytes) -> Result<Vec<Operation>, String> {
-    let commands = wire::decode_envelope(data.clone())?.commands;
-    Ok(commands.into_iter().flat_map(|command| command.operations).collect())
+fn commands(data: &Bytes) -> Result<Vec<Command>, String> {
+    Ok(wire::decode_envelope(data.clone())?.commands)
 }
 
-fn level(data: &[u8]) -> Result<u32, String> {
-    data.try_into().map(u32::from_be_bytes).map_err(|_| format!("a level has 4 bytes, and not {}", data.len()))
+fn write_command(command: &Command, out: &mut BytesMut) {
+    command.operations.iter().for_each(|operation| write_operation(operation, out));
+    let mut write_line = |line: &str| out.extend_from_slice(format!("  {line}\n").as_bytes());
+    match &command.kind {
+        CommandKind::Plain | CommandKind::List => {}
+        CommandKind::Transaction(transaction) => {
+            write_line("TXN");
+            wire::describe_transaction(transaction).for_each(|line| write_line(&format!("  {line}")));
+            write_line("COMMIT");
+        }
+        CommandKind::OpenSession { .. } => write_line("SESSION"),
+        CommandKind::Trim { oldest } => write_line(&format!("(trim the history before revision {oldest})")),
+    }
+    if command.session != 0 {
+        write_line(&format!("(write {} of session {})", command.sequence, command.session));
+    }
+}
+
+/// One object for each operation, or for the command itself.
+fn command_json(command: &Command) -> Vec<Value> {
+    let mut objects = match &command.kind {
+        CommandKind::Plain | CommandKind::List => command.operations.iter().map(operation_json).collect(),
+        CommandKind::Transaction(transaction) => {
+            vec![json!({ "transaction": wire::describe_transaction(transaction).collect::<Value>() })]
+        }
+        CommandKind::OpenSession { .. } => vec![json!({ "open_session": true })],
+        CommandKind::Trim { oldest } => vec![json!({ "trim": oldest.0 })],
+    };
+    for object in objects.iter_mut().filter(|_| command.session != 0) {
+        object["once"] = json!(format!("{}:{}", command.session, command.sequence));
+    }
+    objects
 }
 
 fn entry_json(entry: &InspectedEntry<'_>, with_data: bool) -> Value {
@@ -108,9 +137,10 @@ fn entry_json(entry: &InspectedEntry<'_>, with_data: bool) -> Value {
         let shown = match kind {
             EntryKind::Noop => return object,
             EntryKind::Members => Members::decode(data).map(|members| ("members", members_json(&members))),
-            EntryKind::Level => level(data).map(|level| ("level", json!(level))),
-            EntryKind::Commands => operations(data)
-                .map(|operations| ("operations", operations.iter().map(operation_json).collect::<Value>())),
+            EntryKind::Level => decode_level(data).map(|level| ("level", json!(level))),
+            EntryKind::Commands => {
+                commands(data).map(|commands| ("operations", commands.iter().flat_map(command_json).collect::<Value>()))
+            }
         };
         let (name, value) = shown.unwrap_or_else(|why| ("unreadable", json!(why)));
         object[name] = value;

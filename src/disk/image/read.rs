@@ -73,6 +73,7 @@ impl<R: Read> ImageReader<R> {
         let damaged = |at, what: &str| Err(ImageError::Damaged { at, what: what.to_string() });
         match content {
             ChunkContent::Records => return Ok(true),
+            ChunkContent::Annex(_) => return damaged(at, "it has a chunk that only snapshots have"),
             ChunkContent::About(_) => return damaged(at, "it describes the state twice"),
             ChunkContent::End { records } if records != about.records => {
                 return damaged(at, "it has not as many records as its description says");

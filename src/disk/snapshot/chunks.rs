@@ -1,13 +1,15 @@
-//! Makes the chunks of a state, one after the other. A snapshot file and an image for a client have the same ones.
+//! Makes the chunks of a state, one after the other. A snapshot file and an image for a client have the same format.
 
 use std::ops::Bound;
 
 use bytes::Bytes;
 
 use super::super::sector::BLOCK_BYTES;
-use super::format::{CHUNK_HEADER_BYTES, ChunkKind, SnapshotAbout, put_record, record_bytes, seal_chunk};
+use super::format::{
+    CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, put_item, put_record, record_bytes, seal_chunk,
+};
 use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::kv::Frozen;
+use crate::kv::{AnnexCursor, Frozen};
 
 /// A state of which the next chunks are still to be made.
 #[derive(Debug)]
@@ -17,6 +19,7 @@ pub struct ChunkMaker {
     prefix: Bytes,
     /// The last key that is in a chunk.
     after: Option<Vec<u8>>,
+    annex: AnnexCursor,
     /// The number of chunks so far.
     chunks: u32,
     /// The number of records in them.
@@ -31,7 +34,15 @@ impl ChunkMaker {
 
     /// Only the records with this prefix get into the chunks. So the digest of the state is not that of the records.
     pub fn with_prefix(state: Frozen, prefix: Bytes) -> ChunkMaker {
-        ChunkMaker { state, prefix, after: None, chunks: 0, records: 0, is_complete: false }
+        ChunkMaker {
+            state,
+            prefix,
+            after: None,
+            annex: AnnexCursor::default(),
+            chunks: 0,
+            records: 0,
+            is_complete: false,
+        }
     }
 
     /// Makes the next chunk. `about` describes the state, and is the first chunk.
@@ -46,6 +57,8 @@ impl ChunkMaker {
         chunk.resize(CHUNK_HEADER_BYTES, 0);
         let kind = if self.put_records(&mut chunk) {
             ChunkKind::Records
+        } else if self.put_items(&mut chunk) {
+            ChunkKind::Annex
         } else {
             chunk.extend_from_slice(&self.records.to_be_bytes());
             self.is_complete = true;
@@ -72,6 +85,19 @@ impl ChunkMaker {
         let has_some = after.is_some();
         self.after = after.or(self.after.take());
         has_some
+    }
+
+    /// Appends the next items of the annex. Returns false if there are none.
+    fn put_items(&mut self, chunk: &mut Vec<u8>) -> bool {
+        self.state.annex_items(&mut self.annex, |item| {
+            let is_first = chunk.len() == CHUNK_HEADER_BYTES;
+            let fits = is_first || chunk.len() + ITEM_HEADER_BYTES + item.len() <= SNAPSHOT_CHUNK_BYTES;
+            if fits {
+                put_item(chunk, item);
+            }
+            fits
+        });
+        chunk.len() > CHUNK_HEADER_BYTES
     }
 
     /// The last chunk was made.

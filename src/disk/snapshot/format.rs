@@ -24,6 +24,8 @@
 //!   | digest u64 | records u64 | index of the members u64 | members, as in a Members entry |
 //! kind 2, records in ascending order of their keys:
 //!   | key length u16 | value length u32 | create revision u64 | mod revision u64 | version u64 | key | value | ...
+//! kind 4, after the records, from format 4 on: the history and the sessions (`kv/annex.rs`). An image has none:
+//!   | length u32 | item | ...
 //! kind 3, the last chunk: | records u64 |
 //! ```
 //!
@@ -43,7 +45,7 @@ use super::super::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
 use crate::base::limits::{KEY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::base::{EntryId, LogIndex, Members, RecordParts, Revision, Term};
 use crate::guard::{Guard, holds};
-use crate::kv::Frozen;
+use crate::kv::{BadRecord, Frozen};
 
 /// The places of the two copies of the head.
 pub(super) const HEAD_OFFSETS: [u64; 2] = [0, BLOCK_BYTES];
@@ -51,6 +53,7 @@ pub(super) const HEAD_OFFSETS: [u64; 2] = [0, BLOCK_BYTES];
 pub(super) const HEAD_BYTES: u64 = 2 * BLOCK_BYTES;
 pub(in super::super) const CHUNK_HEADER_BYTES: usize = 16;
 const RECORD_HEADER_BYTES: usize = 30;
+pub(super) const ITEM_HEADER_BYTES: usize = 4;
 
 const MAGIC: &[u8; 8] = b"raftkvSS";
 const VERSION: u32 = 1;
@@ -135,11 +138,14 @@ pub(super) enum ChunkKind {
     About = 1,
     Records = 2,
     End = 3,
+    Annex = 4,
 }
 
 impl ChunkKind {
     fn from_number(number: u32) -> Option<ChunkKind> {
-        [ChunkKind::About, ChunkKind::Records, ChunkKind::End].into_iter().find(|kind| *kind as u32 == number)
+        [ChunkKind::About, ChunkKind::Records, ChunkKind::End, ChunkKind::Annex]
+            .into_iter()
+            .find(|kind| *kind as u32 == number)
     }
 }
 
@@ -197,8 +203,30 @@ pub enum ChunkContent {
     About(SnapshotAbout),
     /// The reader has passed on the records already.
     Records,
+    /// Items of the history and the sessions.
+    Annex(AnnexItems),
     /// The last chunk says how many records all chunks before it have.
     End { records: u64 },
+}
+
+/// The payload of a chunk of the annex.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AnnexItems(Vec<u8>);
+
+impl AnnexItems {
+    pub(super) fn try_for_each(&self, mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>) -> Result<(), BadRecord> {
+        let mut rest = &self.0[..];
+        while !rest.is_empty() {
+            let length = rest.split_off(..ITEM_HEADER_BYTES).map(|header| be_u32(header, 0) as usize);
+            take(length.and_then(|length| rest.split_off(..length)).ok_or(BadRecord::Annex)?)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn put_item(out: &mut Vec<u8>, item: &[u8]) {
+    out.extend_from_slice(&u32::try_from(item.len()).expect("an item is bounded").to_be_bytes());
+    out.extend_from_slice(item);
 }
 
 /// Checks and reads chunk `number`. Calls `on_record` for each record in it, whose error says what is wrong with the record.
@@ -220,6 +248,7 @@ pub(in super::super) fn read_chunk(
             }
             Ok(ChunkContent::Records)
         }
+        ChunkKind::Annex => Ok(ChunkContent::Annex(AnnexItems(payload.to_vec()))),
         ChunkKind::End => match <[u8; 8]>::try_from(payload) {
             Ok(records) => Ok(ChunkContent::End { records: u64::from_be_bytes(records) }),
             Err(_) => damaged("its last chunk has a wrong length"),

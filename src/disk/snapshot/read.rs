@@ -168,9 +168,15 @@ impl Check {
         let read = self.reader.next(|record| {
             digest.add(record);
             Ok(())
-        });
+        })?;
+        // The chunk is sound, so a malformed item was already wrong in memory.
+        if let ChunkContent::Annex(items) = &read
+            && items.try_for_each(|item| digest.add_item(item)).is_err()
+        {
+            return Ok(Some(false));
+        }
         let is_sound = || self.digest.at(self.about.revision) == self.about.digest;
-        Ok(matches!(read?, ChunkContent::End { .. }).then(is_sound))
+        Ok(matches!(read, ChunkContent::End { .. }).then(is_sound))
     }
 }
 
@@ -186,7 +192,9 @@ impl Loading {
     pub(super) fn begin(disk: &dyn Disk, name: String, last: EntryId) -> Result<Loading, OpenError> {
         let mut reader = ChunkReader::open(disk, name)?;
         let about = read_about(&mut reader, last)?;
-        let builder = StoreBuilder::new(about.revision).readable_from(about.readable_from);
+        let builder = StoreBuilder::new(about.revision)
+            .readable_from(about.readable_from)
+            .level_and_time(about.level, about.cluster_time_ms);
         Ok(Loading { reader, about, builder })
     }
 
@@ -198,8 +206,12 @@ impl Loading {
     /// Reads the next chunk. Returns the state after the last one.
     pub fn step(mut self) -> Result<LoadingStep, OpenError> {
         let builder = &mut self.builder;
-        let read = self.reader.next(|record| builder.push(record).map_err(|error| error.to_string()));
-        if !matches!(read?, ChunkContent::End { .. }) {
+        let read = self.reader.next(|record| builder.push(record).map_err(|error| error.to_string()))?;
+        if let ChunkContent::Annex(items) = &read {
+            let pushed = items.try_for_each(|item| builder.push_item(item));
+            pushed.map_err(|error| Damage::new(&self.reader.name, error.to_string()))?;
+        }
+        if !matches!(read, ChunkContent::End { .. }) {
             return Ok(LoadingStep::More(self));
         }
         let Loading { reader, about, builder } = self;

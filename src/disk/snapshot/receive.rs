@@ -12,7 +12,7 @@ use super::super::error::OpenError;
 use super::super::sector::AlignedBuffer;
 use super::super::segment::overwrite;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
-use super::read::{Check, ChunkReader, WRONG_DIGEST};
+use super::read::{Check, ChunkReader, WRONG_DIGEST, read_about};
 use super::{SNAPSHOT_DIR, Snapshot, create_folder, snapshot_name, write_head};
 use crate::base::{EntryId, LogIndex};
 use crate::raft::SnapshotPart;
@@ -132,6 +132,12 @@ impl Drop for Incoming {
             let _ = self.disk.remove(&received_name(self.last.index));
         }
     }
+}
+
+/// The feature level of the received snapshot that ends with `last`. `None`: the file can't be read.
+pub(in super::super) fn received_level(disk: &dyn Disk, last: EntryId) -> Option<u32> {
+    let mut reader = ChunkReader::open(disk, received_name(last.index)).ok()?;
+    read_about(&mut reader, last).ok().map(|about| about.level)
 }
 
 /// Makes the received snapshot this node's own, durably.

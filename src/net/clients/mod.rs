@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use bytes::BytesMut;
 
 use crate::api::{Reply, Request};
-use crate::base::limits::{COUNTED_AT_ONCE_BYTES, TURN_READ_COST_BYTES};
+use crate::base::limits::{COUNTED_AT_ONCE_BYTES, TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX};
 use crate::base::{CloseReason, Moment, Step};
 use crate::guard::{Guard, holds};
 use crate::net::clients::request_queue::Asked;
@@ -178,7 +178,10 @@ impl Net {
                 let now = if !holds(Guard::ClockAfterRequest) { self.clock_at_turn } else { (self.clock)() };
                 if let Some(reply) = self.served.confirm(value, now) {
                     self.admission.give_back(1);
-                    self.spent_bytes += TURN_READ_COST_BYTES;
+                    self.spent_bytes += match request {
+                        Request::Scan { .. } => TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX,
+                        _ => TURN_READ_COST_BYTES,
+                    };
                     session.on_reply(sequence, reply, &self.admission);
                     answered = true;
                     continue;

@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::api::{ErrorCode, IfNotLeading, Reply, Request};
+use crate::api::{ErrorCode, IfNotLeading, Reply, Request, Transaction};
 use crate::base::Step;
-use crate::base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, VALUE_BYTES_MAX};
+use crate::base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, TRANSACTION_ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::guard::{Guard, holds};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
@@ -212,7 +212,7 @@ impl RequestQueue {
         let answers = self.output.len() < self.limits.encoded_bytes_target && self.slots.front().is_some_and(ready);
         let may_go = |slot: &Slot| match &slot.state {
             RequestState::Waiting { request, if_not_leading } => {
-                self.may_dispatch(request.is_write(), *if_not_leading, admission.memory())
+                self.may_dispatch(request, *if_not_leading, admission.memory())
             }
             _ => false,
         };
@@ -307,7 +307,7 @@ impl RequestQueue {
         while let Some(slot) = self.slots.get(self.cursor) {
             if let RequestState::Waiting { request, if_not_leading } = &slot.state {
                 let (is_write, cost_bytes) = (request.is_write(), request_cost_bytes(request));
-                if !self.may_dispatch(is_write, *if_not_leading, memory) {
+                if !self.may_dispatch(request, *if_not_leading, memory) {
                     return;
                 }
                 if !is_write {
@@ -331,26 +331,35 @@ impl RequestQueue {
         }
     }
 
-    fn may_dispatch(&self, is_write: bool, if_not_leading: IfNotLeading, memory: Memory) -> bool {
+    fn may_dispatch(&self, request: &Request, if_not_leading: IfNotLeading, memory: Memory) -> bool {
         if !holds(Guard::PipelineOrdered) {
             return true;
         }
-        if is_write {
-            return self.reads_in_flight == 0;
+        if request.is_write() {
+            // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
+            let reads = request.transaction().is_some_and(Transaction::reads);
+            return self.reads_in_flight == 0
+                && (!reads || self.has_room_for((self.writes_in_flight + 1) * TRANSACTION_ANSWER_BYTES_MAX, memory));
         }
         let is_here = if_not_leading == IfNotLeading::Read;
-        if self.reads_in_flight > 0 && self.reads_are_here != is_here {
+        // A scan can be much work with a small answer, so the room for answers does not limit scans.
+        if self.reads_in_flight > 0 && (self.reads_are_here != is_here || request.scans()) {
             return false;
         }
-        let answers = (self.reads_in_flight + 1).saturating_mul(self.answer_bytes);
+        self.writes_in_flight == 0
+            && self.has_room_for((self.reads_in_flight + 1).saturating_mul(self.answer_bytes), memory)
+    }
+
+    /// Whether answers of this total size fit the connection's bound.
+    fn has_room_for(&self, answers_bytes: usize, memory: Memory) -> bool {
         let bytes_max = match memory {
             Memory::Free => self.limits.connection_buffered_bytes_max,
             Memory::Scarce | Memory::Short => SMALL_CLIENT_BYTES,
         };
-        let fits = self.output.len() + self.held_bytes + answers <= bytes_max;
+        let fits = self.output.len() + self.held_bytes + answers_bytes <= bytes_max;
         // One answer may be larger than the bound. If no other answer is open, waiting would never make room for it.
         let alone = self.cursor == 0 && self.output.is_empty();
-        self.writes_in_flight == 0 && (fits || alone)
+        fits || alone
     }
 }
 

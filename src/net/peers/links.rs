@@ -22,7 +22,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::base::limits::{
-    LINK_FLAPS_MAX, LINK_STEADY_AFTER, MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL, WRITE_LISTS_LEVEL,
+    LINK_FLAPS_MAX, LINK_STEADY_AFTER, MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
+    WRITE_LISTS_LEVEL,
 };
 use crate::base::{ClusterId, Member};
 use crate::guard::{Guard, holds};
@@ -168,6 +169,10 @@ impl Link {
     /// Whether the peer's version knows requests about the members.
     fn knows_changes(&self) -> bool {
         self.up().is_some_and(|up| up.level >= MEMBER_CHANGES_LEVEL)
+    }
+
+    fn knows_transactions(&self) -> bool {
+        self.up().is_some_and(|up| up.level >= TRANSACTIONS_LEVEL)
     }
 
     /// Whether messages wait and the link is up.

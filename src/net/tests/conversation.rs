@@ -57,7 +57,10 @@ impl Talk {
             Request::Write(Operation::Put { key, .. }) => format!("put {}", text(key)),
             Request::Write(Operation::Delete { key }) => format!("delete {}", text(key)),
             Request::Writes(operations) => format!("{} writes", operations.len()),
-            Request::Get { key, .. } => format!("get {}", text(key)),
+            Request::Scan { .. } => "scan".into(),
+            Request::Transaction(_) => "transaction".into(),
+            Request::OpenSession | Request::Once { .. } => "session".into(),
+            Request::Get { key, .. } | Request::GetAt { key, .. } => format!("get {}", text(key)),
             Request::List { after, limit, .. } => {
                 format!("list {limit} after {}", after.as_ref().map_or("-".into(), text))
             }

@@ -42,7 +42,8 @@ fn a_read_by_lease_waits_for_the_writes_before_it_and_a_write_for_no_read() {
     node.assert_alive();
     assert!(node.from_net.is_empty(), "the read overtakes the write");
     let operations = smallvec![Operation::Put { key: "k".into(), value: "new".into() }];
-    let revision = served.write().store.apply(&Command { operations, ..Command::default() }).revision;
+    served.write().store.apply(&Command { operations, ..Command::default() });
+    let revision = served.store().view().revision();
     node.send(ToNet::Reply {
         origin,
         ready: Moment::ZERO,

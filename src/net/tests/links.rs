@@ -3,9 +3,9 @@
 use bytes::BytesMut;
 
 use super::*;
-use crate::api::IfNotLeading;
-use crate::base::limits::{PEER_PROTOCOL_LEVEL, READ_QUESTIONS_LEVEL, WRITE_LISTS_LEVEL};
-use crate::base::{CloseReason, Entry, EntryKind, LogIndex, Term};
+use crate::api::{ActionResult, IfNotLeading, Transaction, TransactionResult};
+use crate::base::limits::{PEER_PROTOCOL_LEVEL, READ_QUESTIONS_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL};
+use crate::base::{CloseReason, Entry, EntryKind, LogIndex, RecordMaker, Term};
 use crate::raft::{Body, Check, Message};
 use crate::wire::{self, Hello, HelloReply, Identity, PeerFrame};
 
@@ -520,6 +520,35 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
     node.send(forward());
     let heard = wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
     assert_eq!(heard, PeerFrame::Forward { id: 7, term: Term(1), request });
+}
+
+#[test]
+fn a_transaction_is_not_forwarded_to_an_older_leader() {
+    let (node, _peer) = linked_to(TRANSACTIONS_LEVEL - 1);
+    node.send(ToNet::Forward { to: node_id(2), id: 7, term: Term(1), request: Transaction::new().into() });
+    let refusal = node.expect("a refusal", |event| match event {
+        FromNet::Unsent { id: 7, reply, .. } => reply.result.err(),
+        _ => None,
+    });
+    assert_eq!(refusal.code, ErrorCode::UpgradeNeeded, "{refusal}");
+}
+
+/// The answers would fill the link's queue twice, and heartbeats need that link.
+#[test]
+fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_link() {
+    let (node, mut peer) = linked_to(TRANSACTIONS_LEVEL);
+    let found = RecordMaker::default().create(b"k", &vec![0; 1 << 20], Revision(1)).found();
+    let result =
+        TransactionResult { revision: Revision(1), unmet: None, results: vec![ActionResult::Value(Some(found))] };
+    let reply = Reply { result: Ok(Outcome::Transaction(result.into())), leader: None };
+    node.mailbox
+        .send_all(&mut (0..64).map(|id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone() }).collect());
+    let error = |_| match wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap() {
+        PeerFrame::ForwardReply { reply, .. } => reply.result.err().map(|error| error.code),
+        other => panic!("{other:?}"),
+    };
+    let errors: Vec<_> = (0..64).map(error).collect();
+    assert_eq!((errors[0], errors[63]), (None, Some(ErrorCode::OutcomeUnknown)));
 }
 
 #[test]

@@ -76,6 +76,11 @@ impl Store {
                 Outcome::Keys { revision, keys: page, more: keys.next().is_some() }
             }
             Request::Status
+            | Request::GetAt { .. }
+            | Request::Scan { .. }
+            | Request::Transaction(_)
+            | Request::OpenSession
+            | Request::Once { .. }
             | Request::Scrub
             | Request::Latency
             | Request::Snapshot { .. }

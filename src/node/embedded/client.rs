@@ -6,9 +6,11 @@ use bytes::Bytes;
 
 use super::connection::EmbeddedConnection;
 use super::deadline_in;
-use crate::api::{self, Error, ErrorCode, Found, IfNotLeading, IntoBytes, Outcome, ReadBy, Reply, Request};
+use crate::api::{
+    self, Action, Error, ErrorCode, Found, IfNotLeading, IntoBytes, Outcome, ReadBy, Reply, Request, Scan, ScanPage,
+    Transaction, TransactionResult,
+};
 use crate::base::{Operation, Record, Revision};
-use crate::reads;
 use crate::threads::clock;
 
 /// A client of one node of an embedded cluster. It blocks for each answer, or sends several requests before it reads
@@ -60,7 +62,7 @@ impl EmbeddedClient {
         let here = self
             .connection
             .served()
-            .and_then(|served| served.read_value(key, clock::now, |record| record.map(reads::found)));
+            .and_then(|served| served.read_value(key, clock::now, |record| record.map(Record::found)));
         here.map_or_else(|| self.get_elsewhere(key), Ok)
     }
 
@@ -95,6 +97,39 @@ impl EmbeddedClient {
     ) -> Result<(Vec<Bytes>, bool), Error> {
         match self.ask(Request::List { prefix: prefix.into_bytes(), after, limit, revision: None }, true)? {
             Outcome::Keys { keys, more, .. } => Ok((keys, more)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Runs a transaction. Unmet conditions are a result, and no error. Its actions also count and delete ranges.
+    pub fn transact(&mut self, transaction: Transaction) -> Result<TransactionResult, Error> {
+        match self.ask(transaction.into(), true)? {
+            Outcome::Transaction(result) => Ok(*result),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Adds to the decimal number under a key, and returns the sum. An absent key counts as 0.
+    pub fn add(&mut self, key: impl IntoBytes, amount: i64) -> Result<i64, Error> {
+        let outcome = self.ask(Action::add(key, amount).into_request(Vec::new()), true)?;
+        match outcome.only_result() {
+            Some(api::ActionResult::Number(sum)) => Ok(*sum),
+            _ => Err(unexpected(&outcome)),
+        }
+    }
+
+    /// Reads the value that a key had at `revision`.
+    pub fn get_at(&mut self, key: impl IntoBytes, revision: Revision) -> Result<Option<Found>, Error> {
+        match self.ask(Request::GetAt { key: key.into_bytes(), revision }, true)? {
+            Outcome::Value { found, .. } => Ok(found),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Reads one page of a range at `revision`, or now. [`Scan::rest`] gives the scan for the next page.
+    pub fn scan_page(&mut self, scan: Scan, revision: Option<Revision>) -> Result<(Revision, ScanPage), Error> {
+        match self.ask(Request::Scan { scan: Box::new(scan), revision }, true)? {
+            Outcome::Scanned { revision, page } => Ok((revision, *page)),
             other => Err(unexpected(&other)),
         }
     }

@@ -30,7 +30,6 @@ use crate::base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
 use crate::guard::{Guard, holds};
 use crate::node::reply;
 
-pub use growth::size_after;
 use growth::{Growth, Reserved, Room};
 
 /// The memory of a process that is near its limit, in bytes.

@@ -6,6 +6,7 @@ use crate::base::limits::SNAPSHOTS_LEVEL;
 use crate::base::{EntryId, LogIndex, Moment, NodeId};
 use crate::disk::{LoadedState, SnapshotAbout};
 use crate::guard::{Guard, holds};
+use crate::kv::{Frozen, Store};
 use crate::raft::{DiskEvent, Input, StateDigest};
 
 use super::super::reply;
@@ -16,10 +17,14 @@ impl Replica {
     /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
     /// state is known to be wrong.
     pub fn freeze(&self) -> Option<FrozenState> {
+        self.freeze_with(if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_records })
+    }
+
+    pub(super) fn freeze_with(&self, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
         if self.level() < SNAPSHOTS_LEVEL || self.raft.diverged().is_some() || self.raft.lacks_state() {
             return None;
         }
-        let records = self.served.store().freeze();
+        let records = freeze(&self.served.store());
         let index = self.applied;
         let last = EntryId { index, term: self.raft.term_at(index)? };
         let members = self.raft.members_at(index)?;

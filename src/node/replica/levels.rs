@@ -76,25 +76,41 @@ impl Replica {
         if self.level() >= SNAPSHOTS_LEVEL {
             return None;
         }
-        let behind = self.levels.below(SNAPSHOTS_LEVEL, self.id, self.raft.view().members.all());
+        let why = self.why_below(SNAPSHOTS_LEVEL)?;
+        Some(format!("no node takes snapshots before all members can read them: {why}"))
+    }
+
+    /// The level at which the next entry of this leader will be applied, or a lower one.
+    pub(super) fn level_in_log(&self) -> u32 {
+        let appended = self.levels.appended.filter(|(term, _)| *term == self.raft.term_and_leader().0);
+        appended.map_or(0, |(_, level)| level).max(self.level())
+    }
+
+    /// Whether this node leads and has applied an entry of its own term. Its state then includes all earlier terms.
+    pub(super) fn has_applied_own_entry(&self) -> bool {
+        let view = self.raft.view();
+        view.role == Role::Leader && self.raft.term_at(self.applied) == Some(view.term)
+    }
+
+    /// Names the members that have not announced `level`.
+    pub(super) fn why_below(&self, level: u32) -> Option<String> {
+        let behind = self.levels.below(level, self.id, self.raft.view().members.all());
         let (old, unknown): (Vec<_>, Vec<_>) = behind.iter().partition(|(_, level)| level.is_some());
         let names =
             |nodes: Vec<&(NodeId, Option<u32>)>| nodes_named(&nodes.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         let old = names(old).map(|nodes| format!("a newer version of raftkv must run on {nodes}"));
         let unknown = names(unknown).map(|nodes| format!("this node has not reached {nodes} since it started"));
         let why: Vec<String> = old.into_iter().chain(unknown).collect();
-        let all = "no node takes snapshots before all members can read them";
-        (!why.is_empty()).then(|| format!("{all}: {}", why.join(", and ")))
+        (!why.is_empty()).then(|| why.join(", and "))
     }
 
     /// Appends an entry with a new level if this node leads and all members can read the level. Without room for the
     /// entry, the next tick tries again.
     pub(super) fn maybe_raise_level(&mut self, now: Moment, effects: &mut Effects) {
-        let view = self.raft.view();
-        // The applied level is up to date once an entry of the leader's own term is applied.
-        if view.role != Role::Leader || self.raft.term_at(self.applied) != Some(view.term) {
+        if !self.has_applied_own_entry() {
             return;
         }
+        let view = self.raft.view();
         let Some(level) = self.levels.next(self.id, &view.members) else { return };
         if self.levels.appended == Some((view.term, level)) || self.raft.may_propose(now).is_err() {
             return;
@@ -186,7 +202,7 @@ mod tests {
     fn a_level_that_this_version_does_not_know_stops_the_node_and_names_the_way_out() {
         let mut rig = Rig::start(0);
         let fatal = rig.append(2, 1, (1, 1), vec![level_entry(2, 1, 99)], 2).fatal.expect("the node must stop");
-        for part in ["feature level 99", "only levels up to 5", "run the version that wrote it, or a later one"] {
+        for part in ["feature level 99", "only levels up to 6", "run the version that wrote it, or a later one"] {
             assert!(fatal.to_string().contains(part), "{part:?} is missing: {fatal}");
         }
     }

@@ -15,6 +15,7 @@ use super::super::waiting::Waiter;
 use super::{Effects, Replica};
 use crate::api::{Error, ErrorCode, Outcome, Reply, Request, StoredData};
 use crate::base::Moment;
+use crate::kv::Store;
 
 /// The requests that the background thread has not answered yet. The net thread limits their number.
 #[derive(Debug, Default)]
@@ -58,7 +59,7 @@ impl Replica {
             let reply = reply::busy("the memory of this node is nearly full, so it begins no image", self.leader());
             return reply::answer(waiter, reply, &mut effects.net);
         }
-        if let Some(state) = self.freeze() {
+        if let Some(state) = self.freeze_with(Store::freeze_records) {
             let start = ImageStart { prefix, state, data_bytes: self.data_bytes() };
             return self.ask_background(now, waiter, NodeRequest::Image(Box::new(start)), effects);
         }

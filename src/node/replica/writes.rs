@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::api::Reply;
-use crate::base::limits::APPLY_SLICE_BYTES;
+use crate::base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use crate::base::{Entry, EntryKind, Envelope, LogIndex, Moment, NodeId, Space, Term};
 use crate::guard::{Guard, holds};
 use crate::raft::{Input, Outputs, ProposeRefused, Proposed, StateDigest};
@@ -29,7 +29,7 @@ impl Replica {
     /// Step 4: encodes the writes of the turn, once, and appends them to the log. Each turn proposes all collected
     /// writes. Waiting for larger batches gained nothing, neither until 60 requests wait, nor for 100 us to 1 ms.
     pub(super) fn propose_writes(&mut self, now: Moment, effects: &mut Effects) {
-        if self.admitted.writes.is_empty() {
+        if self.prepare_commands(now, effects).is_break() || self.admitted.writes.is_empty() {
             return;
         }
         if self.raft.room(now) > Space::Plenty {
@@ -69,7 +69,12 @@ impl Replica {
         }
     }
 
-    fn propose(&mut self, now: Moment, envelope: &Envelope, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {
+    pub(super) fn propose(
+        &mut self,
+        now: Moment,
+        envelope: &Envelope,
+        out: &mut Outputs,
+    ) -> Result<Proposed, ProposeRefused> {
         self.raft.may_propose(now)?;
         let data = wire::encode_envelope(envelope);
         self.raft.step(now, Input::Propose { kind: EntryKind::Commands, data }, out);
@@ -84,7 +89,8 @@ impl Replica {
         reply::no_space(room, short, own, self.leader())
     }
 
-    /// Lets the readers on other threads read the state after each slice of `APPLY_SLICE_BYTES`.
+    /// Lets the readers on other threads read the state after each slice of `APPLY_SLICE_BYTES`. After
+    /// `TURN_APPLIED_KEYS_MAX`, it leaves the other entries to the next turn.
     pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
         if effects.raft.committed.is_empty() {
             return;
@@ -92,9 +98,14 @@ impl Replica {
         let mut committed = std::mem::take(&mut effects.raft.committed);
         let served = Arc::clone(&self.served);
         let mut state = served.write();
-        let mut bytes = 0;
+        let (mut bytes, work_max) = (0, state.store.hidden_work() + TURN_APPLIED_KEYS_MAX);
         for entry in &committed {
             if effects.fatal.is_some() {
+                break;
+            }
+            if state.store.hidden_work() >= work_max && effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded)
+            {
+                self.raft.take_back(self.applied);
                 break;
             }
             self.apply(now, &mut state, entry, effects);
@@ -129,15 +140,15 @@ impl Replica {
                     self.levels.applied = self.levels.applied.max(level);
                 }
                 let leader = self.leader();
-                let mut place = 0;
-                while place < applied.results.len() {
+                let (count, mut results) = (applied.results.len(), applied.results.into_iter());
+                while results.len() > 0 {
+                    let place = count - results.len();
                     let Some((waiter, share)) = self.waiting.take_write(entry.index, entry.term, place) else {
-                        place += 1;
+                        results.next();
                         continue;
                     };
-                    let outcome = reply::of_write(share, &applied.results[place..place + share.length()]);
-                    reply::answer(waiter, Reply { result: Ok(outcome), leader: leader.clone() }, &mut effects.net);
-                    place += share.length();
+                    let result = reply::of_write(share, &mut results);
+                    reply::answer(waiter, Reply { result, leader: leader.clone() }, &mut effects.net);
                 }
                 for waiter in self.waiting.take_superseded(entry.index, entry.term) {
                     reply::answer(waiter, reply::write_replaced(self.id, leader.clone()), &mut effects.net);

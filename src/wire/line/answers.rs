@@ -5,8 +5,41 @@ use std::fmt::Write as _;
 use bytes::{BufMut, BytesMut};
 
 use super::quote::{sentence, write_key, write_value};
-use crate::api::{Latency, Outcome, Percentiles, Reply, ScrubStatus, Status, Written};
+use crate::api::{
+    ActionResult, Found, Latency, Outcome, Percentiles, Reply, ScanContent, ScanPage, ScrubStatus, Status,
+    TransactionResult, Written,
+};
 use crate::base::{brief, counted};
+
+/// The form of an answer, which the command chooses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LineForm {
+    /// A transaction stands for a single command, and is answered in one line.
+    Plain,
+    /// The answer to `COMMIT`.
+    Block,
+    /// The answer to `STAT`.
+    Stat,
+}
+
+/// Like [`write_reply`], in any form.
+pub fn write_reply_as(form: LineForm, reply: &Reply, out: &mut BytesMut) {
+    match (form, &reply.result) {
+        (LineForm::Block, Ok(Outcome::Transaction(result))) => {
+            out.put_slice(if result.is_committed() { b"committed\n" } else { b"unmet\n" });
+            write_results(result, out);
+            out.put_slice(b"END\n");
+        }
+        (LineForm::Stat, Ok(Outcome::Value { found: Some(found), .. })) => {
+            let Found { create_revision, mod_revision, version, .. } = found;
+            out.put_slice(
+                format!("revision {mod_revision} version {version} created {create_revision} value ").as_bytes(),
+            );
+            write_reply(reply, out);
+        }
+        _ => write_reply(reply, out),
+    }
+}
 
 /// Appends an answer: one line, or one line for each key. The caller ends a listing with `END` or with an error.
 pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
@@ -28,6 +61,10 @@ pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
                 out.put_u8(b'\n');
             }
         }
+        Ok(Outcome::Scanned { page, .. }) => write_page(page, out),
+        Ok(Outcome::Transaction(result)) if result.is_committed() => write_results(result, out),
+        Ok(Outcome::Transaction(_)) => out.put_slice(b"(unmet)\n"),
+        Ok(Outcome::Session { id, .. }) => write_line(out, "", &id.to_string()),
         Ok(Outcome::Status(status)) => write_status(status, out),
         Ok(Outcome::Latency(latency)) => write_latency(latency, out),
         Ok(Outcome::Snapshot { revision, index, bytes, keys }) => {
@@ -41,6 +78,53 @@ pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
         Err(error) => {
             write_line(out, "ERR ", &error.to_string());
         }
+    }
+}
+
+/// Appends one line for each key, or the count.
+fn write_page(page: &ScanPage, out: &mut BytesMut) {
+    if page.content == ScanContent::Count {
+        return write_line(out, "", &page.count.to_string());
+    }
+    for (key, found) in &page.pairs {
+        write_key(key, out);
+        if page.content == ScanContent::Pairs {
+            out.put_u8(b' ');
+            write_value(&found.value, out);
+        }
+        out.put_u8(b'\n');
+    }
+}
+
+/// Appends exactly one line for each action. No such line is `END`.
+fn write_results(transaction: &TransactionResult, out: &mut BytesMut) {
+    for result in &transaction.results {
+        match result {
+            ActionResult::Put | ActionResult::Deleted { existed: true } => out.put_slice(b"OK"),
+            ActionResult::Deleted { existed: false } | ActionResult::Value(None) => out.put_slice(b"(nil)"),
+            ActionResult::Number(number) => out.put_slice(number.to_string().as_bytes()),
+            ActionResult::DeletedRange { count }
+            | ActionResult::Scanned(ScanPage { content: ScanContent::Count, count, .. }) => {
+                out.put_slice(count.to_string().as_bytes());
+            }
+            ActionResult::Value(Some(found)) if found.value == "END" => out.put_slice(b"\"END\""),
+            ActionResult::Value(Some(found)) => write_value(&found.value, out),
+            ActionResult::Scanned(page) => write_words(page, out),
+        }
+        out.put_u8(b'\n');
+    }
+}
+
+/// Appends each key and each value of a page as one word.
+fn write_words(page: &ScanPage, out: &mut BytesMut) {
+    if page.pairs.is_empty() {
+        out.put_slice(b"(empty)");
+    }
+    let words_of_pair = if page.content == ScanContent::Pairs { 2 } else { 1 };
+    let words = page.pairs.iter().flat_map(|(key, found)| [&key[..], &found.value].into_iter().take(words_of_pair));
+    for (at, word) in words.enumerate() {
+        out.put_slice(if at == 0 { b"" } else { b" " });
+        write_key(word, out);
     }
 }
 
@@ -230,6 +314,8 @@ mod tests {
             let lines = match &reply.result {
                 Ok(Outcome::Keys { keys, .. }) => keys.len(),
                 Ok(Outcome::Writes { written, .. }) => written.len(),
+                Ok(Outcome::Scanned { page, .. }) if page.content != ScanContent::Count => page.pairs.len(),
+                Ok(Outcome::Transaction(result)) if result.is_committed() => result.results.len(),
                 Ok(Outcome::Status(_)) => 18,
                 Ok(Outcome::Latency(latency)) => 2 + 2 * latency.stages.len(),
                 _ => 1,

@@ -1,13 +1,19 @@
 //! Commands: reads one line, and checks it. Pure. Nothing here runs a command; `answers.rs` writes the answers.
 //! [`write_put`] writes the line of a `PUT`.
 
+use std::mem::take;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};
 use super::foreign::{Instead, instead_of};
-use super::quote::{Word, bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
+use super::front::Front;
+use super::quote::{bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
+use super::ranges::{parse_extent, parse_listing};
 use super::visible::Purpose;
-use crate::api::{Error, ErrorCode, ReadBy, Request};
+use super::words::{parsed, shown, take_verb};
+use crate::api::{Action, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, WriteId};
 use crate::base::Operation;
 
 /// The answer to HELP.
@@ -17,8 +23,21 @@ GET key             answers the value, or (nil)
 DELETE key          answers OK, or (nil) when the key was absent
 LIST [prefix] [LIMIT n] [AFTER key]
                     answers a key a line, in order, then END
-ANY GET ..., ANY LIST ...
-                    the same, answered by this node whether it leads or not
+SCAN ..., COUNT ... like LIST, with the values, or only the number. All three also take FROM key and BEFORE key
+STAT key            answers the key's revision, version, create revision and value
+ADD key number      adds to a decimal value, and answers the sum
+PREFIX DELETE prefix, RANGE DELETE first end
+                    deletes many keys in one step, and answers their number
+TXN                 begins a transaction: conditions (IF VALUE \"old\" key), operations, ELSE, other operations, and
+                    COMMIT or ABORT. Only the last line is answered: committed or unmet, the results, then END
+SESSION             answers an id for writes that are safe to send again
+Words in front of a command, which can be combined:
+IF ABSENT, IF EXISTS, IF VALUE \"old\", IF REVISION n, IF VERSION n, IF CREATED n
+                    before PUT, DELETE or ADD: answers (unmet) unless the key is in this state
+@id:number          before a write or TXN: applies it once, however often it is sent
+AT revision         before a read: reads the past
+REVERSE             before LIST or SCAN: begins with the greatest key
+ANY                 before a read, as in ANY GET key: this node answers, whether it leads or not
 STATUS              answers what this node knows of itself as name: value lines, then END
 STATUS LATENCY      answers where the time of requests goes in this node, likewise
 PING                answers PONG
@@ -36,6 +55,7 @@ pub enum LineCommand {
     Request {
         request: Request,
         read_by: ReadBy,
+        form: LineForm,
     },
     /// Lists at most `limit` keys, or all keys. The node chooses the pages.
     ListAll {
@@ -44,10 +64,21 @@ pub enum LineCommand {
         limit: Option<usize>,
         read_by: ReadBy,
     },
+    /// Reads a range of any length at one revision.
+    Scan {
+        scan: PagedScan,
+        read_by: ReadBy,
+    },
+    /// `TXN`. It gets no answer.
+    Begin {
+        id: Option<WriteId>,
+    },
+    /// `ABORT` has ended a transaction.
+    Aborted,
     Ping,
     Help,
     Quit,
-    /// A line of spaces. It gets no answer.
+    /// A line of spaces, or a line inside a transaction. It gets no answer.
     Empty,
 }
 
@@ -78,28 +109,46 @@ pub fn write_put(key: &[u8], value: &[u8], out: &mut BytesMut) {
     out.put_u8(b'\n');
 }
 
-/// Reads a line without its LF or CRLF.
+/// Reads a line without its LF or CRLF. The lines of a transaction need a [`LineReader`](super::LineReader).
 pub fn parse_line(line: &[u8]) -> Result<LineCommand, Error> {
     let mut rest = without_mark(line);
-    let Some(verb) = take_verb(&mut rest) else {
-        return Ok(LineCommand::Empty);
+    let mut front = Front::take(&mut rest)?;
+    let command = match take_verb(&mut rest) {
+        Some(verb) => parse_command(verb, rest, &mut front),
+        None => Ok(LineCommand::Empty),
     };
+    // After ANY, every word except a read is a wrong argument.
+    if command.is_ok() || (front.is_any && command.as_ref().is_err_and(|error| error.code != ErrorCode::BadArguments)) {
+        front.check_all_used()?;
+    }
+    command
+}
+
+/// Takes from `front` the words that apply to the command.
+fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
     match verb.to_ascii_uppercase().as_slice() {
-        b"PUT" => parse_put(rest),
-        b"GET" => {
-            let key = only_key("GET", rest)?;
-            checked(Request::Get { key, revision: None })
+        b"PUT" => put_or_delete(parse_put(rest)?, front),
+        b"GET" => parse_get("GET", LineForm::Plain, rest, front),
+        b"STAT" => parse_get("STAT", LineForm::Stat, rest, front),
+        b"DELETE" => parse_delete(rest, front),
+        b"ADD" => write(parse_add(rest)?.into_request(take(&mut front.expected)), front),
+        b"LIST" => parse_listing(ScanContent::Keys, rest, front),
+        b"SCAN" => parse_listing(ScanContent::Pairs, rest, front),
+        b"COUNT" => parse_listing(ScanContent::Count, rest, front),
+        b"TXN" => alone("TXN", rest, LineCommand::Begin { id: front.take_id() }),
+        b"ELSE" | b"COMMIT" | b"ABORT" => {
+            Err(bad_arguments(format!("{} belongs to a transaction, and none is open; begin with TXN", shown(verb))))
         }
-        b"DELETE" => {
-            let key = only_key("DELETE", rest)?;
-            checked(Request::Write(Operation::Delete { key }))
-        }
-        b"LIST" => parse_list(rest),
-        b"ANY" => parse_any(rest),
+        b"SESSION" => alone("SESSION", rest, by_leader(Request::OpenSession)),
         b"STATUS" => parse_status(rest),
         b"PING" => alone("PING", rest, LineCommand::Ping),
         b"HELP" => alone("HELP", rest, LineCommand::Help),
         b"QUIT" => alone("QUIT", rest, LineCommand::Quit),
+        _ if !front.expected.is_empty() => Err(bad_arguments(format!(
+            "PUT, DELETE or ADD must follow the condition, not {}: IF ABSENT PUT key value, IF VALUE \"old\" PUT key new; \
+             a condition stands alone only after TXN",
+            shown(verb)
+        ))),
         _ => Err(unknown(verb)),
     }
 }
@@ -118,30 +167,13 @@ fn unknown(verb: &[u8]) -> Error {
     Error::new(ErrorCode::UnknownCommand, format!("{} is not a command; {way_out}", shown(verb)))
 }
 
-/// Takes the first word. Quotes have no meaning in a verb.
-fn take_verb<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let start = rest.iter().position(|byte| *byte != b' ')?;
-    let length = rest[start..].iter().position(|byte| *byte == b' ').unwrap_or(rest.len() - start);
-    let verb = &rest[start..start + length];
-    *rest = &rest[start + length..];
-    Some(verb)
-}
-
-/// The beginning of the user's text, for an error message of one line.
-fn shown(word: &[u8]) -> String {
-    const SHOWN_BYTES_MAX: usize = 40;
-    let mut out = BytesMut::new();
-    write_key(&word[..word.len().min(SHOWN_BYTES_MAX)], &mut out);
-    String::from_utf8_lossy(&out).into_owned()
-}
-
-fn checked(request: Request) -> Result<LineCommand, Error> {
-    request.check().map(|()| by_leader(request))
+pub(super) fn checked(request: Request, read_by: ReadBy, form: LineForm) -> Result<LineCommand, Error> {
+    request.check().map(|()| LineCommand::Request { request, read_by, form })
 }
 
 /// A request without ANY.
 fn by_leader(request: Request) -> LineCommand {
-    LineCommand::Request { request, read_by: ReadBy::Leader }
+    LineCommand::Request { request, read_by: ReadBy::Leader, form: LineForm::Plain }
 }
 
 fn alone(verb: &str, rest: &[u8], command: LineCommand) -> Result<LineCommand, Error> {
@@ -164,15 +196,13 @@ fn parse_status(mut rest: &[u8]) -> Result<LineCommand, Error> {
     }
 }
 
-fn parse_put(mut rest: &[u8]) -> Result<LineCommand, Error> {
+fn parse_put(mut rest: &[u8]) -> Result<Operation, Error> {
     let Some(key) = take_word(&mut rest)? else {
         return Err(bad_arguments("PUT requires a key and a value: PUT key value"));
     };
     // One space ends the key. Further spaces belong to the value.
     match rest.split_first() {
-        Some((_, value)) if !value.is_empty() => {
-            checked(Request::Write(Operation::Put { key: key.bytes, value: read_value(value)? }))
-        }
+        Some((_, value)) if !value.is_empty() => Ok(Operation::Put { key: key.bytes, value: read_value(value)? }),
         // The message shows the key, because a no-break space in it may have been meant to end it.
         _ => {
             let key = shown(&key.bytes);
@@ -188,272 +218,52 @@ fn only_key(verb: &str, mut rest: &[u8]) -> Result<Bytes, Error> {
     };
     match take_word(&mut rest)? {
         None => Ok(key.bytes),
+        Some(second) if Front::has_word(&key.bytes) || Front::has_word(&second.bytes) => Err(bad_arguments(format!(
+            "{verb} takes one key; other words stand before the command: AT 12 GET key, PREFIX DELETE user/"
+        ))),
         Some(_) => Err(bad_arguments(format!("{verb} takes one key; write a key with spaces in double quotes"))),
     }
 }
 
-fn parse_list(mut rest: &[u8]) -> Result<LineCommand, Error> {
-    let (mut prefix, mut after, mut limit) = (None, None, None);
-    let is = |word: &Word, keyword: &str| !word.quoted && word.bytes.eq_ignore_ascii_case(keyword.as_bytes());
-    let mut first = true;
-    while let Some(word) = take_word(&mut rest)? {
-        let again = if is(&word, "LIMIT") {
-            limit.replace(parse_limit(take_word(&mut rest)?)?).is_some()
-        } else if is(&word, "AFTER") {
-            let Some(key) = take_word(&mut rest)? else {
-                return Err(bad_arguments("AFTER needs a key: the listing begins after it"));
-            };
-            after.replace(key.bytes).is_some()
-        } else {
-            prefix.replace(word.bytes).is_some() || !first
-        };
-        if again {
-            return Err(bad_arguments(
-                "LIST takes one prefix, one LIMIT and one AFTER, the prefix first: LIST [prefix] [LIMIT n] [AFTER key]",
-            ));
-        }
-        first = false;
-    }
-    let prefix = prefix.unwrap_or_default();
-    Request::List { prefix: prefix.clone(), after: after.clone(), limit: 0, revision: None }.check()?;
-    Ok(LineCommand::ListAll { prefix, after, limit, read_by: ReadBy::Leader })
+fn parse_add(mut rest: &[u8]) -> Result<Action, Error> {
+    let (Some(key), Some(amount), None) = (take_word(&mut rest)?, take_word(&mut rest)?, take_word(&mut rest)?) else {
+        return Err(bad_arguments("ADD takes a key and a number: ADD key 5; PUT stores other values"));
+    };
+    let Some(amount) = parsed(&amount.bytes) else {
+        let (wrong, least, most) = (shown(&amount.bytes), i64::MIN, i64::MAX);
+        let message = format!("ADD needs a whole number from {least} to {most}, not {wrong}; PUT stores other values");
+        return Err(bad_arguments(message));
+    };
+    Ok(Action::Add { key: key.bytes, amount })
 }
 
-/// Reads the rest of the line after ANY.
-fn parse_any(rest: &[u8]) -> Result<LineCommand, Error> {
-    let mut behind = rest;
-    let verb = take_verb(&mut behind).unwrap_or_default();
-    if !verb.eq_ignore_ascii_case(b"GET") && !verb.eq_ignore_ascii_case(b"LIST") {
-        return Err(bad_arguments("ANY stands before a read: ANY GET key, or ANY LIST"));
-    }
-    let mut read = parse_line(rest)?;
-    if let LineCommand::Request { read_by, .. } | LineCommand::ListAll { read_by, .. } = &mut read {
-        *read_by = ReadBy::Any;
-    }
-    Ok(read)
+fn parse_get(verb: &str, form: LineForm, rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
+    let key = only_key(verb, rest)?;
+    let request = match front.at.take() {
+        Some(revision) => Request::GetAt { key, revision },
+        None => Request::Get { key, revision: None },
+    };
+    checked(request, front.take_read_by(), form)
 }
 
-fn parse_limit(word: Option<Word>) -> Result<usize, Error> {
-    let word = word.map(|word| word.bytes).unwrap_or_default();
-    let number = std::str::from_utf8(&word).ok().and_then(|text| text.parse().ok());
-    number.filter(|number| *number > 0).ok_or_else(|| {
-        let wrong = shown(&word);
-        bad_arguments(format!("LIMIT needs a number of keys, 1 or more, not {wrong}; write a prefix LIMIT in quotes"))
-    })
+fn parse_delete(rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
+    match front.extent.take() {
+        Some(extent) => write(Action::DeleteRange(parse_extent(extent, rest)?).into_request(Vec::new()), front),
+        None => put_or_delete(Operation::Delete { key: only_key("DELETE", rest)? }, front),
+    }
+}
+
+/// With conditions, the write is a transaction.
+fn put_or_delete(operation: Operation, front: &mut Front) -> Result<LineCommand, Error> {
+    match front.expected.is_empty() {
+        true => write(Request::Write(operation), front),
+        false => write(Action::from(operation).into_request(take(&mut front.expected)), front),
+    }
+}
+
+fn write(request: Request, front: &mut Front) -> Result<LineCommand, Error> {
+    checked(request.numbered(front.take_id()), ReadBy::Leader, LineForm::Plain)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::Random;
-    use crate::base::limits::{KEY_BYTES_MAX, LINE_BYTES_MAX, VALUE_BYTES_MAX};
-    use crate::wire::testing;
-
-    fn put(key: &'static [u8], value: &'static [u8]) -> LineCommand {
-        let (key, value) = (Bytes::from_static(key), Bytes::from_static(value));
-        by_leader(Request::Write(Operation::Put { key, value }))
-    }
-
-    fn list(prefix: &'static str, after: Option<&'static str>, limit: Option<usize>) -> LineCommand {
-        LineCommand::ListAll { prefix: prefix.into(), after: after.map(Bytes::from), limit, read_by: ReadBy::Leader }
-    }
-
-    fn code(line: &str) -> &'static str {
-        parse_line(line.as_bytes()).unwrap_err().code.as_str()
-    }
-
-    #[test]
-    fn one_space_ends_the_key_and_the_rest_is_the_value() {
-        for (line, command) in [
-            ("PUT k v", put(b"k", b"v")),
-            ("put k v with  spaces ", put(b"k", b"v with  spaces ")),
-            ("PUT k  v", put(b"k", b" v")),
-            ("  Put   k v", put(b"k", b"v")),
-            ("PUT k \"\"", put(b"k", b"")),
-            ("PUT \"a b\" \"c\\n\"", put(b"a b", b"c\n")),
-            ("PUT k  \"v\"", put(b"k", b" \"v\"")),
-            ("PUT a\\nb c\"d", put(b"a\\nb", b"c\"d")),
-        ] {
-            assert_eq!(parse_line(line.as_bytes()), Ok(command), "{line}");
-        }
-    }
-
-    #[test]
-    fn verbs_are_known_in_any_case_and_take_what_they_take() {
-        let get = |key: &'static str| Request::Get { key: key.into(), revision: None };
-        let (prefix, after, limit) = ("u/".into(), None, Some(2));
-        let delete = by_leader(Request::Write(Operation::Delete { key: "a b".into() }));
-        for (line, command) in [
-            ("gEt k", by_leader(get("k"))),
-            ("DELETE \"a b\" ", delete),
-            ("status", by_leader(Request::Status)),
-            ("status  Latency ", by_leader(Request::Latency)),
-            ("any GET k", LineCommand::Request { request: get("k"), read_by: ReadBy::Any }),
-            ("ANY list u/ LIMIT 2", LineCommand::ListAll { prefix, after, limit, read_by: ReadBy::Any }),
-            ("GET ANY", by_leader(get("ANY"))),
-            ("LIST ANY", list("ANY", None, None)),
-            ("PING ", LineCommand::Ping),
-            (" help", LineCommand::Help),
-            ("quit", LineCommand::Quit),
-            ("", LineCommand::Empty),
-            ("   ", LineCommand::Empty),
-        ] {
-            assert_eq!(parse_line(line.as_bytes()), Ok(command), "{line}");
-        }
-        for line in [
-            "STATUS NOW",
-            "STATUS LATENCY NOW",
-            "STATUS LATENCYX",
-            "STATUS \"LATENCY\"",
-            "PUT",
-            "PUT k",
-            "PUT k ",
-            "GET",
-            "GET a b",
-            "DELETE",
-            "PING 1",
-            "ANY",
-            "ANY PUT k v",
-            "ANY ANY GET k",
-            "ANY GET",
-            "PUT \"k v",
-            "GET \"\"",
-            "GET \"a\"b",
-        ] {
-            assert_eq!(code(line), "bad_arguments", "{line}");
-        }
-        for line in ["X", "PUTT k v", "\"PUT\" k v", "PUT\tk v", "\0"] {
-            assert_eq!(code(line), "unknown_command", "{line}");
-        }
-        let error = parse_line(b"\x1b[2J\xff").unwrap_err().to_string();
-        assert_eq!(error, "unknown_command \"\\x1b[2J\\xff\" is not a command; HELP lists them");
-    }
-
-    #[test]
-    fn a_byte_order_mark_at_the_beginning_of_a_line_is_skipped() {
-        for line in ["\u{feff}PUT k v", "\u{feff}\u{feff}PUT k v"] {
-            assert_eq!(parse_line(line.as_bytes()), Ok(put(b"k", b"v")), "{line:?}");
-        }
-        assert_eq!(parse_line("\u{feff}".as_bytes()), Ok(LineCommand::Empty));
-        assert_eq!(parse_line("PUT k \u{feff}v".as_bytes()), Ok(put(b"k", "\u{feff}v".as_bytes())));
-    }
-
-    #[test]
-    fn text_in_another_encoding_is_told_its_cause() {
-        for line in [&b"P\0U\0T\0 \0k\0 \0v\0\r\0"[..], b"\0P\0U\0T\0 \0k", b"\xff\xfeP\0U\0T\0", b"\xfe\xff\0P"] {
-            let error = parse_line(line).unwrap_err();
-            assert_eq!(error.code, ErrorCode::UnknownCommand);
-            assert!(error.message.contains("looks like UTF-16: save it as UTF-8"), "{error}");
-        }
-        let error = parse_line("PUT k\u{a0}v".as_bytes()).unwrap_err().message;
-        assert!(error.contains("after the key \"k\\xc2\\xa0v\""), "{error}");
-        // The error shows invisible characters.
-        for (line, message) in [
-            ("PUT\u{a0}k v", "\"PUT\\xc2\\xa0k\" is not a command; put plain spaces between the words"),
-            ("PUT\tk v", "\"PUT\\tk\" is not a command; put plain spaces between the words"),
-            ("\u{200b}GET k", "\"\\xe2\\x80\\x8bGET\" is not a command; HELP lists them"),
-        ] {
-            assert_eq!(parse_line(line.as_bytes()).unwrap_err().message, message);
-        }
-    }
-
-    #[test]
-    fn a_listing_names_prefix_limit_and_after_in_that_order() {
-        for (line, command) in [
-            ("LIST", list("", None, None)),
-            ("list a", list("a", None, None)),
-            ("LIST a LIMIT 5", list("a", None, Some(5))),
-            ("LIST limit 5 after b", list("", Some("b"), Some(5))),
-            ("LIST a AFTER \"a b\"", list("a", Some("a b"), None)),
-            ("LIST \"LIMIT\"", list("LIMIT", None, None)),
-            ("LIST AFTER after", list("", Some("after"), None)),
-            ("LIST \"\" AFTER \"\"", list("", Some(""), None)),
-        ] {
-            assert_eq!(parse_line(line.as_bytes()), Ok(command), "{line}");
-        }
-        for line in [
-            "LIST a b",
-            "LIST LIMIT",
-            "LIST LIMIT 0",
-            "LIST LIMIT x",
-            "LIST LIMIT -1",
-            "LIST LIMIT 1 LIMIT 2",
-            "LIST AFTER",
-            "LIST AFTER a AFTER b",
-            "LIST LIMIT 1 a",
-            "LIST LIMIT 99999999999999999999",
-        ] {
-            assert_eq!(code(line), "bad_arguments", "{line}");
-        }
-    }
-
-    #[test]
-    fn what_is_too_large_is_refused_before_it_goes_further() {
-        let long_key = "k".repeat(KEY_BYTES_MAX + 1);
-        for line in ["GET ", "DELETE ", "LIST ", "LIST AFTER "].map(|verb| verb.to_string() + &long_key) {
-            assert_eq!(code(&line), "key_too_large");
-        }
-        assert_eq!(code(&format!("PUT {long_key} v")), "key_too_large");
-        assert_eq!(code(&format!("PUT k {}", "v".repeat(VALUE_BYTES_MAX + 1))), "value_too_large");
-    }
-
-    #[test]
-    fn the_longest_line_holds_the_largest_key_and_value_in_hexadecimal() {
-        let hex = |bytes: usize| format!("\"{}\"", "\\xFF".repeat(bytes));
-        let line = format!("PUT {} {}", hex(KEY_BYTES_MAX), hex(VALUE_BYTES_MAX));
-        assert!(line.len() <= LINE_BYTES_MAX);
-        let (key, value) = (vec![0xff; KEY_BYTES_MAX].into(), vec![0xff; VALUE_BYTES_MAX].into());
-        assert_eq!(parse_line(line.as_bytes()), Ok(by_leader(Request::Write(Operation::Put { key, value }))));
-    }
-
-    #[test]
-    fn browsers_are_known_by_their_lines() {
-        let lines = ["GET / HTTP/1.1", "POST /x HTTP/1.0", "POST anything", "Host: localhost", "host:x", "x HTTP/1.9"];
-        for line in lines.into_iter().chain(["PRI * HTTP/2.0"]) {
-            assert!(looks_like_http(line.as_bytes()), "{line}");
-        }
-        for line in
-            ["", "GET k", "PUT k HTTP/1.1 is old", "HTTP/1.1", "POSTS", "PUT Host: x", " HTTP/1.x", "GET HTTP/2.0"]
-        {
-            assert!(!looks_like_http(line.as_bytes()), "{line}");
-        }
-    }
-
-    #[test]
-    fn the_line_of_a_put_stores_the_same_bytes_even_as_the_first_line() {
-        let line = |key: &[u8], value: &[u8]| {
-            let mut out = BytesMut::new();
-            write_put(key, value, &mut out);
-            out
-        };
-        for (key, value, expected) in [
-            ("a", "1", "PUT a 1\n"),
-            ("a b", "two words", "PUT \"a b\" two words\n"),
-            ("a", "", "PUT a \"\"\n"),
-            ("a", "HTTP/1.1", "PUT a \"HTTP/1.1\"\n"),
-            ("a", "GET / HTTP/1.0", "PUT a \"GET / HTTP/1.0\"\n"),
-            ("Host:", "POST x", "PUT Host: POST x\n"),
-        ] {
-            assert_eq!(line(key.as_bytes(), value.as_bytes()), expected.as_bytes());
-        }
-        const ENDINGS: [&[u8]; 6] = [b"", b" ", b"\r", b" HTTP/1.1", b" HTTP/1.0\r", b"\""];
-        for seed in 0..50_000 {
-            let random = &mut Random::new(seed);
-            let key = testing::bytes(random, 1);
-            let value = Bytes::from([&testing::bytes(random, 0)[..], ENDINGS[random.below(6) as usize]].concat());
-            let line = line(&key, &value);
-            let Some((b'\n', line)) = line.split_last() else { panic!("seed {seed}: no line end") };
-            assert!(line.starts_with(b"PUT ") && !line.contains(&b'\n') && !line.ends_with(b"\r"), "seed {seed}");
-            assert!(!looks_like_http(line), "seed {seed}");
-            assert_eq!(parse_line(line), Ok(by_leader(Request::Write(Operation::Put { key, value }))), "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn help_names_every_verb_and_ends() {
-        for verb in ["PUT", "GET", "DELETE", "LIST", "STATUS", "PING", "HELP", "QUIT", "ERR code"] {
-            assert!(HELP.contains(verb), "{verb}");
-        }
-        assert!(HELP.ends_with("\nEND\n"));
-    }
-}
+mod tests;

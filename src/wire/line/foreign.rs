@@ -11,13 +11,13 @@ pub enum Instead {
 
 use Instead::{Nothing, Use};
 
-const FOREIGN: [(&[&str], Instead); 17] = [
-    (&["SET", "ADD", "STORE", "WRITE", "INSERT", "UPDATE", "MSET", "SETNX", "SETEX", "GETSET"], Use("PUT key value")),
+const FOREIGN: [(&[&str], Instead); 21] = [
+    (&["SET", "STORE", "WRITE", "INSERT", "UPDATE", "MSET", "SETEX", "GETSET"], Use("PUT key value")),
     (&["READ", "FETCH", "MGET", "SHOW", "CAT"], Use("GET key")),
     (&["EXISTS", "HAS"], Use("GET key, which answers (nil) if there is none")),
     (&["DEL", "REMOVE", "RM", "UNLINK", "ERASE", "UNSET"], Use("DELETE key")),
-    (&["KEYS", "SCAN", "LS", "DIR", "RANGE"], Use("LIST prefix")),
-    (&["DBSIZE", "COUNT", "INFO", "ROLE", "CLUSTER", "MEMBER", "MEMBERS", "ENDPOINT", "HEALTH"], Use("STATUS")),
+    (&["KEYS", "LS", "DIR"], Use("LIST prefix")),
+    (&["DBSIZE", "INFO", "ROLE", "CLUSTER", "MEMBER", "MEMBERS", "ENDPOINT", "HEALTH"], Use("STATUS")),
     (&["?", "COMMAND", "COMMANDS", "MAN"], Use("HELP")),
     (&["EXIT", "BYE", "CLOSE", "LOGOUT", "Q", ":Q", "\\Q"], Use("QUIT")),
     (&["SNAPSHOT"], Nothing("run raftkv snapshot in a shell")),
@@ -26,8 +26,12 @@ const FOREIGN: [(&[&str], Instead); 17] = [
     (&["AUTH", "LOGIN", "ACL", "USER"], Nothing("there are no users and passwords yet")),
     (&["SELECT", "USE", "CREATE"], Nothing("there is one set of keys; give the keys of each program their own prefix")),
     (&["EXPIRE", "TTL", "PERSIST", "LEASE"], Nothing("keys don't expire yet")),
-    (&["MULTI", "EXEC", "BEGIN", "COMMIT", "TXN", "CAS"], Nothing("there are no transactions yet")),
-    (&["INCR", "DECR", "INCRBY", "APPEND"], Nothing("a value is only replaced as a whole, by PUT")),
+    (&["MULTI", "EXEC", "BEGIN"], Use("TXN, then the operations, then COMMIT; without TXN, each line runs alone")),
+    (&["ROLLBACK", "DISCARD"], Use("ABORT")),
+    (&["SETNX"], Use("PUT with a condition: IF ABSENT PUT key value")),
+    (&["CAS"], Use("PUT with a condition: IF VALUE \"old\" PUT key new")),
+    (&["INCR", "DECR", "INCRBY", "DECRBY"], Use("ADD key number")),
+    (&["APPEND"], Nothing("a value is only replaced as a whole, by PUT")),
     (&["WATCH", "SUBSCRIBE", "PUBLISH", "MONITOR"], Nothing("changes can't be watched yet")),
 ];
 

@@ -1,13 +1,16 @@
 //! The line protocol, as a person types it: one command a line, and its answer. The net thread and the command line
 //! call it.
 //!
-//! A line is a verb in any case, then words with spaces between them. An answer is one line. The answers to LIST and
-//! STATUS have several lines and end in `END`; so does HELP.
+//! A line is a verb in any case, then words with spaces between them. An answer is one line. The answers to LIST, SCAN,
+//! COMMIT and STATUS have several lines and end in `END`; so does HELP.
 //!
 //! | file | job |
 //! |---|---|
 //! | `commands.rs` | reads a line as a command, and writes the line of a `PUT` |
+//! | `front.rs`, `ranges.rs`, `words.rs` | the words before a verb; the arguments for many keys; single words |
+//! | `reader.rs` | collects the lines of a transaction |
 //! | `answers.rs` | writes an answer |
+//! | `describe.rs` | conditions and transactions as text for people |
 //! | `quote.rs` | how a key or value with spaces or other bytes is written |
 //! | `visible.rs` | which characters a reader sees, by the tables in `unicode.rs` |
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
@@ -15,16 +18,24 @@
 
 mod answers;
 mod commands;
+mod describe;
 mod encoding;
 mod foreign;
+mod front;
 mod quote;
+mod ranges;
+mod reader;
 #[rustfmt::skip]
 mod unicode;
 mod visible;
+mod words;
 
-pub use answers::write_reply;
+pub use answers::{LineForm, write_reply, write_reply_as};
 pub use commands::{HELP, LineCommand, looks_like_http, parse_line, write_put};
+pub use describe::{describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
 pub use foreign::{Instead, instead_of};
 pub use quote::{Quotes, Word, key_text, sentence, take_word, write_key, write_value};
+pub use ranges::{Selection, prefix_to_delete, range_to_delete};
+pub use reader::LineReader;
 pub use visible::{Purpose, characters};

@@ -13,7 +13,8 @@ use super::{convert, fast, legacy};
 use crate::api::{Error, ErrorCode, IfNotLeading, Leader, Reply, Request};
 use crate::base::NodeId;
 use crate::base::limits::{
-    FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX, RESULT_KEYS_MAX, STATUS_PEERS_MAX, WRITES_MAX,
+    FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX, RESULT_KEYS_MAX, SCAN_VISITS_MAX, STATUS_PEERS_MAX,
+    TRANSACTION_KEYS_MAX, WRITES_MAX,
 };
 
 // Field numbers that the decoders look for before prost decodes.
@@ -86,9 +87,20 @@ pub(super) fn typed_request(request: proto::ClientRequest) -> Result<Request, Er
 
 /// Limits the memory that prost allocates for the `ClientRequest` at `parents` in `frame`.
 pub(super) fn check_request_counts(frame: &[u8], parents: &[u32]) -> Result<(), BadFrame> {
-    let writes = Bound { path: &[24, 1], elements: "writes", max: WRITES_MAX };
-    check_counts(frame, parents, [writes])
-        .map_err(|many| BadFrame::new(format!("a list of {many}; send several lists")))
+    let writes = |path| Bound { path, elements: "writes", max: WRITES_MAX };
+    let parts = |path| Bound { path, elements: "conditions or actions", max: TRANSACTION_KEYS_MAX };
+    let bounds = [
+        writes(&[24, 1]),
+        parts(&[34, 1]),
+        parts(&[34, 2]),
+        parts(&[34, 3]),
+        // The same in a session.
+        writes(&[36, 6, 1]),
+        parts(&[36, 7, 1]),
+        parts(&[36, 7, 2]),
+        parts(&[36, 7, 3]),
+    ];
+    check_counts(frame, parents, bounds).map_err(|many| BadFrame::new(format!("a list of {many}; send several lists")))
 }
 
 pub(super) fn checked(request: Request) -> Result<Request, Error> {
@@ -168,6 +180,9 @@ pub(super) fn check_response_counts(frame: &[u8], parents: &[u32]) -> Result<(),
         Bound { path: &[31, 1], elements: "members", max: STATUS_PEERS_MAX },
         Bound { path: &[30, 1], elements: "facts", max: REPORT_LINES_MAX },
         Bound { path: &[30, 2], elements: "lines of a log", max: REPORT_LINES_MAX },
+        Bound { path: &[32, 2], elements: "pairs", max: SCAN_VISITS_MAX },
+        Bound { path: &[33, 2], elements: "results", max: TRANSACTION_KEYS_MAX },
+        Bound { path: &[33, 2, 6, 2], elements: "pairs", max: TRANSACTION_KEYS_MAX },
     ];
     check_counts(frame, parents, bounds).map_err(|many| BadFrame::new(format!("an answer of {many}")))
 }
@@ -212,7 +227,7 @@ mod tests {
             (1, true, IfNotLeading::Read),
             (2, false, IfNotLeading::Forward),
         ] {
-            let get = proto::Get { key: key(), revision: None, by };
+            let get = proto::Get { key: key(), revision: None, by, strict: false };
             let list = proto::List { prefix: key(), after: None, limit: 1, revision: None, by };
             for operation in [proto::client_request::Operation::Get(get), proto::client_request::Operation::List(list)]
             {

@@ -10,9 +10,13 @@ use super::reports::{
     latency_from_proto, latency_to_proto, report_from_proto, report_to_proto, status_from_proto, status_to_proto,
     storage_from_proto, storage_to_proto,
 };
-use crate::api::{Error, ErrorCode, Found, IfNotLeading, ImageChunk, Leader, Outcome, Reply, Request, Written};
+use super::transactions::{
+    found_from_proto, found_to_proto, page_from_proto, page_to_proto, result_from_proto, result_to_proto,
+    scan_from_proto, scan_to_proto, transaction_from_proto, transaction_to_proto,
+};
+use crate::api::{Error, ErrorCode, IfNotLeading, ImageChunk, Leader, Outcome, Reply, Request, WriteId, Written};
 use crate::base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, WRITES_MAX};
-use crate::base::{LogIndex, NodeId, Operation, Revision};
+use crate::base::{LogIndex, NodeId, Operation, Revision, SessionId};
 
 /// Refuses numbers in the upper half of their range, so that later additions can't overflow.
 pub fn counter(what: &str, number: u64) -> Result<u64, BadFrame> {
@@ -40,8 +44,17 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
             Op::Writes(proto::Writes { operations: operations.iter().map(operation_to_proto).collect() })
         }
         Request::Get { key, revision } => {
-            Op::Get(proto::Get { key: key.clone(), revision: revision_number(revision), by })
+            Op::Get(proto::Get { key: key.clone(), revision: revision_number(revision), by, strict: false })
         }
+        Request::GetAt { key, revision } => {
+            Op::Get(proto::Get { key: key.clone(), revision: Some(revision.0), by, strict: true })
+        }
+        Request::Scan { scan, revision } => {
+            Op::Scan(proto::AskScan { scan: Some(scan_to_proto(scan)), revision: revision_number(revision), by })
+        }
+        Request::Transaction(transaction) => Op::Transaction(transaction_to_proto(transaction)),
+        Request::OpenSession => Op::OpenSession(proto::OpenSession {}),
+        Request::Once { id, write } => Op::Once(once_to_proto(*id, write)),
         Request::List { prefix, after, limit, revision } => Op::List(proto::List {
             prefix: prefix.clone(),
             after: after.clone(),
@@ -65,7 +78,33 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
     proto::ClientRequest { command: Bytes::new(), request_id: id, no_forward, operation: Some(operation) }
 }
 
-fn operation_to_proto(operation: &Operation) -> proto::Operation {
+/// A request that fits no session is left out, and the node refuses the message.
+fn once_to_proto(WriteId { session, number, confirmed }: WriteId, write: &Request) -> proto::Once {
+    use proto::client_request::Operation as Op;
+    use proto::once::Write;
+    let write = match request_to_proto(0, write, IfNotLeading::Forward).operation {
+        Some(Op::Put(put)) => Some(Write::Put(put)),
+        Some(Op::Delete(delete)) => Some(Write::Delete(delete)),
+        Some(Op::Writes(writes)) => Some(Write::Writes(writes)),
+        Some(Op::Transaction(transaction)) => Some(Write::Transaction(transaction)),
+        _ => None,
+    };
+    proto::Once { session: session.0, number, confirmed, write }
+}
+
+fn once_from_proto(proto::Once { session, number, confirmed, write }: proto::Once) -> Option<Request> {
+    use proto::client_request::Operation as Op;
+    use proto::once::Write;
+    let write = request_from_proto(match write? {
+        Write::Put(put) => Op::Put(put),
+        Write::Delete(delete) => Op::Delete(delete),
+        Write::Writes(writes) => Op::Writes(writes),
+        Write::Transaction(transaction) => Op::Transaction(transaction),
+    })?;
+    Some(Request::Once { id: WriteId { session: SessionId(session), number, confirmed }, write: Box::new(write) })
+}
+
+pub fn operation_to_proto(operation: &Operation) -> proto::Operation {
     use proto::operation::Operation as Op;
     let operation = match operation.clone() {
         Operation::Put { key, value } => Op::Put(proto::Put { key, value }),
@@ -88,9 +127,9 @@ pub fn operation_from_proto(operation: proto::Operation) -> Option<Operation> {
 pub fn if_not_leading(request: &proto::ClientRequest) -> IfNotLeading {
     use proto::client_request::Operation as Op;
     match request.operation {
-        Some(Op::Get(proto::Get { by, .. }) | Op::List(proto::List { by, .. })) if by == proto::ReadBy::Any as i32 => {
-            IfNotLeading::Read
-        }
+        Some(
+            Op::Get(proto::Get { by, .. }) | Op::List(proto::List { by, .. }) | Op::Scan(proto::AskScan { by, .. }),
+        ) if by == proto::ReadBy::Any as i32 => IfNotLeading::Read,
         Some(Op::Image(_)) => IfNotLeading::Read,
         _ if request.no_forward => IfNotLeading::Refuse,
         _ => IfNotLeading::Forward,
@@ -105,6 +144,16 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::Delete(proto::Delete { key }) => Request::Write(Operation::Delete { key }),
         Op::Writes(proto::Writes { operations }) => {
             Request::Writes(operations.into_iter().map(operation_from_proto).collect::<Option<_>>()?)
+        }
+        Op::Transaction(transaction) => transaction_from_proto(transaction)?.into(),
+        Op::OpenSession(proto::OpenSession {}) => Request::OpenSession,
+        Op::Once(once) => once_from_proto(once)?,
+        Op::Scan(proto::AskScan { scan, revision, .. }) => Request::Scan {
+            scan: Box::new(scan_from_proto(scan.unwrap_or_default())?),
+            revision: revision.map(Revision),
+        },
+        Op::Get(proto::Get { key, revision: Some(revision), strict: true, .. }) => {
+            Request::GetAt { key, revision: Revision(revision) }
         }
         Op::Get(proto::Get { key, revision, .. }) => Request::Get { key, revision: revision.map(Revision) },
         Op::List(proto::List { prefix, after, limit, revision, .. }) => Request::List {
@@ -169,7 +218,10 @@ fn revision_of(outcome: &Outcome) -> Revision {
         | Outcome::Writes { revision, .. }
         | Outcome::Value { revision, .. }
         | Outcome::Keys { revision, .. }
+        | Outcome::Scanned { revision, .. }
+        | Outcome::Session { revision, .. }
         | Outcome::Snapshot { revision, .. } => *revision,
+        Outcome::Transaction(result) => result.revision,
         Outcome::Status(status) => status.revision,
         Outcome::ImageChunk(chunk) => chunk.revision,
         // These belong to no revision.
@@ -183,16 +235,12 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::Put { .. } => Out::Put(proto::PutDone {}),
         Outcome::Deleted { existed, .. } => Out::Deleted(proto::DeleteDone { existed: *existed }),
         Outcome::Writes { written, .. } => {
-            Out::Writes(proto::WritesDone { written: written.iter().map(written_to_byte).collect() })
+            Out::Writes(proto::WritesDone { written: written.iter().copied().map(Written::to_byte).collect() })
         }
-        Outcome::Value { found, .. } => Out::Got(proto::GetDone {
-            found: found.as_ref().map(|found| proto::Found {
-                value: found.value.clone().into(),
-                create_revision: found.create_revision.0,
-                mod_revision: found.mod_revision.0,
-                version: found.version,
-            }),
-        }),
+        Outcome::Value { found, .. } => Out::Got(proto::GetDone { found: found.as_ref().map(found_to_proto) }),
+        Outcome::Scanned { page, .. } => Out::Scanned(page_to_proto(page)),
+        Outcome::Transaction(result) => Out::Transaction(result_to_proto(result)),
+        Outcome::Session { id, .. } => Out::Session(id.0),
         Outcome::Keys { keys, more, .. } => Out::Listed(proto::ListDone { keys: keys.clone(), more: *more }),
         Outcome::Status(status) => Out::Status(Box::new(status_to_proto(status))),
         Outcome::Latency(said) => Out::Latency(latency_to_proto(said)),
@@ -218,20 +266,13 @@ fn image_chunk_from_proto(revision: Revision, chunk: proto::ImageChunk) -> Image
     ImageChunk { image, chunk, data, is_last, index: LogIndex(index), revision, keys, bytes }
 }
 
-fn written_to_byte(written: &Written) -> u8 {
-    match written {
-        Written::Put => 0,
-        Written::Deleted { existed: true } => 1,
-        Written::Deleted { existed: false } => 2,
-    }
+fn unknown_result() -> BadFrame {
+    BadFrame::new("an answer has a result that this version does not know")
 }
 
 fn written_from_byte(byte: &u8) -> Result<Written, BadFrame> {
-    match byte {
-        0 => Ok(Written::Put),
-        1 | 2 => Ok(Written::Deleted { existed: *byte == 1 }),
-        _ => Err(BadFrame::new(format!("a write has the outcome {byte}, which this version does not know"))),
-    }
+    let unknown = || BadFrame::new(format!("a write has the outcome {byte}, which this version does not know"));
+    Written::from_byte(*byte).ok_or_else(unknown)
 }
 
 /// Checks the number of writes before it allocates memory for them.
@@ -271,15 +312,14 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Put(proto::PutDone {}) => Outcome::Put { revision },
         Out::Deleted(proto::DeleteDone { existed }) => Outcome::Deleted { revision, existed },
         Out::Writes(proto::WritesDone { written }) => Outcome::Writes { revision, written: all_written(&written)? },
-        Out::Got(proto::GetDone { found }) => Outcome::Value {
-            revision,
-            found: found.map(|found| Found {
-                value: found.value.into(),
-                create_revision: Revision(found.create_revision),
-                mod_revision: Revision(found.mod_revision),
-                version: found.version,
-            }),
-        },
+        Out::Got(proto::GetDone { found }) => Outcome::Value { revision, found: found.map(found_from_proto) },
+        Out::Scanned(page) => {
+            Outcome::Scanned { revision, page: Box::new(page_from_proto(page).ok_or_else(unknown_result)?) }
+        }
+        Out::Transaction(done) => {
+            Outcome::Transaction(Box::new(result_from_proto(revision, done).ok_or_else(unknown_result)?))
+        }
+        Out::Session(id) => Outcome::Session { revision, id: SessionId(id) },
         Out::Listed(proto::ListDone { keys, more }) => Outcome::Keys { revision, keys, more },
         Out::Status(status) => Outcome::Status(Box::new(status_from_proto(*status)?)),
         Out::Latency(said) => Outcome::Latency(Box::new(latency_from_proto(said)?)),

@@ -1,11 +1,13 @@
-//! The fast path for nearly all traffic: PUT, DELETE and GET, their answers, and the data of log entries. It reads and
-//! writes fields without prost's structs. `mod.rs` explains its place beside prost.
+//! The fast path for nearly all traffic: PUT, DELETE, GET and simple transactions, their answers, and their log entries.
+//! It reads and writes fields without prost's structs. `mod.rs` explains its place beside prost.
 //!
 //! The encoders write the same bytes as prost. The decoders read only messages that are written as prost writes them:
 //! the fields are in the order of their numbers, none is repeated, and none is unknown. For all other messages a
 //! function here returns `None` or `false`, and its caller uses prost.
 //!
 //! The numbers in the code are the field numbers of `proto/raftkv.proto`.
+
+mod transactions;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -14,9 +16,9 @@ use super::client::{ClientRequest, Style, checked};
 use super::fields::{Fields, Message, Reader, length_of, write_over};
 use super::frame::begin_frame;
 use super::generated::raft_message::Type;
-use crate::api::{Found, IfNotLeading, Leader, Outcome, Reply, Request};
+use crate::api::{ActionResult, Found, IfNotLeading, Leader, Outcome, Reply, Request, Transaction, WriteId};
 use crate::base::limits::FRAME_BYTES_MAX;
-use crate::base::{Command, Envelope, NodeId, Operation, Revision};
+use crate::base::{Command, CommandKind, Envelope, NodeId, Operation, Revision, SessionId};
 
 /// Appends `message` as a frame. Returns false if it is too long for one.
 fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
@@ -43,8 +45,49 @@ struct RequestMessage<'a> {
 }
 
 enum FrequentRequest<'a> {
-    Write(&'a Operation),
+    Write(FrequentWrite<'a>),
+    Once(Once<'a>),
     Get(Get<'a>),
+}
+
+enum FrequentWrite<'a> {
+    Single(&'a Operation),
+    Transaction(&'a Transaction),
+}
+
+struct Once<'a>(WriteId, FrequentWrite<'a>);
+
+/// The fields for a put, a delete and a transaction in a `ClientRequest`, and in a `Once`.
+const WRITE_FIELDS: [u32; 3] = [16, 17, 34];
+const ONCE_FIELDS: [u32; 3] = [4, 5, 7];
+
+impl FrequentWrite<'_> {
+    fn of(request: &Request) -> Option<FrequentWrite<'_>> {
+        match request {
+            Request::Write(operation) => Some(FrequentWrite::Single(operation)),
+            Request::Transaction(asked) if transactions::is_frequent(asked) => Some(FrequentWrite::Transaction(asked)),
+            _ => None,
+        }
+    }
+
+    #[inline(always)]
+    fn write_as(&self, [put, delete, transaction]: [u32; 3], out: &mut impl Fields) {
+        match *self {
+            FrequentWrite::Single(operation @ Operation::Put { .. }) => out.message(put, &PutOrDelete(operation)),
+            FrequentWrite::Single(operation @ Operation::Delete { .. }) => out.message(delete, &PutOrDelete(operation)),
+            FrequentWrite::Transaction(asked) => out.message(transaction, asked),
+        }
+    }
+}
+
+impl Message for Once<'_> {
+    fn write(&self, out: &mut impl Fields) {
+        let Once(id, write) = self;
+        out.number(1, id.session.0);
+        out.number(2, id.number);
+        out.number(3, id.confirmed);
+        write.write_as(ONCE_FIELDS, out);
+    }
 }
 
 struct Get<'a> {
@@ -68,8 +111,8 @@ impl Message for Inner<'_, RequestMessage<'_>> {
         let RequestMessage { id, request, if_not_leading } = self.0;
         out.number(2, *id);
         match request {
-            FrequentRequest::Write(operation @ Operation::Put { .. }) => out.message(16, &PutOrDelete(operation)),
-            FrequentRequest::Write(operation @ Operation::Delete { .. }) => out.message(17, &PutOrDelete(operation)),
+            FrequentRequest::Write(write) => write.write_as(WRITE_FIELDS, out),
+            FrequentRequest::Once(once) => out.message(36, once),
             FrequentRequest::Get(get) => out.message(18, get),
         }
         out.number(21, u64::from(*if_not_leading == IfNotLeading::Refuse));
@@ -103,25 +146,11 @@ impl Message for Get<'_> {
 pub fn encode_request(id: u64, request: &Request, if_not_leading: IfNotLeading, out: &mut BytesMut) -> bool {
     let by_any = if_not_leading == IfNotLeading::Read;
     let request = match request {
-        Request::Write(operation) => FrequentRequest::Write(operation),
-        Request::Get { key, revision } => FrequentRequest::Get(Get { key, revision: *revision, by_any }),
-        Request::Writes(_)
-        | Request::List { .. }
-        | Request::Status
-        | Request::Scrub
-        | Request::Latency
-        | Request::Snapshot { .. }
-        | Request::Image { .. }
-        | Request::ImageChunk { .. }
-        | Request::Storage
-        | Request::Report
-        | Request::ChangeMembers { .. }
-        | Request::Members
-        | Request::Transfer { .. } => {
-            return false;
-        }
+        Request::Get { key, revision } => Some(FrequentRequest::Get(Get { key, revision: *revision, by_any })),
+        Request::Once { id, write } => FrequentWrite::of(write).map(|write| FrequentRequest::Once(Once(*id, write))),
+        other => FrequentWrite::of(other).map(FrequentRequest::Write),
     };
-    encode_frame(&RequestMessage { id, request, if_not_leading }, out)
+    request.is_some_and(|request| encode_frame(&RequestMessage { id, request, if_not_leading }, out))
 }
 
 /// Copies the key and the value, so that the buffer behind `frame` can be reused.
@@ -133,12 +162,13 @@ pub fn decode_request(frame: &[u8]) -> Option<ClientRequest> {
     let mut asked = message.message(14)??;
     message.end()?;
     let id = asked.number(2)?;
-    let (request, by_any) = match operation(&mut asked, [16, 17], Bytes::copy_from_slice)? {
-        Some(operation) => (Request::Write(operation), false),
-        None => {
-            let Get { key, revision, by_any } = get(asked.message(18)??)?;
-            (Request::Get { key: Bytes::copy_from_slice(key), revision }, by_any)
-        }
+    let (request, by_any) = if let Some(write) = write(&mut asked, WRITE_FIELDS)? {
+        (write, false)
+    } else if let Some(fields) = asked.message(18)? {
+        let Get { key, revision, by_any } = get(fields)?;
+        (Request::Get { key: Bytes::copy_from_slice(key), revision }, by_any)
+    } else {
+        (once(asked.message(36)??)?, false)
     };
     let if_not_leading = match (asked.flag(21)?, by_any) {
         (_, true) => IfNotLeading::Read,
@@ -147,6 +177,24 @@ pub fn decode_request(frame: &[u8]) -> Option<ClientRequest> {
     };
     asked.end()?;
     Some(ClientRequest { id, style: Style::Typed, if_not_leading, request: checked(request) })
+}
+
+/// Reads the next field of `message` if it is one of these three.
+#[inline(always)]
+fn write(message: &mut Reader<'_>, [put, delete, transaction]: [u32; 3]) -> Option<Option<Request>> {
+    if let Some(operation) = operation(message, [put, delete], Bytes::copy_from_slice)? {
+        return Some(Some(Request::Write(operation)));
+    }
+    let Some(fields) = message.message(transaction)? else { return Some(None) };
+    Some(Some(transactions::transaction(fields, Bytes::copy_from_slice)?.into()))
+}
+
+fn once(mut message: Reader<'_>) -> Option<Request> {
+    let id =
+        WriteId { session: SessionId(message.number(1)?), number: message.number(2)?, confirmed: message.number(3)? };
+    let write = Box::new(write(&mut message, ONCE_FIELDS)??);
+    message.end()?;
+    Some(Request::Once { id, write })
 }
 
 fn get(mut message: Reader<'_>) -> Option<Get<'_>> {
@@ -190,6 +238,7 @@ enum Done<'a> {
     Put,
     Deleted { existed: bool },
     Value(Option<&'a Found>),
+    Committed(&'a [ActionResult]),
 }
 
 impl Message for ReplyMessage<'_> {
@@ -212,6 +261,7 @@ impl Message for Inner<'_, ReplyMessage<'_>> {
             Done::Put => out.message(20, done),
             Done::Deleted { .. } => out.message(21, done),
             Done::Value(_) => out.message(22, done),
+            Done::Committed(_) => out.message(33, done),
         }
     }
 }
@@ -222,6 +272,7 @@ impl Message for Done<'_> {
             Done::Put | Done::Value(None) => {}
             Done::Deleted { existed } => out.number(1, u64::from(*existed)),
             Done::Value(Some(found)) => out.message(1, *found),
+            Done::Committed(results) => results.iter().for_each(|result| out.message(2, result)),
         }
     }
 }
@@ -242,20 +293,10 @@ pub fn encode_reply(id: u64, reply: &Reply, answering: NodeId, out: &mut BytesMu
         Ok(Outcome::Put { revision }) => (*revision, Done::Put),
         Ok(Outcome::Deleted { revision, existed }) => (*revision, Done::Deleted { existed: *existed }),
         Ok(Outcome::Value { revision, found }) => (*revision, Done::Value(found.as_ref())),
-        Ok(
-            Outcome::Writes { .. }
-            | Outcome::Keys { .. }
-            | Outcome::Status(_)
-            | Outcome::Latency(_)
-            | Outcome::Snapshot { .. }
-            | Outcome::ImageChunk(_)
-            | Outcome::Storage(_)
-            | Outcome::Report(_)
-            | Outcome::Members(_),
-        )
-        | Err(_) => {
-            return false;
+        Ok(Outcome::Transaction(result)) if transactions::is_frequent_result(result) => {
+            (result.revision, Done::Committed(&result.results))
         }
+        _ => return false,
     };
     encode_frame(&ReplyMessage { id, answering, leader: reply.leader.as_ref(), revision, done }, out)
 }
@@ -284,6 +325,8 @@ pub fn decode_reply(frame: &[u8], known_leader: &mut Option<Leader>) -> Option<(
         let existed = deleted.flag(1)?;
         deleted.end()?;
         Outcome::Deleted { revision, existed }
+    } else if let Some(done) = response.message(33)? {
+        Outcome::Transaction(Box::new(transactions::result(revision, done)?))
     } else {
         let mut got = response.message(22)??;
         let found = match got.message(1)? {
@@ -334,6 +377,12 @@ impl Message for Command {
         out.bytes(4, &self.principal);
         out.number(5, self.auth_revision);
         self.operations.iter().for_each(|operation| out.message(6, operation));
+        out.number(7, self.confirmed);
+        match &self.kind {
+            CommandKind::List => out.number(8, 1),
+            CommandKind::Transaction(transaction) => out.message(9, &**transaction),
+            _ => {}
+        }
     }
 }
 
@@ -346,11 +395,19 @@ impl Message for Operation {
     }
 }
 
-/// Writes every envelope: prost is never needed.
-pub fn encode_envelope(envelope: &Envelope) -> Bytes {
+/// `None`: prost must write the envelope.
+pub fn encode_envelope(envelope: &Envelope) -> Option<Bytes> {
+    let is_frequent = |command: &Command| match &command.kind {
+        CommandKind::Plain | CommandKind::List => true,
+        CommandKind::Transaction(transaction) => transactions::is_frequent(transaction),
+        CommandKind::OpenSession { .. } | CommandKind::Trim { .. } => false,
+    };
+    if !envelope.commands.iter().all(is_frequent) {
+        return None;
+    }
     let mut bytes = vec![0; length_of(envelope)];
     write_over(&mut bytes, envelope);
-    bytes.into()
+    Some(bytes.into())
 }
 
 /// Keys and values share the memory of `data`. The caller checks the version and the limits.
@@ -378,8 +435,16 @@ fn command(data: &Bytes, mut message: Reader<'_>) -> Option<Command> {
         operations.push(operation(&mut fields, [1, 2], |bytes| data.slice_ref(bytes))??);
         fields.end()?;
     }
+    let confirmed = message.number(7)?;
+    let kind = match (message.flag(8)?, message.message(9)?) {
+        (_, Some(fields)) => {
+            CommandKind::Transaction(transactions::transaction(fields, |bytes| data.slice_ref(bytes))?.into())
+        }
+        (true, None) => CommandKind::List,
+        (false, None) => CommandKind::Plain,
+    };
     message.end()?;
-    Some(Command { group, session, sequence, principal, auth_revision, operations })
+    Some(Command { group, session, sequence, confirmed, kind, principal, auth_revision, operations })
 }
 
 #[cfg(test)]

@@ -46,10 +46,16 @@ pub trait Fields: Sized {
     #[inline(always)]
     fn bytes(&mut self, field: u32, value: &[u8]) {
         if !value.is_empty() {
-            self.varint(tag(field, WireType::LengthDelimited));
-            self.varint(value.len() as u64);
-            self.raw(value);
+            self.present_bytes(field, value);
         }
+    }
+
+    /// Writes empty bytes, too: the field belongs to a `oneof`.
+    #[inline(always)]
+    fn present_bytes(&mut self, field: u32, value: &[u8]) {
+        self.varint(tag(field, WireType::LengthDelimited));
+        self.varint(value.len() as u64);
+        self.raw(value);
     }
 
     /// Writes an empty message, too.
@@ -175,8 +181,9 @@ impl<'a> Reader<'a> {
         Some(self.present_bytes(field)?.map(Reader))
     }
 
+    /// `Some(None)`: the field was left out.
     #[inline(always)]
-    fn present_bytes(&mut self, field: u32) -> Option<Option<&'a [u8]>> {
+    pub fn present_bytes(&mut self, field: u32) -> Option<Option<&'a [u8]>> {
         if self.skip_tag(field, WireType::LengthDelimited) { delimited(&mut self.0).map(Some) } else { Some(None) }
     }
 

@@ -72,7 +72,7 @@ pub struct ClientRequest {
     pub no_forward: bool,
     #[prost(
         oneof = "client_request::Operation",
-        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
+        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36"
     )]
     pub operation: ::core::option::Option<client_request::Operation>,
 }
@@ -126,6 +126,18 @@ pub mod client_request {
         /// The leader hands over the lead. The answer is a Status.
         #[prost(message, tag = "32")]
         Transfer(super::AskTransfer),
+        /// Reads one page of a range. The answer is a ScanPage. An older node answers this request and the next three with the
+        /// error bad_frame. While other members are older, a node may answer with the error upgrade_needed.
+        #[prost(message, tag = "33")]
+        Scan(super::AskScan),
+        /// The answer is a TransactionDone.
+        #[prost(message, tag = "34")]
+        Transaction(super::Transaction),
+        /// The answer is the id of a new session.
+        #[prost(message, tag = "35")]
+        OpenSession(super::OpenSession),
+        #[prost(message, tag = "36")]
+        Once(super::Once),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -155,6 +167,10 @@ pub struct Get {
     pub revision: ::core::option::Option<u64>,
     #[prost(enumeration = "ReadBy", tag = "3")]
     pub by: i32,
+    /// If true, a trimmed revision always gets the error revision_compacted. Otherwise a key that has not changed since that
+    /// revision is still answered.
+    #[prost(bool, tag = "4")]
+    pub strict: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct List {
@@ -171,6 +187,180 @@ pub struct List {
     pub revision: ::core::option::Option<u64>,
     #[prost(enumeration = "ReadBy", tag = "5")]
     pub by: i32,
+}
+/// The keys from `start` up to, but without, `end`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    /// Absent: the range has no end.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub end: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Scan {
+    /// Absent: all keys.
+    #[prost(message, optional, tag = "1")]
+    pub range: ::core::option::Option<KeyRange>,
+    #[prost(bool, tag = "2")]
+    pub descending: bool,
+    #[prost(enumeration = "ScanContent", tag = "3")]
+    pub content: i32,
+    /// The most keys to return or count. 0: no limit.
+    #[prost(uint64, tag = "4")]
+    pub limit: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskScan {
+    #[prost(message, optional, tag = "1")]
+    pub scan: ::core::option::Option<Scan>,
+    /// Absent: the latest revision. Name the revision of the first page when you ask for later pages.
+    #[prost(uint64, optional, tag = "2")]
+    pub revision: ::core::option::Option<u64>,
+    #[prost(enumeration = "ReadBy", tag = "3")]
+    pub by: i32,
+}
+/// Runs `then` if all conditions hold, and `otherwise` if not. All changes get one new revision.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Transaction {
+    #[prost(message, repeated, tag = "1")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    #[prost(message, repeated, tag = "2")]
+    pub then: ::prost::alloc::vec::Vec<Action>,
+    #[prost(message, repeated, tag = "3")]
+    pub otherwise: ::prost::alloc::vec::Vec<Action>,
+}
+/// An absent key has the version and the revisions 0, and meets no condition on its value.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Must be EQUAL with `exists`.
+    #[prost(enumeration = "condition::Comparison", tag = "2")]
+    pub comparison: i32,
+    #[prost(oneof = "condition::Expected", tags = "3, 4, 5, 6, 7")]
+    pub expected: ::core::option::Option<condition::Expected>,
+}
+/// Nested message and enum types in `Condition`.
+pub mod condition {
+    /// The stored state is the left side.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Comparison {
+        Equal = 0,
+        NotEqual = 1,
+        Less = 2,
+        Greater = 3,
+    }
+    impl Comparison {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Equal => "EQUAL",
+                Self::NotEqual => "NOT_EQUAL",
+                Self::Less => "LESS",
+                Self::Greater => "GREATER",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "EQUAL" => Some(Self::Equal),
+                "NOT_EQUAL" => Some(Self::NotEqual),
+                "LESS" => Some(Self::Less),
+                "GREATER" => Some(Self::Greater),
+                _ => None,
+            }
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Expected {
+        #[prost(bool, tag = "3")]
+        Exists(bool),
+        #[prost(bytes, tag = "4")]
+        Value(::prost::bytes::Bytes),
+        #[prost(uint64, tag = "5")]
+        Version(u64),
+        #[prost(uint64, tag = "6")]
+        ModRevision(u64),
+        #[prost(uint64, tag = "7")]
+        CreateRevision(u64),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Action {
+    #[prost(oneof = "action::Action", tags = "1, 2, 3, 4, 5, 6")]
+    pub action: ::core::option::Option<action::Action>,
+}
+/// Nested message and enum types in `Action`.
+pub mod action {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Action {
+        #[prost(message, tag = "1")]
+        Put(super::Put),
+        #[prost(message, tag = "2")]
+        Delete(super::Delete),
+        #[prost(message, tag = "3")]
+        Add(super::Add),
+        #[prost(message, tag = "4")]
+        DeleteRange(super::KeyRange),
+        /// The key to read.
+        #[prost(bytes, tag = "5")]
+        Get(::prost::bytes::Bytes),
+        #[prost(message, tag = "6")]
+        Scan(super::Scan),
+    }
+}
+/// Adds to a decimal number. An absent key counts as 0.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Add {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(sint64, tag = "2")]
+    pub amount: i64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenSession {}
+/// A write that takes effect once, however often it is sent. Each copy gets the answer of the first.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Once {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// 1 or more. Each write of the session has its own number.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The client will never again send a number up to this one. Less than `number`.
+    #[prost(uint64, tag = "3")]
+    pub confirmed: u64,
+    #[prost(oneof = "once::Write", tags = "4, 5, 6, 7")]
+    pub write: ::core::option::Option<once::Write>,
+}
+/// Nested message and enum types in `Once`.
+pub mod once {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Write {
+        #[prost(message, tag = "4")]
+        Put(super::Put),
+        #[prost(message, tag = "5")]
+        Delete(super::Delete),
+        #[prost(message, tag = "6")]
+        Writes(super::Writes),
+        #[prost(message, tag = "7")]
+        Transaction(super::Transaction),
+    }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskStatus {}
@@ -314,7 +504,7 @@ pub struct ClientResponse {
     pub leader_address: ::prost::alloc::string::String,
     #[prost(
         oneof = "client_response::Outcome",
-        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
     )]
     pub outcome: ::core::option::Option<client_response::Outcome>,
 }
@@ -346,6 +536,13 @@ pub mod client_response {
         Report(super::Report),
         #[prost(message, tag = "31")]
         Members(super::MemberList),
+        #[prost(message, tag = "32")]
+        Scanned(super::ScanPage),
+        #[prost(message, tag = "33")]
+        Transaction(super::TransactionDone),
+        /// The id of the new session.
+        #[prost(uint64, tag = "34")]
+        Session(u64),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -514,6 +711,75 @@ pub struct ListDone {
     /// Whether more keys follow after the last one.
     #[prost(bool, tag = "2")]
     pub more: bool,
+}
+/// A page of a past revision can be empty although more keys follow.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScanPage {
+    #[prost(enumeration = "ScanContent", tag = "1")]
+    pub content: i32,
+    #[prost(message, repeated, tag = "2")]
+    pub pairs: ::prost::alloc::vec::Vec<Pair>,
+    /// The number of keys in this page.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+    /// The first key of the next page. Ascending, it is the next `start`. Descending, the next `end` is this key with a zero
+    /// byte appended. Absent: the range has no further key.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub next: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pair {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub found: ::core::option::Option<Found>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactionDone {
+    /// Absent: all conditions held.
+    #[prost(message, optional, tag = "1")]
+    pub unmet: ::core::option::Option<Unmet>,
+    /// One for each action of the list that has run.
+    #[prost(message, repeated, tag = "2")]
+    pub results: ::prost::alloc::vec::Vec<ActionDone>,
+}
+/// The first condition that did not hold.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Unmet {
+    /// Its position in the transaction, from 0.
+    #[prost(uint32, tag = "1")]
+    pub condition: u32,
+    /// Its key, with at most 256 bytes of the value. Absent: the key did not exist.
+    #[prost(message, optional, tag = "2")]
+    pub found: ::core::option::Option<Found>,
+    /// The length of the whole value.
+    #[prost(uint32, tag = "3")]
+    pub value_bytes: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ActionDone {
+    #[prost(oneof = "action_done::Done", tags = "1, 2, 3, 4, 5, 6")]
+    pub done: ::core::option::Option<action_done::Done>,
+}
+/// Nested message and enum types in `ActionDone`.
+pub mod action_done {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Done {
+        #[prost(message, tag = "1")]
+        Put(super::PutDone),
+        #[prost(message, tag = "2")]
+        Deleted(super::DeleteDone),
+        /// The number after an Add.
+        #[prost(sint64, tag = "3")]
+        Number(i64),
+        /// The number of keys that a range had.
+        #[prost(uint64, tag = "4")]
+        DeletedRange(u64),
+        #[prost(message, tag = "5")]
+        Got(super::GetDone),
+        #[prost(message, tag = "6")]
+        Scanned(super::ScanPage),
+    }
 }
 /// The status of the node that answers.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1020,7 +1286,8 @@ pub struct Envelope {
     #[prost(message, repeated, tag = "3")]
     pub commands: ::prost::alloc::vec::Vec<Command>,
 }
-/// One client's atomic list of operations. Later features will use the fields before `operations`, which are empty now.
+/// One step of the state machine. Later features will use `group`, `principal` and `auth_revision`, which are empty now. A
+/// session and a kind need version 2 of the envelope.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
     #[prost(uint64, tag = "1")]
@@ -1035,6 +1302,29 @@ pub struct Command {
     pub auth_revision: u64,
     #[prost(message, repeated, tag = "6")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
+    #[prost(uint64, tag = "7")]
+    pub confirmed: u64,
+    /// Absent: the operations take effect at one revision.
+    #[prost(oneof = "command::Kind", tags = "8, 9, 10, 11")]
+    pub kind: ::core::option::Option<command::Kind>,
+}
+/// Nested message and enum types in `Command`.
+pub mod command {
+    /// Absent: the operations take effect at one revision.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        /// Each operation gets a revision of its own.
+        #[prost(bool, tag = "8")]
+        List(bool),
+        #[prost(message, tag = "9")]
+        Transaction(super::Transaction),
+        /// Opens a session with an id greater than this number.
+        #[prost(uint64, tag = "10")]
+        OpenSession(u64),
+        /// Drops the history before this revision.
+        #[prost(uint64, tag = "11")]
+        Trim(u64),
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
@@ -1076,6 +1366,37 @@ impl ReadBy {
         match value {
             "READ_BY_LEADER" => Some(Self::Leader),
             "READ_BY_ANY" => Some(Self::Any),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ScanContent {
+    Pairs = 0,
+    /// The values in the answer are empty.
+    Keys = 1,
+    /// The answer has only the number of keys.
+    Count = 2,
+}
+impl ScanContent {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Pairs => "SCAN_CONTENT_PAIRS",
+            Self::Keys => "SCAN_CONTENT_KEYS",
+            Self::Count => "SCAN_CONTENT_COUNT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SCAN_CONTENT_PAIRS" => Some(Self::Pairs),
+            "SCAN_CONTENT_KEYS" => Some(Self::Keys),
+            "SCAN_CONTENT_COUNT" => Some(Self::Count),
             _ => None,
         }
     }

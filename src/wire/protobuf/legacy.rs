@@ -116,6 +116,9 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         | Outcome::ImageChunk(_)
         | Outcome::Storage(_)
         | Outcome::Report(_)
+        | Outcome::Scanned { .. }
+        | Outcome::Transaction(_)
+        | Outcome::Session { .. }
         | Outcome::Members(_) => NIL,
     })
 }

@@ -2,14 +2,14 @@
 //!
 //! | message | file | fast path | encode | decode |
 //! |---|---|---|---|---|
-//! | a client's request | `client.rs` | PUT, DELETE, GET | [`encode_request`] | [`take_request`] |
-//! | the answer to a request | `client.rs` | PUT, DELETE, GET | [`encode_reply`] | [`take_reply`] |
+//! | a client's request | `client.rs` | PUT, DELETE, GET, simple transactions | [`encode_request`] | [`take_request`] |
+//! | the answer to a request | `client.rs` | PUT, DELETE, GET, simple transactions | [`encode_reply`] | [`take_reply`] |
 //! | a text command of the original program | `legacy.rs` | | | [`take_request`] |
 //! | the answer to a text command | `legacy.rs` | | [`encode_reply`] | |
 //! | a peer's first frame | `hello.rs` | | [`encode_hello`] | [`take_first`] |
 //! | the answer to that frame | `hello.rs` | | [`encode_hello_reply`] | [`decode_hello_reply`] |
 //! | a peer's later frames | `peer.rs` | | [`encode_peer`] | [`decode_peer`] |
-//! | the data of a log entry | `envelope.rs` | all | [`encode_envelope`] | [`decode_envelope`] |
+//! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_envelope`] | [`decode_envelope`] |
 //!
 //! `frame.rs` puts a length before each message on a connection. A `take` function reads directly from the connection's
 //! buffer. A `decode` function gets the bytes of one message.
@@ -33,7 +33,8 @@
 //! # How to add a field or a message
 //!
 //! 1. Add it to `proto/raftkv.proto`, and run `RAFTKV_REGENERATE=1 cargo test --test generated_code`.
-//! 2. Convert it in the file that the table names. For requests and answers, this is `convert.rs` or `reports.rs`.
+//! 2. Convert it in the file that the table names. For requests and answers, this is `convert.rs`, `transactions.rs` or
+//!    `reports.rs`.
 //! 3. Limit each repeated field before prost allocates memory for it. The functions that call `check_counts` hold these
 //!    limits, and `tests/decoder_memory.rs` tests them.
 //! 4. Add random values of it to `wire/testing.rs`. The tests of the codec and the fuzz targets use these values.
@@ -46,7 +47,7 @@
 //!   `PEER_PROTOCOL_LEVEL`, and send the new kind only to peers of that level (`Link::knows` in `net/peers/links.rs`).
 //! - A new kind of entry or file reaches members that are down, too. So use it only once the applied feature level allows
 //!   it (`node/replica/levels.rs`).
-//! - Every change to the data of log entries needs a new `ENVELOPE_VERSION`. A node that skipped the new part would
+//! - Every change to the data of log entries needs a new version in `Command::version`. A node that skipped the new part would
 //!   have another state than the others.
 
 mod client;
@@ -65,6 +66,7 @@ mod members;
 #[cfg(feature = "node")]
 mod peer;
 mod reports;
+mod transactions;
 
 pub use client::{ClientRequest, Style, encode_reply, encode_request, take_reply, take_request};
 pub use envelope::{decode_envelope, encode_envelope};

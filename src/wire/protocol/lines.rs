@@ -1,14 +1,14 @@
-//! One command a line. [`crate::wire::parse_line`] knows the commands; this file finds the lines, and writes listings
-//! page by page.
+//! One command a line. [`LineReader`] knows the commands; this file finds the lines, and keeps their open answers.
 
 use bytes::{Bytes, BytesMut};
 
+use super::listing::{PagedAnswer, Unlisted};
 use super::{Length, Next, Open, Protocol, Rest};
-use crate::api::{Error, ErrorCode, IfNotLeading, Outcome, ReadBy, Reply, Request};
+use crate::api::{Error, ErrorCode, Reply};
 use crate::base::CloseReason;
 use crate::base::limits::LINE_BYTES_MAX;
 use crate::guard::{Guard, holds};
-use crate::wire::{self, LineCommand};
+use crate::wire::{self, LineCommand, LineForm, LineReader};
 
 #[derive(Debug)]
 pub struct Lines {
@@ -16,92 +16,69 @@ pub struct Lines {
     /// The input has no LF before this place.
     scanned: usize,
     is_first: bool,
-    /// Each open answer: a listing, or `None` for an answer that consists of one reply.
-    open: Open<Option<Box<Listing>>>,
+    reader: LineReader,
+    open: Open<OpenAnswer>,
     /// Memory of the open listings.
     listings_bytes: usize,
 }
 
-/// A `LIST`: one key a line, then `END`. Each page is atomic; the whole listing is not.
 #[derive(Debug)]
-struct Listing {
-    prefix: Bytes,
-    after: Option<Bytes>,
-    /// How many keys the client still wants. `None`: all.
-    left: Option<usize>,
-    read_by: ReadBy,
-}
-
-impl Listing {
-    fn held_bytes(&self) -> usize {
-        size_of::<Listing>() + self.prefix.len() + self.after.as_ref().map_or(0, Bytes::len)
-    }
-
-    fn next_page(&self, page_keys: usize) -> (Request, IfNotLeading) {
-        let limit = self.left.map_or(page_keys, |left| left.min(page_keys));
-        let request = Request::List { prefix: self.prefix.clone(), after: self.after.clone(), limit, revision: None };
-        let if_not_leading = self.read_by.if_not_leading(&request);
-        (request, if_not_leading)
-    }
-
-    /// Writes one page. Returns whether another page follows.
-    fn write_page(&mut self, reply: &Reply, out: &mut BytesMut) -> bool {
-        let Ok(Outcome::Keys { keys, more, .. }) = &reply.result else {
-            wire::write_reply(reply, out);
-            return false;
-        };
-        for key in keys {
-            wire::write_key(key, out);
-            out.extend_from_slice(b"\n");
-        }
-        if let Some(left) = &mut self.left {
-            *left = left.saturating_sub(keys.len());
-        }
-        match keys.last() {
-            Some(last) if *more && self.left != Some(0) => {
-                self.after = Some(last.clone());
-                true
-            }
-            _ => {
-                out.extend_from_slice(b"END\n");
-                false
-            }
-        }
-    }
+enum OpenAnswer {
+    /// It consists of one reply.
+    Whole(LineForm),
+    Paged(Box<PagedAnswer>),
 }
 
 impl Lines {
     /// `page_keys`: the most keys that one part of a listing holds.
     pub fn new(page_keys: usize) -> Lines {
-        Lines { page_keys, scanned: 0, is_first: true, open: Open::default(), listings_bytes: 0 }
+        Lines {
+            page_keys,
+            scanned: 0,
+            is_first: true,
+            reader: LineReader::default(),
+            open: Open::default(),
+            listings_bytes: 0,
+        }
     }
 
     /// `is_ended`: the line ends in LF. Otherwise the client may have died before it wrote the rest.
     fn on_line(&mut self, line: &[u8], is_ended: bool) -> Next {
-        match wire::parse_line(line) {
+        match self.reader.read(line) {
             Ok(LineCommand::Request { request, .. }) if request.is_write() && !is_ended => {
                 let message = "the connection ended within this line, so the line may be incomplete; nothing was done: end \
                                each line with LF";
                 Next::Answer(error(Error::new(ErrorCode::BadArguments, message)))
             }
-            Ok(LineCommand::Request { request, read_by }) => {
-                self.open.push(None);
+            Ok(LineCommand::Request { request, read_by, form }) => {
+                self.open.push(OpenAnswer::Whole(form));
                 let if_not_leading = read_by.if_not_leading(&request);
                 Next::Request { request, if_not_leading, length: Length::Whole }
             }
             Ok(LineCommand::ListAll { prefix, after, limit, read_by }) => {
-                let listing = Listing { prefix, after, left: limit, read_by };
-                let (request, if_not_leading) = listing.next_page(self.page_keys);
-                self.listings_bytes += listing.held_bytes();
-                self.open.push(Some(Box::new(listing)));
-                Next::Request { request, if_not_leading, length: Length::Parts }
+                self.begin(PagedAnswer { rest: Unlisted::Keys { prefix, after, left: limit }, read_by })
             }
+            Ok(LineCommand::Scan { scan, read_by }) => {
+                self.begin(PagedAnswer { rest: Unlisted::Scan { scan, counted: 0 }, read_by })
+            }
+            Ok(LineCommand::Aborted) => Next::Answer(Bytes::from_static(b"aborted\n")),
             Ok(LineCommand::Ping) => Next::Answer(Bytes::from_static(b"PONG\n")),
             Ok(LineCommand::Help) => Next::Answer(wire::HELP.into()),
-            Ok(LineCommand::Quit) => Next::Last { answer: Bytes::new(), reason: CloseReason::Finished },
-            Ok(LineCommand::Empty) => Next::Answer(Bytes::new()),
+            Ok(LineCommand::Quit) => self.finish(),
+            Ok(LineCommand::Empty | LineCommand::Begin { .. }) => Next::Answer(Bytes::new()),
             Err(refused) => Next::Answer(error(refused)),
         }
+    }
+
+    fn begin(&mut self, listing: PagedAnswer) -> Next {
+        let (request, if_not_leading) = listing.next_page(self.page_keys);
+        self.listings_bytes += listing.held_bytes();
+        self.open.push(OpenAnswer::Paged(Box::new(listing)));
+        Next::Request { request, if_not_leading, length: Length::Parts }
+    }
+
+    fn finish(&mut self) -> Next {
+        Next::Last { answer: self.reader.finish().err().map(error).unwrap_or_default(), reason: CloseReason::Finished }
     }
 }
 
@@ -112,6 +89,9 @@ impl Protocol for Lines {
         // A line may end in CR LF.
         if length > LINE_BYTES_MAX + 1 {
             return too_long(length);
+        }
+        if is_whole && input.is_empty() && self.reader.is_in_transaction() {
+            return self.finish();
         }
         if found.is_none() && (!is_whole || length == 0) {
             self.scanned = length;
@@ -141,8 +121,8 @@ impl Protocol for Lines {
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
         let mut rest = Rest::Nothing;
         match self.open.oldest() {
-            None => wire::write_reply(reply, out),
-            Some(listing) => {
+            OpenAnswer::Whole(form) => wire::write_reply_as(*form, reply, out),
+            OpenAnswer::Paged(listing) => {
                 self.listings_bytes -= listing.held_bytes();
                 if listing.write_page(reply, out) {
                     self.listings_bytes += listing.held_bytes();
@@ -170,7 +150,7 @@ impl Protocol for Lines {
     }
 
     fn held_bytes(&self) -> usize {
-        self.open.held_bytes() + self.listings_bytes
+        self.open.held_bytes() + self.listings_bytes + self.reader.held_bytes()
     }
 
     fn release_drained(&mut self) {

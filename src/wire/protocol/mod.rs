@@ -26,6 +26,7 @@
 mod detection;
 mod frames;
 mod lines;
+mod listing;
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -49,8 +49,8 @@ fn written(command: &LineCommand) -> Option<BytesMut> {
             out.put_slice(b"DELETE ");
             wire::write_key(key, &mut out);
         }
-        LineCommand::Request { request: Request::Get { key, revision: None }, .. } => {
-            out.put_slice(b"GET ");
+        LineCommand::Request { request: Request::Get { key, revision: None }, form, .. } => {
+            out.put_slice(if *form == wire::LineForm::Stat { b"STAT " } else { b"GET " });
             wire::write_key(key, &mut out);
         }
         LineCommand::ListAll { prefix, after, limit, .. } => {

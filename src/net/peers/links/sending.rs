@@ -6,6 +6,7 @@
 
 use super::LinkState;
 use crate::api::{ErrorCode, Outcome, Reply, Request};
+use crate::base::limits::COUNTED_AT_ONCE_BYTES;
 use crate::base::{CloseReason, NodeId, Term};
 use crate::net::event::{no_link_to_leader, reply_cost_bytes};
 use crate::net::event_loop::Net;
@@ -42,6 +43,10 @@ impl Net {
                     format!("node {to}, which leads, runs an older version, which can't change members; update it");
                 Some((ErrorCode::BadFrame, message))
             }
+            Some(link) if request.needs_transactions() && !link.knows_transactions() => {
+                let message = format!("node {to}, which leads, knows no transactions, scans or sessions; upgrade it");
+                Some((ErrorCode::UpgradeNeeded, message))
+            }
             Some(_) => None,
         };
         match refusal {
@@ -54,15 +59,25 @@ impl Net {
     }
 
     /// Sends the answer to a forwarded request. If the result of a read would fill more than half of the queue, the
-    /// client gets `busy` instead. So reads can't overload the link, which heartbeats need. The result of a write is
-    /// always sent.
+    /// client gets `busy` instead. So reads can't overload the link, which heartbeats need. A transaction that has
+    /// read much gets `outcome_unknown` in that case. The result of any other write is always sent.
     pub(in crate::net) fn on_forward_reply(&mut self, to: NodeId, id: u64, mut reply: Reply) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
-        let is_read = matches!(reply.result, Ok(Outcome::Value { .. } | Outcome::Keys { .. }));
-        if is_read && queued > 0 && queued + reply_cost_bytes(&reply) > self.limits.link_queue_bytes_max / 2 {
-            let message =
-                format!("{queued} bytes wait to be sent from the leader to node {to}; try again, or ask the leader");
-            reply = Reply::refused(ErrorCode::Busy, message, reply.leader);
+        let bytes = reply_cost_bytes(&reply);
+        let refusal = match &reply.result {
+            Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. }) => {
+                Some((ErrorCode::Busy, "try again, or ask the leader"))
+            }
+            Ok(Outcome::Transaction(result)) if result.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
+                Some((ErrorCode::OutcomeUnknown, "the transaction has run, and its answer was dropped"))
+            }
+            _ => None,
+        };
+        if let Some((code, way_out)) =
+            refusal.filter(|_| queued > 0 && queued + bytes > self.limits.link_queue_bytes_max / 2)
+        {
+            let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
+            reply = Reply::refused(code, message, reply.leader);
         }
         self.queue_for(to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
     }

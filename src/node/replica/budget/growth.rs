@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::{Command, LogIndex, Operation};
+use crate::base::{Command, LogIndex, Operation, Transaction};
 use crate::kv::{View, record_bytes};
 
 /// The most by which the entries that are not applied yet may enlarge the data.
@@ -50,10 +50,17 @@ impl Growth {
     pub fn of(commands: &[Command], stored: View) -> Growth {
         let mut sizes: BTreeMap<&[u8], u64> = BTreeMap::new();
         let mut growth = Growth::default();
+        let stored_bytes =
+            |key: &[u8]| stored.get(key).map_or(0, |record| record_bytes(key.len(), record.value().len()));
+        // The conditions are not decided yet. So all puts of a transaction count, and none of its deletes.
+        for (key, value_bytes) in commands.iter().filter_map(Command::transaction).flat_map(Transaction::puts) {
+            let more = record_bytes(key.len(), value_bytes).saturating_sub(stored_bytes(key));
+            growth.gross += more;
+            growth.net += more as i64;
+        }
         for operation in commands.iter().flat_map(|command| &command.operations) {
             let (key, size) = (operation.key(), size_after(operation));
-            let stored = || stored.get(key).map_or(0, |record| record_bytes(key.len(), record.value().len()));
-            let before = sizes.insert(key, size).unwrap_or_else(stored);
+            let before = sizes.insert(key, size).unwrap_or_else(|| stored_bytes(key));
             growth.gross += size.saturating_sub(before);
             growth.net += size as i64 - before as i64;
         }
@@ -79,7 +86,7 @@ impl Room {
 }
 
 /// The memory of the operation's key after the operation.
-pub fn size_after(operation: &Operation) -> u64 {
+fn size_after(operation: &Operation) -> u64 {
     match operation {
         Operation::Put { key, value } => record_bytes(key.len(), value.len()),
         Operation::Delete { .. } => 0,

@@ -6,10 +6,11 @@ use super::*;
 use crate::api::ReadBy;
 use crate::base::Random;
 use crate::wire::by_prost::{self, decode_reply, decode_request};
-use crate::wire::decode_envelope;
+use crate::wire::protobuf::envelope::encode_by_prost;
 use crate::wire::protobuf::generated::{self as proto, raft_message::Type};
 use crate::wire::protobuf::{convert, fast};
 use crate::wire::testing::{self, node, only_frame};
+use crate::wire::{self, decode_envelope};
 
 const ROUNDS: u64 = 3000;
 
@@ -43,30 +44,6 @@ fn request(random: &mut Random) -> (u64, Request, IfNotLeading) {
     (testing::number(random), request, if_not_leading)
 }
 
-fn to_proto(envelope: &Envelope) -> proto::Envelope {
-    use proto::operation::Operation as Op;
-    let operation = |operation: &Operation| {
-        let operation = match operation.clone() {
-            Operation::Put { key, value } => Op::Put(proto::Put { key, value }),
-            Operation::Delete { key } => Op::Delete(proto::Delete { key }),
-        };
-        proto::Operation { operation: Some(operation) }
-    };
-    let command = |command: &Command| proto::Command {
-        group: command.group,
-        session: command.session,
-        sequence: command.sequence,
-        principal: command.principal.clone(),
-        auth_revision: command.auth_revision,
-        operations: command.operations.iter().map(operation).collect(),
-    };
-    proto::Envelope {
-        version: envelope.version,
-        cluster_time_ms: envelope.cluster_time_ms,
-        commands: envelope.commands.iter().map(command).collect(),
-    }
-}
-
 #[test]
 fn the_fast_encoders_write_the_same_bytes_as_prost() {
     for seed in 0..ROUNDS {
@@ -91,7 +68,7 @@ fn the_fast_encoders_write_the_same_bytes_as_prost() {
             assert_eq!(frame, message.encode_to_vec(), "seed {seed}: {reply:?}");
         }
         let envelope = testing::envelope(random);
-        assert_eq!(encode_envelope(&envelope), to_proto(&envelope).encode_to_vec(), "seed {seed}");
+        assert_eq!(wire::encode_envelope(&envelope), encode_by_prost(&envelope), "seed {seed}");
     }
 }
 
@@ -112,8 +89,10 @@ fn the_fast_decoders_read_what_the_fast_encoders_write() {
             read[1] += 1;
         }
         let envelope = testing::envelope(random);
-        assert_eq!(fast::decode_envelope(&encode_envelope(&envelope)), Some(envelope), "seed {seed}");
-        read[2] += 1;
+        if let Some(data) = encode_envelope(&envelope) {
+            assert_eq!(fast::decode_envelope(&data), Some(envelope), "seed {seed}");
+            read[2] += 1;
+        }
     }
     assert!(read.iter().all(|count| *count > ROUNDS / 10), "{read:?}");
 }
@@ -140,7 +119,7 @@ fn a_damaged_message_means_the_same_to_both_decoders() {
                 read[1] += u64::from(bytes != frame);
             }
         }
-        let written = encode_envelope(&testing::envelope(random));
+        let written = wire::encode_envelope(&testing::envelope(random));
         let bytes = Bytes::from(damaged(random, &written));
         let (short, general) = (decode_envelope(bytes.clone()), by_prost::decode_envelope(bytes.clone()));
         assert_eq!(short.ok(), general.ok(), "seed {seed}: {bytes:?}");

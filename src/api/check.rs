@@ -1,0 +1,175 @@
+//! The limits of a request. Clients check them before they send a request, and nodes before they admit it.
+
+use bytes::Bytes;
+
+use super::{
+    Action, Condition, Error, ErrorCode, Expected, KeyRange, MemberChange, Request, Scan, Transaction, WriteId,
+};
+use crate::base::Operation;
+use crate::base::limits::{
+    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX, WRITES_BYTES_MAX,
+    WRITES_MAX,
+};
+
+impl Request {
+    /// Refuses requests that no node would accept, for example an empty key or a value that is too large.
+    pub fn check(&self) -> Result<(), Error> {
+        match self {
+            Request::Write(operation) => check_operation(operation),
+            Request::Writes(operations) => check_operations(operations),
+            Request::Get { key, .. } | Request::GetAt { key, .. } => check_key(key),
+            Request::Scan { scan, .. } => check_range(&scan.range),
+            Request::Transaction(transaction) => check_transaction(transaction),
+            Request::Once { id, write } => check_once(*id, write),
+            Request::List { prefix, after, .. } => {
+                check_length("prefix", prefix)?;
+                after.as_ref().map_or(Ok(()), |after| check_length("key after AFTER", after))
+            }
+            Request::Image { prefix } => check_length("prefix", prefix),
+            Request::Status
+            | Request::OpenSession
+            | Request::Scrub
+            | Request::Latency
+            | Request::Snapshot { .. }
+            | Request::ImageChunk { .. }
+            | Request::Storage
+            | Request::Report
+            | Request::Members
+            | Request::Transfer { .. } => Ok(()),
+            Request::ChangeMembers { change, .. } => check_change(change),
+        }
+    }
+}
+
+fn check_operation(operation: &Operation) -> Result<(), Error> {
+    match operation {
+        Operation::Put { key, value } => {
+            check_key(key)?;
+            check_value(value)
+        }
+        Operation::Delete { key } => check_key(key),
+    }
+}
+
+fn check_operations(operations: &[Operation]) -> Result<(), Error> {
+    let count = operations.len();
+    if count == 0 || count > WRITES_MAX {
+        let message = format!("the list has {count} writes, and a list has 1 to {WRITES_MAX}; send several lists");
+        return Err(Error::new(ErrorCode::BadArguments, message));
+    }
+    operations.iter().try_for_each(check_operation)?;
+    let bytes: usize = operations.iter().map(Operation::cost_bytes).sum();
+    if count > 1 && bytes > WRITES_BYTES_MAX {
+        let message = format!("the list has {bytes} bytes, the limit is {WRITES_BYTES_MAX}; send several lists");
+        return Err(Error::new(ErrorCode::BadArguments, message));
+    }
+    Ok(())
+}
+
+/// Every node repeats this check when it applies a transaction. So the check must never become stricter.
+pub(crate) fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
+    transaction.conditions.iter().try_for_each(check_condition)?;
+    transaction.actions().try_for_each(check_action)?;
+    check_size(transaction.parts(), transaction.cost_bytes())
+}
+
+/// Checks the number of a transaction's conditions and actions, and its bytes.
+pub(crate) fn check_size(parts: usize, bytes: usize) -> Result<(), Error> {
+    if parts > TRANSACTION_KEYS_MAX {
+        let message = format!(
+            "the transaction has {parts} conditions and operations, the limit is {TRANSACTION_KEYS_MAX}; split it"
+        );
+        return Err(Error::new(ErrorCode::TooManyKeys, message));
+    }
+    if bytes > TRANSACTION_BYTES_MAX {
+        let message = format!(
+            "the transaction has {bytes} bytes with its conditions, the limit is {TRANSACTION_BYTES_MAX}; split it, \
+             or compare revisions in place of values"
+        );
+        return Err(Error::new(ErrorCode::TransactionTooLarge, message));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_condition(condition: &Condition) -> Result<(), Error> {
+    check_key(&condition.key)?;
+    if let Expected::Value(_, value) = &condition.expected { check_value(value) } else { Ok(()) }
+}
+
+fn check_action(action: &Action) -> Result<(), Error> {
+    match action {
+        Action::Put { key, value } => check_key(key).and_then(|()| check_value(value)),
+        Action::Delete { key } | Action::Add { key, .. } | Action::Get { key } => check_key(key),
+        Action::DeleteRange(range) | Action::Scan(Scan { range, .. }) => check_range(range),
+    }
+}
+
+/// A bound may have one zero byte more than a key: the range after the longest key begins there.
+fn check_range(range: &KeyRange) -> Result<(), Error> {
+    let mut bounds = [&range.start].into_iter().chain(&range.end);
+    bounds.try_for_each(|bound| check_length("prefix or bound of the range", bound.strip_suffix(&[0]).unwrap_or(bound)))
+}
+
+fn check_once(WriteId { session, number, confirmed }: WriteId, write: &Request) -> Result<(), Error> {
+    let refuse = |code, message: &str| Err(Error::new(code, message));
+    if let Request::Once { .. } = write {
+        return refuse(ErrorCode::BadArguments, "the write has two numbers in a session; give it one");
+    }
+    if !write.fits_session() {
+        return refuse(ErrorCode::BadArguments, "only writes and transactions get a number in a session");
+    }
+    if session.0 == 0 {
+        return refuse(ErrorCode::SessionExpired, "no session has the id 0; open a session, and use its id");
+    }
+    if number <= confirmed {
+        let message = format!("the write has the number {number}; use a number above {confirmed}");
+        return refuse(ErrorCode::BadArguments, &message);
+    }
+    write.check()
+}
+
+fn check_change(change: &MemberChange) -> Result<(), Error> {
+    let address = match change {
+        MemberChange::Add { address, .. } | MemberChange::Join { address, .. } | MemberChange::Move { address, .. } => {
+            Some(address)
+        }
+        MemberChange::Replace { address, .. } => address.as_ref(),
+        MemberChange::Remove { .. } | MemberChange::Promote { .. } | MemberChange::Demote { .. } => None,
+    };
+    match address.filter(|address| address.is_empty() || address.len() > ADDRESS_BYTES_MAX) {
+        None => Ok(()),
+        Some(address) => {
+            let message = format!(
+                "the address of the member has {} bytes, and it must have 1 to {ADDRESS_BYTES_MAX}; write HOST:PORT",
+                address.len()
+            );
+            Err(Error::new(ErrorCode::BadArguments, message))
+        }
+    }
+}
+
+/// Checks a key that is to be written, read or deleted.
+pub fn check_key(key: &[u8]) -> Result<(), Error> {
+    if key.is_empty() {
+        return Err(Error::new(ErrorCode::BadArguments, "the key is empty; a key has at least one byte"));
+    }
+    check_length("key", key)
+}
+
+pub(crate) fn check_length(what: &str, key: &[u8]) -> Result<(), Error> {
+    if key.len() > KEY_BYTES_MAX {
+        let length = key.len();
+        let message = format!("the {what} has {length} bytes, the limit is {KEY_BYTES_MAX}; use a shorter one");
+        return Err(Error::new(ErrorCode::KeyTooLarge, message));
+    }
+    Ok(())
+}
+
+fn check_value(value: &Bytes) -> Result<(), Error> {
+    if value.len() > VALUE_BYTES_MAX {
+        let length = value.len();
+        let message = format!("the value has {length} bytes, the limit is {VALUE_BYTES_MAX}; store it in parts");
+        return Err(Error::new(ErrorCode::ValueTooLarge, message));
+    }
+    Ok(())
+}

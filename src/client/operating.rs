@@ -1,0 +1,94 @@
+//! The client's calls for operators: the state of one node, and the members of the cluster.
+//!
+//! A node of an older version refuses the calls that it does not know with [`ErrorCode::BadFrame`].
+
+use super::call::another_answer;
+use super::{Client, Error};
+#[cfg(doc)]
+use crate::api::ErrorCode;
+use crate::api::{Latency, MemberChange, MemberList, Outcome, Report, Request, Status, StoredData};
+use crate::base::NodeId;
+
+impl Client {
+    /// Returns the status of the node at `address`. Uses a new connection, and asks no other node.
+    pub fn status(&self, address: &str) -> Result<Status, Error> {
+        self.ask_for_status(address, &Request::Status)
+    }
+
+    /// Makes the node at `address` check its log and its snapshots for damage. Returns at once. [`Client::status`] shows
+    /// the progress: `scrub.passes` rises by one when the check is done.
+    pub fn scrub(&self, address: &str) -> Result<Status, Error> {
+        self.ask_for_status(address, &Request::Scrub)
+    }
+
+    /// Returns how long each stage of a request takes in the node at `address`. A node of an older version, which does
+    /// not measure this, refuses with [`ErrorCode::BadFrame`].
+    pub fn latency(&self, address: &str) -> Result<Latency, Error> {
+        match self.ask_one(address, &Request::Latency)? {
+            Outcome::Latency(latency) => Ok(*latency),
+            other => Err(another_answer(address, &other)),
+        }
+    }
+
+    /// Returns the members of the cluster, as the leader sees them. Nodes of an older version refuse with
+    /// [`ErrorCode::BadFrame`].
+    pub fn members(&mut self) -> Result<MemberList, Error> {
+        self.ask_about_members(&Request::Members)
+    }
+
+    /// Changes the members of the cluster, and returns them when the change is complete. A new node is a learner by then, and
+    /// becomes a voter later. If the cluster could write nothing afterwards, as far as the leader knows, it refuses with
+    /// [`ErrorCode::BadArguments`], unless `force` is true.
+    pub fn change_members(&mut self, change: MemberChange, force: bool) -> Result<MemberList, Error> {
+        self.ask_about_members(&Request::ChangeMembers { change, force })
+    }
+
+    /// Makes the leader hand over the lead to the voter `to`, or to the one that can lead soonest. Returns the status of the
+    /// node that has led until then, as soon as another node leads. No request of a client fails for it.
+    pub fn transfer(&mut self, to: Option<NodeId>) -> Result<Status, Error> {
+        let request = Request::Transfer { to };
+        match self.call(&request)? {
+            Outcome::Status(status) => Ok(*status),
+            other => Err(self.unexpected(&request, &other)),
+        }
+    }
+
+    fn ask_about_members(&mut self, request: &Request) -> Result<MemberList, Error> {
+        match self.call(request)? {
+            Outcome::Members(list) => Ok(*list),
+            other => Err(self.unexpected(request, &other)),
+        }
+    }
+
+    /// Returns which data the node at `address` stores, and how much space they take. A node of an older version
+    /// refuses with [`ErrorCode::BadFrame`].
+    pub fn storage(&self, address: &str) -> Result<StoredData, Error> {
+        match self.ask_one(address, &Request::Storage)? {
+            Outcome::Storage(storage) => Ok(*storage),
+            other => Err(another_answer(address, &other)),
+        }
+    }
+
+    /// Returns facts about the node at `address` for a support archive: its settings, its machine, and the last lines
+    /// of its log. They hold no keys, values or secrets. A node of an older version refuses with
+    /// [`ErrorCode::BadFrame`].
+    pub fn report(&self, address: &str) -> Result<Report, Error> {
+        match self.ask_one(address, &Request::Report)? {
+            Outcome::Report(report) => Ok(*report),
+            other => Err(another_answer(address, &other)),
+        }
+    }
+
+    fn ask_for_status(&self, address: &str, request: &Request) -> Result<Status, Error> {
+        match self.ask_one(address, request)? {
+            Outcome::Status(status) => Ok(*status),
+            other => Err(another_answer(address, &other)),
+        }
+    }
+
+    /// Sends `request` on a new connection. It must be a request that the node answers by itself and at once.
+    fn ask_one(&self, address: &str, request: &Request) -> Result<Outcome, Error> {
+        let (_, answer) = self.greet(address, request, self.settings().patience())?;
+        answer.result.map_err(Error::Refused)
+    }
+}

@@ -1,0 +1,140 @@
+//! Safe retries of writes.
+//!
+//! The client opens a session before its first write, and numbers each write. The cluster applies a number once. So the
+//! client may send a write again after an attempt with an unknown outcome. Each write confirms all earlier numbers, so a
+//! write that the client has given up can't take effect after a later write of the same session.
+//!
+//! | answer | to the first attempt | after an attempt with an unknown outcome |
+//! |---|---|---|
+//! | a result, or an error of the transaction itself | is returned | is returned |
+//! | `session_expired` | the client opens another session | [`Error::OutcomeUnknown`] |
+//! | any other error, at the end of the time | is returned | [`Error::OutcomeUnknown`] |
+
+use std::time::{Duration, Instant};
+
+use super::call::Failure;
+use super::{Client, Error, Patience};
+use crate::api::{ErrorCode, Outcome, Request, WriteId};
+use crate::base::SessionId;
+use crate::guard::{Guard, holds};
+
+/// After a cluster has refused a session, the client writes without one for this long.
+const OPEN_AGAIN: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum OwnSession {
+    #[default]
+    Closed,
+    Open {
+        id: SessionId,
+        last_number: u64,
+    },
+    /// The cluster has older members.
+    Refused {
+        retry_at: Instant,
+    },
+    /// See [`Client::without_session`].
+    Unwanted,
+}
+
+/// A write between its attempts.
+#[derive(Default)]
+struct Attempts {
+    /// The write with its number in the client's own session.
+    numbered: Option<Request>,
+    /// The error of the first attempt whose outcome is unknown.
+    unknown: Option<Error>,
+}
+
+impl Client {
+    /// Makes the client write without a session. Its first write then saves one round trip, but every lost answer ends
+    /// in [`Error::OutcomeUnknown`].
+    pub fn without_session(mut self) -> Client {
+        self.session = OwnSession::Unwanted;
+        self
+    }
+
+    /// Opens a session for [`Request::Once`]. Only programs that repeat a write after their own restart need this. The
+    /// client has a session of its own for all other writes.
+    pub fn open_session(&mut self) -> Result<SessionId, Error> {
+        match self.call(&Request::OpenSession)? {
+            Outcome::Session { id, .. } => Ok(id),
+            other => Err(self.unexpected(&Request::OpenSession, &other)),
+        }
+    }
+
+    /// Sends a write until it has an answer. `write` either fits a session, or has its number already.
+    pub(super) fn write_once(&mut self, write: &Request) -> Result<Outcome, Error> {
+        let mut attempts = Attempts::default();
+        let result = self.with_retries(|client, patience| client.attempt_once(write, &mut attempts, patience));
+        match (result, attempts.unknown) {
+            (Err(error), Some(unknown)) if !is_result(&error) && holds(Guard::ResendStaysUnknown) => Err(unknown),
+            (result, _) => result,
+        }
+    }
+
+    fn attempt_once(
+        &mut self,
+        write: &Request,
+        attempts: &mut Attempts,
+        patience: Patience<'_>,
+    ) -> Result<Outcome, Failure> {
+        if write.fits_session() && attempts.numbered.is_none() {
+            let Some(id) = self.next_id(patience)? else { return self.attempt(write, patience) };
+            attempts.numbered = Some(write.clone().numbered(Some(id)));
+        }
+        match self.attempt(attempts.numbered.as_ref().unwrap_or(write), patience) {
+            Err(Failure::Final(error @ Error::OutcomeUnknown { .. })) => {
+                self.leave();
+                attempts.unknown.get_or_insert_with(|| error.clone());
+                Err(Failure::Again(error))
+            }
+            Err(failure) if attempts.numbered.is_some() && ends_session(failure.error()) => {
+                (self.session, attempts.numbered) = (OwnSession::Closed, None);
+                let error = failure.error().clone();
+                // A new session would not know the earlier attempt.
+                Err(if attempts.unknown.is_some() { Failure::Final(error) } else { Failure::Again(error) })
+            }
+            other => other,
+        }
+    }
+
+    /// The id for the next write. `None`: the write must go without a session.
+    fn next_id(&mut self, patience: Patience<'_>) -> Result<Option<WriteId>, Failure> {
+        match self.session {
+            OwnSession::Closed => self.session = self.open_own(patience)?,
+            OwnSession::Refused { retry_at } if retry_at <= Instant::now() => self.session = self.open_own(patience)?,
+            _ => {}
+        }
+        let OwnSession::Open { id, last_number } = &mut self.session else { return Ok(None) };
+        *last_number += 1;
+        Ok(Some(WriteId { session: *id, number: *last_number, confirmed: *last_number - 1 }))
+    }
+
+    fn open_own(&mut self, patience: Patience<'_>) -> Result<OwnSession, Failure> {
+        match self.attempt(&Request::OpenSession, patience) {
+            Ok(Outcome::Session { id, .. }) => Ok(OwnSession::Open { id, last_number: 0 }),
+            Err(failure) if ends_session(failure.error()) => {
+                Ok(OwnSession::Refused { retry_at: Instant::now() + OPEN_AGAIN })
+            }
+            // No node answers in this way, but a user's own `Channel` without sessions may.
+            Ok(_) | Err(Failure::Final(Error::Refused(_))) => Ok(OwnSession::Closed),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+fn code_of(error: &Error) -> Option<ErrorCode> {
+    if let Error::Refused(refusal) = error { Some(refusal.code) } else { None }
+}
+
+/// Whether the error is the result that the session keeps for the write. It then holds for all attempts.
+fn is_result(error: &Error) -> bool {
+    use ErrorCode::{NotANumber, Overflow, ResultTooLarge, TooManyKeys, TransactionTooLarge};
+    matches!(code_of(error), Some(NotANumber | Overflow | ResultTooLarge | TooManyKeys | TransactionTooLarge))
+}
+
+/// The last two codes come from clusters with an older version.
+fn ends_session(error: &Error) -> bool {
+    matches!(code_of(error), Some(ErrorCode::SessionExpired | ErrorCode::BadFrame | ErrorCode::UpgradeNeeded))
+}

@@ -1,0 +1,83 @@
+//! The client's calls for transactions, counters, ranges and past revisions.
+
+use super::{Client, Error};
+use crate::api::{
+    Action, ActionResult, Found, IntoBytes, KeyRange, Outcome, PagedScan, Request, Scan, ScanPage, Transaction,
+    TransactionResult,
+};
+use crate::base::Revision;
+
+impl Client {
+    /// Runs a transaction. Unmet conditions are a result, and no error.
+    pub fn transact(&mut self, transaction: Transaction) -> Result<TransactionResult, Error> {
+        let request = transaction.into();
+        match self.call(&request)? {
+            Outcome::Transaction(result) => Ok(*result),
+            other => Err(self.unexpected(&request, &other)),
+        }
+    }
+
+    /// Adds to the decimal number under a key, and returns the sum. An absent key counts as 0.
+    pub fn add(&mut self, key: impl IntoBytes, amount: i64) -> Result<i64, Error> {
+        let request = Action::add(key, amount).into_request(Vec::new());
+        let outcome = self.call(&request)?;
+        match outcome.only_result() {
+            Some(ActionResult::Number(sum)) => Ok(*sum),
+            _ => Err(self.unexpected(&request, &outcome)),
+        }
+    }
+
+    /// Deletes all keys of a range at one revision, and returns their number. A range with more than
+    /// [`TRANSACTION_KEYS_MAX`](crate::base::limits::TRANSACTION_KEYS_MAX) keys is refused whole.
+    pub fn delete_range(&mut self, range: KeyRange) -> Result<u64, Error> {
+        let request = Action::DeleteRange(range).into_request(Vec::new());
+        let outcome = self.call(&request)?;
+        match outcome.only_result() {
+            Some(ActionResult::DeletedRange { count }) => Ok(*count),
+            _ => Err(self.unexpected(&request, &outcome)),
+        }
+    }
+
+    /// Reads the value that a key had at `revision`. Returns `None` if the key was absent then.
+    pub fn get_at(&mut self, key: impl IntoBytes, revision: Revision) -> Result<Option<Found>, Error> {
+        let request = Request::GetAt { key: key.into_bytes(), revision };
+        match self.call(&request)? {
+            Outcome::Value { found, .. } => Ok(found),
+            other => Err(self.unexpected(&request, &other)),
+        }
+    }
+
+    /// Reads a range page by page. All pages show one revision: `revision`, or the current one for `None`.
+    pub fn scan(&mut self, scan: Scan, revision: Option<Revision>) -> ScanPages<'_> {
+        ScanPages { client: self, rest: Some(PagedScan { scan, revision }) }
+    }
+
+    /// Counts the keys of a range at `revision`, or now.
+    pub fn count(&mut self, range: KeyRange, revision: Option<Revision>) -> Result<u64, Error> {
+        self.scan(Scan::count(range), revision).map(|page| Ok(page?.1.count)).sum()
+    }
+}
+
+/// Requests one page at each `next`, and returns it with its revision. Ends after the last page, or after an error. There is
+/// always at least one item.
+#[derive(Debug)]
+pub struct ScanPages<'a> {
+    client: &'a mut Client,
+    rest: Option<PagedScan>,
+}
+
+impl Iterator for ScanPages<'_> {
+    type Item = Result<(Revision, ScanPage), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let scan = self.rest.take()?;
+        let request = scan.request();
+        Some(self.client.call(&request).and_then(|outcome| match outcome {
+            Outcome::Scanned { revision, page } => {
+                self.rest = scan.rest(revision, &page);
+                Ok((revision, *page))
+            }
+            other => Err(self.client.unexpected(&request, &other)),
+        }))
+    }
+}

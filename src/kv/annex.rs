@@ -1,0 +1,198 @@
+//! The *annex*: all of the state except the current records. A snapshot stores it as a list of items. Pure.
+//!
+//! ```text
+//! counters      | 1 | revisions between the first readable one and the history's oldest | greatest session id |
+//! past version  | 2 | replaced at revision | at cluster time u32, in s | is indexed u8 |
+//!                   | key | value | create revision | mod revision | version |
+//! session       | 3 | id | order of its last use | numbers up to this one are forgotten |
+//! result        | 4 | session id | number | fingerprint of the write | result, see `result` |
+//! ```
+//!
+//! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
+//! item adds one hash to the digest. The counters are left out while both are 0. So an empty annex adds nothing, and
+//! backups and states of older versions keep their digest.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::builder::BadRecord;
+use super::digest::{self, Digest};
+use super::history::{PastVersion, Replacement};
+use super::packing::{Pack, Unpacker};
+use super::result::CommandResult;
+use super::sessions::{KeptSession, SessionHead};
+use super::tree::Tree;
+use crate::base::{ChunkedQueue, RecordParts, Revision};
+
+const COUNTERS: u8 = 1;
+const VERSION: u8 = 2;
+const SESSION: u8 = 3;
+const RESULT: u8 = 4;
+
+/// A frozen annex.
+#[derive(Debug, Default)]
+pub(super) struct Annex {
+    pub counters: Counters,
+    pub versions: ChunkedQueue<PastVersion>,
+    pub sessions: Tree<Arc<KeptSession>>,
+    pub digest: Digest,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Counters {
+    pub trimmed: u64,
+    pub last_session: u64,
+}
+
+/// The next item of an annex. The default is the first item.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AnnexCursor {
+    has_counters: bool,
+    versions: usize,
+    /// The lowest id of the sessions that are left, and how many items of the first of them are done.
+    session: u64,
+    session_items: usize,
+}
+
+impl Annex {
+    /// Offers the items from `cursor` on to `take`. Returns `None` when `take` declines an item.
+    pub fn offer(&self, cursor: &mut AnnexCursor, mut take: impl FnMut(&[u8]) -> bool) -> Option<()> {
+        let mut offer = |item: &[u8]| take(item).then_some(());
+        if let Some(item) = self.counters.item().filter(|_| !cursor.has_counters) {
+            offer(item.bytes())?;
+            cursor.has_counters = true;
+        }
+        let mut item = Vec::new();
+        for version in self.versions.iter_from(cursor.versions) {
+            let RecordParts { key, value, create_revision, mod_revision, version: number } = version.record.parts();
+            item.clear();
+            item.raw(version_head(version.replacement).bytes()).sized(key).sized(value);
+            offer(item.number(create_revision.0).number(mod_revision.0).number(number))?;
+            cursor.versions += 1;
+        }
+        for session in self.sessions.iter_from(Bound::Included(&cursor.session.to_be_bytes())) {
+            let head = session_item(session.head);
+            let items = [head.bytes()].into_iter().chain(session.results.iter().map(|result| &*result.item));
+            for item in items.skip(cursor.session_items) {
+                offer(item)?;
+                cursor.session_items += 1;
+            }
+            (cursor.session, cursor.session_items) = (session.head.id + 1, 0);
+        }
+        Some(())
+    }
+}
+
+/// A few packed numbers, which need no allocation.
+#[derive(Default)]
+struct ShortItem([u8; 32], usize);
+
+impl ShortItem {
+    fn of(tag: u8, numbers: &[u64]) -> ShortItem {
+        let mut item = ShortItem::default();
+        numbers.iter().copied().fold(item.tag(tag), Pack::number);
+        item
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.0[..self.1]
+    }
+}
+
+impl Pack for ShortItem {
+    fn raw(&mut self, bytes: &[u8]) -> &mut ShortItem {
+        self.0[self.1..][..bytes.len()].copy_from_slice(bytes);
+        self.1 += bytes.len();
+        self
+    }
+}
+
+impl Counters {
+    fn item(self) -> Option<ShortItem> {
+        (self != Counters::default()).then(|| ShortItem::of(COUNTERS, &[self.trimmed, self.last_session]))
+    }
+
+    pub fn digest(self) -> Digest {
+        self.item().map(|item| item_digest(item.bytes())).unwrap_or_default()
+    }
+}
+
+fn version_head(Replacement { revision, time_s, is_indexed }: Replacement) -> ShortItem {
+    let mut head = ShortItem::of(VERSION, &[revision.0]);
+    head.raw(&time_s.to_be_bytes()).tag(is_indexed.into());
+    head
+}
+
+fn session_item(head: SessionHead) -> ShortItem {
+    ShortItem::of(SESSION, &[head.id, head.used, head.forgotten])
+}
+
+pub(super) fn result_item(session: u64, number: u64, write: u64, result: &CommandResult) -> Vec<u8> {
+    let mut item = Vec::with_capacity(64 + result.read_bytes());
+    result.pack(item.tag(RESULT).number(session).number(number).number(write));
+    item
+}
+
+/// Uses the `hash` of the record, which the store has computed anyway.
+pub(super) fn version_digest(replacement: Replacement, hash: u64) -> Digest {
+    Digest::of(version_head(replacement).bytes(), hash)
+}
+
+pub(super) fn session_digest(head: SessionHead) -> Digest {
+    item_digest(session_item(head).bytes())
+}
+
+/// For all items except past versions.
+pub(super) fn item_digest(item: &[u8]) -> Digest {
+    Digest::of(item, 0)
+}
+
+pub(super) enum Item<'a> {
+    Counters(Counters),
+    Version(Replacement, RecordParts<'a>),
+    Session(SessionHead),
+    /// `write` is the fingerprint of the write.
+    Result {
+        session: u64,
+        number: u64,
+        write: u64,
+        result: CommandResult,
+    },
+}
+
+impl Item<'_> {
+    pub fn unpack(item: &[u8]) -> Option<Item<'_>> {
+        let mut from = Unpacker(item);
+        let item = match from.tag()? {
+            COUNTERS => Item::Counters(Counters { trimmed: from.number()?, last_session: from.number()? }),
+            VERSION => {
+                let (revision, time_s) = (Revision(from.number()?), u32::from_be_bytes(from.array()?));
+                let replacement = Replacement { revision, time_s, is_indexed: from.flag()? };
+                let (key, value) = (from.sized()?, from.sized()?);
+                let (create_revision, mod_revision) = (Revision(from.number()?), Revision(from.number()?));
+                let version = from.number()?;
+                Item::Version(replacement, RecordParts { key, value, create_revision, mod_revision, version })
+            }
+            SESSION => {
+                Item::Session(SessionHead { id: from.number()?, used: from.number()?, forgotten: from.number()? })
+            }
+            RESULT => {
+                let (session, number, write) = (from.number()?, from.number()?, from.number()?);
+                return Some(Item::Result { session, number, write, result: CommandResult::unpack(from.0)? });
+            }
+            _ => return None,
+        };
+        from.end(item)
+    }
+}
+
+impl Digest {
+    /// Adds an item of a snapshot's annex.
+    pub fn add_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
+        *self = self.plus(match Item::unpack(item).ok_or(BadRecord::Annex)? {
+            Item::Version(replacement, record) => version_digest(replacement, digest::hash(record)),
+            _ => item_digest(item),
+        });
+        Ok(())
+    }
+}

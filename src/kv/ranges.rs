@@ -1,0 +1,84 @@
+//! Walks through a range of keys, and fills the pages of scans. Scans of the past and of transactions share this code.
+
+use std::cmp::Ordering;
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::tree::Tree;
+use crate::base::{Order, Record, Scan, ScanContent, ScanPage};
+
+/// Turns an ascending iterator into one with this `order`.
+pub fn in_order<T>(mut items: impl DoubleEndedIterator<Item = T>, order: Order) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || match order {
+        Order::Ascending => items.next(),
+        Order::Descending => items.next_back(),
+    })
+}
+
+/// Each key of the scan's range that is in `records` or in `others`, with its item from each. `others` must have the range
+/// and the order of the scan.
+pub fn merged<'a, T>(
+    records: &'a Tree<Record>,
+    Scan { range, order, .. }: &'a Scan,
+    others: impl Iterator<Item = (&'a [u8], T)>,
+) -> impl Iterator<Item = (&'a [u8], Option<&'a Record>, Option<T>)> {
+    let records: Box<dyn Iterator<Item = &Record>> = match order {
+        Order::Ascending => Box::new(records.iter_from(Bound::Included(&range.start))),
+        Order::Descending => Box::new(records.iter_below(range.end.as_deref())),
+    };
+    let mut records = records.take_while(|record| range.contains(record.key())).peekable();
+    let mut others = others.peekable();
+    std::iter::from_fn(move || {
+        let place = match (records.peek(), others.peek(), order) {
+            (Some(record), Some((key, _)), Order::Ascending) => record.key().cmp(key),
+            (Some(record), Some((key, _)), Order::Descending) => record.key().cmp(key).reverse(),
+            _ => Ordering::Equal,
+        };
+        let record = records.next_if(|_| place.is_le());
+        let (key, other) = others.next_if(|_| place.is_ge()).unzip();
+        Some((record.map(Record::key).or(key)?, record, other))
+    })
+}
+
+/// A page that takes records up to the scan's limit and a number of bytes. It always takes the first record.
+pub struct PageFiller {
+    page: ScanPage,
+    limit: u64,
+    room_bytes: usize,
+}
+
+impl PageFiller {
+    pub fn new(scan: &Scan, bytes_max: usize) -> PageFiller {
+        let limit = if scan.limit == 0 { u64::MAX } else { scan.limit };
+        PageFiller { page: ScanPage { content: scan.content, ..ScanPage::default() }, limit, room_bytes: bytes_max }
+    }
+
+    /// Returns false if the page has no room for `record`.
+    pub fn add(&mut self, record: &Record) -> bool {
+        if self.page.count == self.limit {
+            return false;
+        }
+        if self.page.content != ScanContent::Count {
+            let found = if self.page.content == ScanContent::Pairs { record.found() } else { record.found_cut(0) };
+            let bytes = record.key().len() + found.cost_bytes();
+            if bytes > self.room_bytes && self.page.count > 0 {
+                return false;
+            }
+            self.room_bytes = self.room_bytes.saturating_sub(bytes);
+            self.page.pairs.push((Bytes::copy_from_slice(record.key()), found));
+        }
+        self.page.count += 1;
+        true
+    }
+
+    /// The next page begins with `key`.
+    pub fn end_before(self, key: &[u8]) -> ScanPage {
+        ScanPage { next: Some(Bytes::copy_from_slice(key)), ..self.page }
+    }
+
+    /// The range has no further key.
+    pub fn end(self) -> ScanPage {
+        self.page
+    }
+}

@@ -1,0 +1,193 @@
+//! The result of a command, and the bytes in which a session keeps it. Pure.
+//!
+//! Snapshots and the digest contain these bytes. So they hold no sentences, which could differ between versions. `packing`
+//! describes numbers, bytes, options and lists.
+//!
+//! ```text
+//! result   | 1 written, 2 list | revision | list of: 0 put, 1 deleted, 2 absent |
+//!          | 3 transaction | revision | option: condition, option: found, length of the value | list of actions |
+//!          | 4 not a number | key | start of the value |      | 5 overflow | key | number | amount |
+//!          | 6 too many keys |      | 7 reads too much |      | 8 replaces too much |
+//! action   | 0 put |   | 1 deleted |   | 2 absent |   | 3 | number |   | 4 | deleted keys |   | 5 | option: found |
+//!          | 6 page | content, one byte | list of: key, found | count | option: next key |
+//! found    | value | create revision | mod revision | version |
+//! ```
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::packing::{Pack, Unpacker};
+use crate::base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
+use crate::base::{ActionResult, Found, Revision, ScanContent, ScanPage, SessionId, TransactionResult, Unmet, Written};
+
+/// The result of one command. `revision` is the state's revision after the command. The result of a write does not contain
+/// the changed records: without them, writes are 1.05 to 1.06 times as fast.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CommandResult {
+    /// One result for each operation, in the same order.
+    Written {
+        revision: Revision,
+        written: SmallVec<[Written; 1]>,
+    },
+    /// The same for operations with a revision each.
+    List {
+        revision: Revision,
+        written: Vec<Written>,
+    },
+    Transaction(Box<TransactionResult>),
+    Session {
+        revision: Revision,
+        id: SessionId,
+    },
+    /// The command has changed no key.
+    Refused(Box<TransactionError>),
+    /// The command's session did not let it run.
+    Barred {
+        session: SessionId,
+        number: u64,
+        why: Barred,
+    },
+}
+
+/// Why a transaction failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransactionError {
+    NotANumber { key: Bytes, value_start: Bytes },
+    Overflow { key: Bytes, number: i64, amount: i64 },
+    TooManyKeys,
+    ReadsTooMuch,
+    ReplacesTooMuch,
+}
+
+/// Why a session does not let a write run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Barred {
+    UnknownSession,
+    /// The session no longer knows whether it has run a write with this number.
+    Forgotten,
+    /// The session has run a different write with this number.
+    NumberTaken,
+}
+
+impl CommandResult {
+    pub(super) fn read_bytes(&self) -> usize {
+        let CommandResult::Transaction(transaction) = self else { return 0 };
+        transaction.read_bytes()
+    }
+
+    pub(super) fn pack(&self, out: &mut Vec<u8>) {
+        match self {
+            CommandResult::Written { revision, written } => out.tag(1).number(revision.0).list(written, pack_written),
+            CommandResult::List { revision, written } => out.tag(2).number(revision.0).list(written, pack_written),
+            CommandResult::Transaction(transaction) => {
+                let TransactionResult { revision, unmet, results } = &**transaction;
+                out.tag(3).number(revision.0).option(unmet.as_ref(), pack_unmet).list(results, pack_action)
+            }
+            CommandResult::Refused(refusal) => match &**refusal {
+                TransactionError::NotANumber { key, value_start } => out.tag(4).sized(key).sized(value_start),
+                TransactionError::Overflow { key, number, amount } => {
+                    out.tag(5).sized(key).number(number.cast_unsigned()).number(amount.cast_unsigned())
+                }
+                TransactionError::TooManyKeys => out.tag(6),
+                TransactionError::ReadsTooMuch => out.tag(7),
+                TransactionError::ReplacesTooMuch => out.tag(8),
+            },
+            CommandResult::Session { .. } | CommandResult::Barred { .. } => {
+                unreachable!("a session keeps only the results of writes that have run")
+            }
+        };
+    }
+
+    pub(super) fn unpack(bytes: &[u8]) -> Option<CommandResult> {
+        let mut from = Unpacker(bytes);
+        let written = |from: &mut Unpacker<'_>| from.list(COMMAND_OPERATIONS_MAX, unpack_written);
+        let result = match from.tag()? {
+            1 => CommandResult::Written { revision: Revision(from.number()?), written: written(&mut from)?.into() },
+            2 => CommandResult::List { revision: Revision(from.number()?), written: written(&mut from)? },
+            3 => CommandResult::Transaction(Box::new(TransactionResult {
+                revision: Revision(from.number()?),
+                unmet: from.option(unpack_unmet)?,
+                results: from.list(TRANSACTION_KEYS_MAX, unpack_action)?,
+            })),
+            tag => CommandResult::Refused(Box::new(unpack_refusal(tag, &mut from)?)),
+        };
+        from.end(result)
+    }
+}
+
+fn unpack_refusal(tag: u8, from: &mut Unpacker<'_>) -> Option<TransactionError> {
+    let signed = |from: &mut Unpacker<'_>| from.number().map(u64::cast_signed);
+    Some(match tag {
+        4 => TransactionError::NotANumber { key: unpack_bytes(from)?, value_start: unpack_bytes(from)? },
+        5 => TransactionError::Overflow { key: unpack_bytes(from)?, number: signed(from)?, amount: signed(from)? },
+        6 => TransactionError::TooManyKeys,
+        7 => TransactionError::ReadsTooMuch,
+        8 => TransactionError::ReplacesTooMuch,
+        _ => return None,
+    })
+}
+
+fn unpack_bytes(from: &mut Unpacker<'_>) -> Option<Bytes> {
+    from.sized().map(Bytes::copy_from_slice)
+}
+
+fn pack_written<'o>(out: &'o mut Vec<u8>, written: &Written) -> &'o mut Vec<u8> {
+    out.tag(written.to_byte())
+}
+
+fn unpack_written(from: &mut Unpacker<'_>) -> Option<Written> {
+    Written::from_byte(from.tag()?)
+}
+
+fn pack_unmet<'o>(out: &'o mut Vec<u8>, unmet: &Unmet) -> &'o mut Vec<u8> {
+    out.number(unmet.condition as u64).option(unmet.found.as_ref(), pack_found).number(unmet.value_bytes as u64)
+}
+
+fn unpack_unmet(from: &mut Unpacker<'_>) -> Option<Unmet> {
+    let (condition, found) = (from.number()?.try_into().ok()?, from.option(unpack_found)?);
+    Some(Unmet { condition, found, value_bytes: from.number()?.try_into().ok()? })
+}
+
+fn pack_action<'o>(out: &'o mut Vec<u8>, result: &ActionResult) -> &'o mut Vec<u8> {
+    match result {
+        ActionResult::Put => out.tag(0),
+        ActionResult::Deleted { existed } => out.tag(if *existed { 1 } else { 2 }),
+        ActionResult::Number(number) => out.tag(3).number(number.cast_unsigned()),
+        ActionResult::DeletedRange { count } => out.tag(4).number(*count),
+        ActionResult::Value(found) => out.tag(5).option(found.as_ref(), pack_found),
+        ActionResult::Scanned(ScanPage { content, pairs, count, next }) => {
+            out.tag(6).tag(*content as u8).list(pairs, |out, (key, found)| pack_found(out.sized(key), found));
+            out.number(*count).option(next.as_deref(), Pack::sized)
+        }
+    }
+}
+
+fn unpack_action(from: &mut Unpacker<'_>) -> Option<ActionResult> {
+    Some(match from.tag()? {
+        0 => ActionResult::Put,
+        tag @ (1 | 2) => ActionResult::Deleted { existed: tag == 1 },
+        3 => ActionResult::Number(from.number()?.cast_signed()),
+        4 => ActionResult::DeletedRange { count: from.number()? },
+        5 => ActionResult::Value(from.option(unpack_found)?),
+        6 => ActionResult::Scanned(ScanPage {
+            content: ScanContent::from_number(from.tag()?.into())?,
+            pairs: from.list(TRANSACTION_KEYS_MAX, |from| Some((unpack_bytes(from)?, unpack_found(from)?)))?,
+            count: from.number()?,
+            next: from.option(unpack_bytes)?,
+        }),
+        _ => return None,
+    })
+}
+
+fn pack_found<'o>(out: &'o mut Vec<u8>, found: &Found) -> &'o mut Vec<u8> {
+    out.sized(&found.value).number(found.create_revision.0).number(found.mod_revision.0).number(found.version)
+}
+
+fn unpack_found(from: &mut Unpacker<'_>) -> Option<Found> {
+    Some(Found {
+        value: from.sized()?.into(),
+        create_revision: Revision(from.number()?),
+        mod_revision: Revision(from.number()?),
+        version: from.number()?,
+    })
+}

@@ -1,0 +1,97 @@
+//! Tests of a store with transactions, history and sessions.
+
+mod limits;
+mod model;
+mod sessions;
+
+use super::{AnnexCursor, CommandResult, Digest, Store, StoreBuilder};
+use crate::base::limits::{SNAPSHOT_CHUNK_BYTES_MAX, TRANSACTIONS_LEVEL};
+use crate::base::{Action, Command, CommandKind, Operation, Revision, Scan, ScanPage, SessionId, Transaction};
+
+fn store() -> Store {
+    let mut store = Store::new();
+    store.on_level(TRANSACTIONS_LEVEL);
+    store
+}
+
+fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Command {
+    Operation::Put { key: key.into().into(), value: value.into().into() }.into()
+}
+
+fn doing(actions: impl IntoIterator<Item = Action>) -> Command {
+    CommandKind::Transaction(Transaction { then: actions.into_iter().collect(), ..Transaction::default() }.into())
+        .into()
+}
+
+fn open(store: &mut Store) -> u64 {
+    match store.apply(&CommandKind::OpenSession { after: SessionId(100) }.into()) {
+        CommandResult::Session { id, .. } => id.0,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// All pages of a scan.
+fn pages(store: &Store, scan: &Scan, at: Revision) -> Vec<ScanPage> {
+    let (mut pages, mut rest) = (Vec::new(), Some(scan.clone()));
+    while let Some(scan) = rest {
+        let page = store.view().scan(&scan, at).unwrap();
+        rest = scan.rest(&page);
+        pages.push(page);
+    }
+    pages
+}
+
+/// The items of the annex, taken one at a time as if each filled a chunk.
+fn items(store: &Store) -> Vec<Vec<u8>> {
+    let (frozen, mut cursor) = (store.freeze(), AnnexCursor::default());
+    let next = || {
+        let mut taken = None;
+        frozen.annex_items(&mut cursor, |item| taken.is_none() && taken.replace(item.to_vec()).is_none());
+        taken
+    };
+    std::iter::from_fn(next).collect()
+}
+
+/// The store after its way through a snapshot.
+fn reloaded(store: &Store) -> Store {
+    let (view, mut digest) = (store.view(), Digest::default());
+    let mut builder = StoreBuilder::new(view.revision()).level_and_time(TRANSACTIONS_LEVEL, 0);
+    for record in store.freeze().records_after(None) {
+        digest.add(record.parts());
+        builder.push(record.parts()).unwrap();
+    }
+    assert_eq!(digest.at(view.revision()), store.freeze_records().digest());
+    for item in items(store) {
+        assert!(item.len() + 4 <= SNAPSHOT_CHUNK_BYTES_MAX);
+        digest.add_item(&item).unwrap();
+        builder.push_item(&item).unwrap();
+    }
+    let reloaded = builder.finish();
+    assert_eq!([reloaded.view().digest(), digest.at(view.revision())], [view.digest(); 2]);
+    assert_eq!(reloaded.view().bytes(), view.bytes());
+    assert_eq!(reloaded.view().history().unwrap().bytes(), view.history().unwrap().bytes());
+    reloaded
+}
+
+#[test]
+fn every_damaged_item_is_refused_or_changes_the_digest() {
+    let mut store = store();
+    let session = open(&mut store);
+    let all = [Action::add("n", 1), Action::get("n"), Action::Scan(Scan::default()), Action::delete("k")];
+    for (sequence, command) in (1..).zip([put("k", "1"), put("k", "x"), doing([Action::add("k", 1)]), doing(all)]) {
+        store.apply(&Command { session, sequence, ..command });
+    }
+    let digest = |items: &[Vec<u8>]| {
+        let mut builder = StoreBuilder::new(store.view().revision()).level_and_time(TRANSACTIONS_LEVEL, 0);
+        items.iter().try_for_each(|item| builder.push_item(item)).map(|()| builder.finish().view().digest())
+    };
+    let items = items(&store);
+    let sound = digest(&items).unwrap();
+    for (at, bit) in items.iter().enumerate().flat_map(|(at, item)| (0..8 * item.len()).map(move |bit| (at, bit))) {
+        let mut damaged = items.clone();
+        damaged[at][bit / 8] ^= 1 << (bit % 8);
+        assert_ne!(digest(&damaged), Ok(sound), "item {at}, bit {bit}");
+        damaged[at].truncate(bit / 8);
+        assert!(digest(&damaged).is_err(), "item {at}, {} bytes", bit / 8);
+    }
+}

@@ -1,0 +1,186 @@
+//! Compares the store with a naive model, which keeps a copy of all keys for each revision.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::base::{
+    ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, Random, Record, ScanContent,
+    TransactionResult, Unmet,
+};
+use crate::kv::RevisionError;
+
+type State = BTreeMap<Bytes, Found>;
+
+fn holds(state: &State, Condition { key, expected }: &Condition) -> bool {
+    fn compare<T: Ord>(left: T, how: Comparison, right: T) -> bool {
+        [left == right, left != right, left < right, left > right][how as usize]
+    }
+    let found = state.get(key);
+    match expected.clone() {
+        Expected::Exists => found.is_some(),
+        Expected::Absent => found.is_none(),
+        Expected::Value(how, value) => found.is_some_and(|found| compare(&found.value[..], how, &value)),
+        Expected::Version(how, version) => compare(found.map_or(0, |found| found.version), how, version),
+        Expected::Revision(how, at) => compare(found.map_or(0, |found| found.mod_revision.0), how, at.0),
+        Expected::Created(how, at) => compare(found.map_or(0, |found| found.create_revision.0), how, at.0),
+    }
+}
+
+fn scanned(state: &State, scan: &Scan) -> ScanPage {
+    let mut pairs: Vec<(Bytes, Found)> =
+        state.clone().into_iter().filter(|(key, _)| scan.range.contains(key)).collect();
+    if scan.order == Order::Descending {
+        pairs.reverse();
+    }
+    let count = if scan.limit == 0 { pairs.len() } else { pairs.len().min(scan.limit as usize) };
+    let next = pairs.get(count).map(|(key, _)| key.clone());
+    pairs.truncate(if scan.content == ScanContent::Count { 0 } else { count });
+    pairs.iter_mut().filter(|_| scan.content == ScanContent::Keys).for_each(|(_, found)| found.value = "".into());
+    ScanPage { content: scan.content, pairs, count: count as u64, next }
+}
+
+/// `None`: the action fails.
+fn act(state: &mut State, action: &Action, revision: Revision) -> Option<ActionResult> {
+    Some(match action.clone() {
+        Action::Put { key, value } => {
+            let (create_revision, version) =
+                state.get(&key).map_or((revision, 1), |old| (old.create_revision, old.version + 1));
+            state.insert(key, Found { value: value.into(), create_revision, mod_revision: revision, version });
+            ActionResult::Put
+        }
+        Action::Add { key, amount } => {
+            let old: i64 =
+                state.get(&key).map_or("0".into(), |old| String::from_utf8_lossy(&old.value)).parse().ok()?;
+            act(state, &Action::put(key, old.checked_add(amount)?.to_string()), revision);
+            ActionResult::Number(old + amount)
+        }
+        Action::Delete { key } => ActionResult::Deleted { existed: state.remove(&key).is_some() },
+        Action::DeleteRange(range) => {
+            ActionResult::DeletedRange { count: state.extract_if(.., |key, _| range.contains(key)).count() as u64 }
+        }
+        Action::Get { key } => ActionResult::Value(state.get(&key).cloned()),
+        Action::Scan(scan) => ActionResult::Scanned(scanned(state, &scan)),
+    })
+}
+
+/// `states` has the state at each revision.
+fn transact(states: &mut Vec<State>, transaction: &Transaction) -> Option<TransactionResult> {
+    let mut state = states.last().unwrap().clone();
+    let unmet = transaction.conditions.iter().position(|condition| !holds(&state, condition)).map(|condition| {
+        let found = state.get(&transaction.conditions[condition].key).cloned();
+        Unmet { condition, value_bytes: found.as_ref().map_or(0, |found| found.value.len()), found }
+    });
+    let (mut results, mut has_changed) = (Vec::new(), false);
+    for action in if unmet.is_none() { &transaction.then } else { &transaction.otherwise } {
+        results.push(act(&mut state, action, Revision(states.len() as u64))?);
+        has_changed |= Some(&state) != states.last();
+    }
+    states.extend(has_changed.then_some(state));
+    Some(TransactionResult { revision: Revision(states.len() as u64 - 1), unmet, results })
+}
+
+struct Dice {
+    random: Random,
+    /// Few keys get many versions.
+    key_bytes_max: u64,
+    /// One in so many actions deletes.
+    deletes: u64,
+}
+
+impl Dice {
+    fn one_of<T, const N: usize>(&mut self, choices: [T; N]) -> T {
+        choices.into_iter().nth(self.random.below(N as u64) as usize).unwrap()
+    }
+
+    fn several<T>(&mut self, below: u64, make: impl Fn(&mut Dice) -> T) -> Vec<T> {
+        (0..self.random.below(below)).map(|_| make(self)).collect()
+    }
+
+    fn key(&mut self) -> Bytes {
+        (0..=self.random.below(self.key_bytes_max)).map(|_| self.one_of([0, b'a', 0xff])).collect()
+    }
+
+    fn value(&mut self) -> Bytes {
+        self.one_of(["", "text", "1", "2", "-7", "30", "9223372036854775807"]).into()
+    }
+
+    fn scan(&mut self) -> Scan {
+        let ranges = [KeyRange::default(), KeyRange::prefix(self.key()), KeyRange::between(self.key(), self.key())];
+        let scan = self.one_of([Scan::pairs, Scan::keys, Scan::count])(self.one_of(ranges));
+        Scan { order: self.one_of([Order::Ascending, Order::Descending]), ..scan.limit(self.one_of([0, 0, 1, 3])) }
+    }
+
+    fn action(&mut self) -> Action {
+        match (self.random.below(self.deletes), self.random.below(6)) {
+            (0, 0) => Action::DeleteRange(self.scan().range),
+            (0, _) => Action::delete(self.key()),
+            (_, 0) => Action::get(self.key()),
+            (_, 1) => Action::Scan(self.scan()),
+            (_, 2) => Action::add(self.key(), self.one_of([-1, 0, 1, i64::MIN])),
+            _ => Action::put(self.key(), self.value()),
+        }
+    }
+
+    fn transaction(&mut self, revision: u64) -> Transaction {
+        let conditions = self.several(3, |dice| {
+            let (how, near) = (dice.one_of(Comparison::ALL), Revision(revision.saturating_sub(dice.random.below(4))));
+            let (value, version) = (Expected::Value(how, dice.value()), Expected::Version(how, dice.random.below(3)));
+            let all = [
+                Expected::Exists,
+                Expected::Absent,
+                value,
+                version,
+                Expected::Revision(how, near),
+                Expected::Created(how, near),
+            ];
+            Condition { key: dice.key(), expected: dice.one_of(all) }
+        });
+        Transaction { conditions, then: self.several(6, Dice::action), otherwise: self.several(4, Dice::action) }
+    }
+}
+
+fn compare_the_past(store: &Store, states: &[State], oldest: Revision, dice: &mut Dice, place: &str) {
+    let (asked, scan, key) = (Revision(dice.random.below(states.len() as u64)), dice.scan(), dice.key());
+    let (view, state) = (store.view(), &states[asked.0 as usize]);
+    if asked < oldest {
+        return assert_eq!(view.scan(&scan, asked), Err(RevisionError::Compacted { asked, oldest }), "{place}");
+    }
+    assert_eq!(view.scan(&scan, asked), Ok(scanned(state, &scan)), "{place}: {scan:?} at {asked}");
+    assert_eq!(view.get_at(&key, Some(asked)).unwrap().map(Record::found), state.get(&key).cloned(), "{place}");
+}
+
+#[test]
+fn random_transactions_and_reads_of_the_past_agree_with_the_model() {
+    for seed in 0..90 {
+        let mut dice =
+            Dice { random: Random::new(seed), key_bytes_max: 1 + seed % 3, deletes: [5, 200][seed as usize % 2] };
+        let (mut store, mut states, mut oldest) = (store(), vec![State::new()], Revision::ZERO);
+        let session = open(&mut store);
+        for sequence in 1..400 {
+            let (place, transaction) = (format!("seed {seed}, step {sequence}"), dice.transaction(states.len() as u64));
+            let expected = transact(&mut states, &transaction);
+            let command = CommandKind::Transaction(transaction.into()).into();
+            let command = Command { session, sequence, confirmed: sequence.saturating_sub(5), ..command };
+            let result = store.apply(&command);
+            match expected {
+                Some(expected) => assert_eq!(result, CommandResult::Transaction(expected.into()), "{place}"),
+                None => assert!(matches!(result, CommandResult::Refused(_)), "{place}: {result:?}"),
+            }
+            match dice.random.below(100) {
+                0 => {
+                    oldest = oldest.max(Revision(dice.random.below(states.len() as u64)));
+                    store.apply(&CommandKind::Trim { oldest }.into());
+                }
+                1..4 => store = reloaded(&store),
+                _ => {}
+            }
+            assert_eq!(store.apply(&command), result, "{place}: sent again");
+            let (now, all) = (Revision(states.len() as u64 - 1), Scan::default());
+            assert_eq!(store.view().revision(), now, "{place}");
+            assert_eq!(pages(&store, &all, now), [scanned(states.last().unwrap(), &all)], "{place}");
+            compare_the_past(&store, &states, oldest, &mut dice, &place);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Reads of the store: now, or at a revision of the history. Changes nothing.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::history::History;
+use super::keys::Sought;
+use super::ranges::{PageFiller, in_order, merged};
+use super::store::Store;
+use crate::base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
+use crate::base::{Record, Revision, Scan, ScanPage};
+
+/// An answer separates the keys of a page. So each key counts this much more than its own length.
+pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
+
+/// A page of a listing. All its keys are as of `revision`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page {
+    /// In ascending order.
+    pub keys: Vec<Bytes>,
+    /// Whether the listing has more keys after this page.
+    pub more: bool,
+    pub revision: Revision,
+}
+
+/// Why a read as of a given revision can't be answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RevisionError {
+    #[error("revision {asked} does not exist yet, the current one is {current}; ask later, or without a revision")]
+    Future { asked: Revision, current: Revision },
+    #[error("the state at revision {asked} is no longer available; the oldest revision left is {oldest}")]
+    Compacted { asked: Revision, oldest: Revision },
+}
+
+/// The state at one revision.
+#[derive(Clone, Copy, Debug)]
+pub struct View<'a> {
+    pub(super) store: &'a Store,
+}
+
+impl<'a> View<'a> {
+    pub fn revision(self) -> Revision {
+        self.store.revision
+    }
+
+    /// The first revision whose state can be read. A restored cluster begins with it. The old cluster may have used earlier
+    /// revisions for other writes, and clients may remember them. So a read as of an earlier revision is refused, even if
+    /// the value has not changed since.
+    pub fn readable_from(self) -> Revision {
+        self.store.readable_from
+    }
+
+    /// The first revision whose whole state can be read.
+    pub fn oldest_revision(self) -> Revision {
+        self.history().map_or(self.revision(), History::oldest)
+    }
+
+    /// `None`: the cluster's feature level has no history yet.
+    pub fn history(self) -> Option<&'a History> {
+        self.store.history.as_ref()
+    }
+
+    /// Equal states have equal digests (see `digest`).
+    pub fn digest(self) -> u64 {
+        self.store.digest.plus(self.store.annex_digest()).at(self.store.revision)
+    }
+
+    /// The number of keys.
+    pub fn len(self) -> usize {
+        self.store.records.len()
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.store.records.is_empty()
+    }
+
+    /// An estimate of the memory that all keys and values take, in bytes: the sum of [`record_bytes`](super::record_bytes).
+    pub fn bytes(self) -> u64 {
+        self.store.bytes
+    }
+
+    pub fn get(self, key: &[u8]) -> Option<&'a Record> {
+        self.store.records.get(key)
+    }
+
+    /// Searches for `key`, but stops before it compares whole keys, so that the caller can prefetch the record.
+    pub(crate) fn seek<'k>(self, key: &'k [u8]) -> Sought<'a, 'k, Record> {
+        self.store.records.seek(key)
+    }
+
+    /// Refuses a revision whose whole state can't be read.
+    pub fn check_revision(self, asked: Revision) -> Result<(), RevisionError> {
+        match self.oldest_revision() {
+            _ if asked > self.revision() => Err(RevisionError::Future { asked, current: self.revision() }),
+            oldest if asked < oldest => Err(RevisionError::Compacted { asked, oldest }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The record of `key` as of revision `at`, or now for `None`. A record that has not changed since `at` needs no
+    /// history. See also [`View::readable_from`].
+    pub fn get_at(self, key: &[u8], at: Option<Revision>) -> Result<Option<&'a Record>, RevisionError> {
+        let current = self.get(key);
+        let Some(at) = at else { return Ok(current) };
+        let is_unchanged = current.is_some_and(|record| record.mod_revision() <= at);
+        if is_unchanged && (self.readable_from()..=self.revision()).contains(&at) {
+            return Ok(current);
+        }
+        self.check_revision(at)?;
+        Ok(self.history().map_or(current, |history| history.record_at(key, current, at, &mut 0)))
+    }
+
+    /// One page of a scan as of revision `at`.
+    pub fn scan(self, scan: &Scan, at: Revision) -> Result<ScanPage, RevisionError> {
+        self.check_revision(at)?;
+        let history = self.history().filter(|_| at < self.revision());
+        let indexed = history.map(|history| in_order(history.indexed_keys(&scan.range), scan.order));
+        let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
+        let (mut page, mut visits) = (PageFiller::new(scan, SCAN_PAGE_BYTES_MAX), 0);
+        for (key, current, _) in merged(&self.store.records, scan, indexed) {
+            if visits >= SCAN_VISITS_MAX {
+                return Ok(page.end_before(key));
+            }
+            visits += 1;
+            let record = history.map_or(current, |history| history.record_at(key, current, at, &mut visits));
+            if record.is_some_and(|record| !page.add(record)) {
+                return Ok(page.end_before(key));
+            }
+        }
+        Ok(page.end())
+    }
+
+    /// The keys that start with `prefix` and are greater than `after`. A page has at most `limit` keys (0: no limit)
+    /// and at most `bytes_max` bytes, but always the first key. Each key counts its length and `KEY_OVERHEAD_BYTES`.
+    pub fn list(self, prefix: &[u8], after: Option<&[u8]>, limit: usize, bytes_max: usize) -> Page {
+        let start = match after {
+            Some(after) if after >= prefix => Bound::Excluded(after),
+            _ => Bound::Included(prefix),
+        };
+        let limit = if limit == 0 { usize::MAX } else { limit };
+        let mut page = Page { keys: Vec::new(), more: false, revision: self.revision() };
+        let mut bytes = 0;
+        for key in self.store.records.iter_from(start).map(Record::key).take_while(|key| key.starts_with(prefix)) {
+            bytes += key.len() + KEY_OVERHEAD_BYTES;
+            if page.keys.len() == limit || (bytes > bytes_max && !page.keys.is_empty()) {
+                page.more = true;
+                break;
+            }
+            page.keys.push(Bytes::copy_from_slice(key));
+        }
+        page
+    }
+}

@@ -1,0 +1,70 @@
+//! Keeps the history within its budget.
+//!
+//! Only the leader's settings count. The leader proposes the oldest revision to keep as an entry, so all members trim at the
+//! same place. The history gives way to the data: it is small where the budget for the data is small, and it is dropped
+//! while a member is short of memory.
+
+use super::super::settings::HistoryBudget;
+use super::{Effects, Replica};
+use crate::base::limits::{HISTORY_DATA_PERCENT, TICK_TRIMS_MAX};
+use crate::base::{Command, CommandKind, Envelope, Moment, Revision, Term};
+use crate::guard::{Guard, holds};
+
+#[derive(Debug, Default)]
+pub(super) struct Trimming {
+    budget: HistoryBudget,
+    /// The last trim that this node has proposed, and its term.
+    proposed: (Term, Revision),
+    /// The log had no room for the last trim.
+    was_refused: bool,
+}
+
+impl Replica {
+    /// Sets how much history the cluster keeps while this node leads.
+    pub fn keeping_history(mut self, budget: HistoryBudget) -> Replica {
+        self.trimming.budget = budget;
+        self
+    }
+
+    /// Gives a refused trim the next room in the log. Otherwise clients could take all room between two ticks, for ever.
+    pub(super) fn retry_trim(&mut self, now: Moment, effects: &mut Effects) {
+        if std::mem::take(&mut self.trimming.was_refused) {
+            self.maybe_trim(now, effects);
+        }
+    }
+
+    pub(super) fn maybe_trim(&mut self, now: Moment, effects: &mut Effects) {
+        if !self.has_applied_own_entry() && holds(Guard::TrimByEntry) {
+            return;
+        }
+        let (term, _) = self.raft.term_and_leader();
+        for _ in 0..TICK_TRIMS_MAX {
+            let Some(oldest) = self.next_trim(term) else { return };
+            let command = Command::from(CommandKind::Trim { oldest });
+            if !holds(Guard::TrimByEntry) {
+                self.served.write().store.apply(&command);
+                return;
+            }
+            let (version, cluster_time_ms) = (command.version(), self.clock.now_ms());
+            let envelope = Envelope { version, cluster_time_ms, commands: vec![command] };
+            if self.propose(now, &envelope, &mut effects.raft).is_err() {
+                self.trimming.was_refused = true;
+                return;
+            }
+            self.trimming.proposed = (term, oldest);
+        }
+    }
+
+    fn next_trim(&self, term: Term) -> Option<Revision> {
+        let Trimming { budget: HistoryBudget { bytes_max, age_max }, proposed: (proposed_in, proposed), .. } =
+            self.trimming;
+        let bytes_max = match self.data_bytes_max() {
+            _ if !self.has_memory() => 0,
+            0 => bytes_max,
+            data_bytes_max => bytes_max.min(data_bytes_max / 100 * HISTORY_DATA_PERCENT),
+        };
+        let expired_ms = self.clock.now_ms().saturating_sub(age_max.as_millis().try_into().unwrap_or(u64::MAX));
+        let proposed = if proposed_in == term { proposed } else { Revision::ZERO };
+        self.served.store().view().history()?.trim_for(bytes_max, expired_ms, proposed)
+    }
+}

@@ -1,0 +1,81 @@
+//! Describes conditions and commands in the words of the line protocol, for messages and for `raftkv inspect`. Pure.
+
+use bytes::BytesMut;
+
+use super::quote::{Quotes, key_text, write_value};
+use super::ranges::verb_of;
+use crate::api::{Action, Comparison, Condition, Expected, Found, KeyRange, Order, Transaction, Unmet};
+use crate::base::limits::UNMET_VALUE_BYTES_MAX;
+
+/// The sentence for a condition that did not hold. It names the state of the key.
+pub fn describe_unmet(transaction: &Transaction, unmet: &Unmet) -> String {
+    let condition = transaction.conditions.get(unmet.condition);
+    let condition =
+        condition.map_or("a condition".to_string(), |condition| condition_text(condition, UNMET_VALUE_BYTES_MAX));
+    let Some(Found { value, create_revision, mod_revision, version }) = &unmet.found else {
+        return format!("{condition} does not hold: the key is absent");
+    };
+    format!(
+        "{condition} does not hold: the key has revision {mod_revision}, version {version}, create revision \
+         {create_revision} and the value {}",
+        value_start(value, unmet.value_bytes)
+    )
+}
+
+/// The lines between `TXN` and `COMMIT`.
+pub fn describe_transaction(transaction: &Transaction) -> impl Iterator<Item = String> {
+    let Transaction { conditions, then, otherwise } = transaction;
+    let conditions = conditions.iter().map(|condition| condition_text(condition, usize::MAX));
+    let between = (!otherwise.is_empty()).then(|| "ELSE".to_string());
+    conditions.chain(then.iter().map(action_text)).chain(between).chain(otherwise.iter().map(action_text))
+}
+
+/// The beginning of a value of `bytes` bytes.
+fn value_start(start: &[u8], bytes: usize) -> String {
+    let text = key_text(start, Quotes::Always);
+    if start.len() < bytes { format!("{text}... ({bytes} bytes)") } else { text }
+}
+
+fn word(key: &[u8]) -> String {
+    key_text(key, Quotes::IfNeeded)
+}
+
+fn condition_text(Condition { key, expected }: &Condition, value_bytes_max: usize) -> String {
+    let (subject, how, operand) = match expected {
+        Expected::Exists => return format!("IF EXISTS {}", word(key)),
+        Expected::Absent => return format!("IF ABSENT {}", word(key)),
+        Expected::Value(how, value) => {
+            ("VALUE", how, value_start(&value[..value.len().min(value_bytes_max)], value.len()))
+        }
+        Expected::Version(how, version) => ("VERSION", how, version.to_string()),
+        Expected::Revision(how, revision) => ("REVISION", how, revision.to_string()),
+        Expected::Created(how, revision) => ("CREATED", how, revision.to_string()),
+    };
+    let sign = if *how == Comparison::Equal { String::new() } else { format!("{} ", how.sign()) };
+    format!("IF {subject} {sign}{operand} {}", word(key))
+}
+
+fn action_text(action: &Action) -> String {
+    let bounds =
+        |KeyRange { start, end }: &KeyRange| (word(start), end.as_deref().map_or("(no end)".to_string(), word));
+    match action {
+        Action::Put { key, value } => {
+            let mut text = BytesMut::new();
+            write_value(value, &mut text);
+            format!("PUT {} {}", word(key), String::from_utf8_lossy(&text))
+        }
+        Action::Delete { key } => format!("DELETE {}", word(key)),
+        Action::Add { key, amount } => format!("ADD {} {amount}", word(key)),
+        Action::Get { key } => format!("GET {}", word(key)),
+        Action::DeleteRange(range) => {
+            let (start, end) = bounds(range);
+            format!("RANGE DELETE {start} {end}")
+        }
+        Action::Scan(scan) => {
+            let (start, end) = bounds(&scan.range);
+            let limit = if scan.limit == 0 { String::new() } else { format!(" LIMIT {}", scan.limit) };
+            let order = if scan.order == Order::Descending { " (descending)" } else { "" };
+            format!("{} FROM {start} BEFORE {end}{limit}{order}", verb_of(scan.content))
+        }
+    }
+}

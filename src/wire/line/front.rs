@@ -1,0 +1,137 @@
+//! The words in front of a command, which change how the command runs. Pure.
+//!
+//! They may come in any order. The command takes those that apply to it. A word that is left over is an error, because a
+//! write must never run without the condition that its user has typed.
+
+use std::mem::{replace, take};
+
+use super::quote::{bad_arguments, take_word};
+use super::words::{parsed, shown, take_verb};
+use crate::api::{self, Comparison, Error, Expected, ReadBy, WriteId};
+use crate::base::Revision;
+
+#[derive(Debug, Default)]
+pub struct Front {
+    pub is_any: bool,
+    pub is_reverse: bool,
+    pub at: Option<Revision>,
+    /// One for each `IF`.
+    pub expected: Vec<Expected>,
+    pub extent: Option<Extent>,
+    id: Option<WriteId>,
+    confirmed: Option<u64>,
+}
+
+/// How a `DELETE` names many keys.
+#[derive(Clone, Copy, Debug)]
+pub enum Extent {
+    Prefix,
+    Range,
+}
+
+impl Front {
+    /// Takes the words before the verb off `rest`.
+    pub fn take(rest: &mut &[u8]) -> Result<Front, Error> {
+        let (mut front, mut after) = (Front::default(), *rest);
+        while let Some(word) = take_verb(&mut after) {
+            let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
+            let is_repeated = match word {
+                [b'@', id @ ..] => front.id.replace(parse_id(id)?).is_some(),
+                _ if is("ANY") => replace(&mut front.is_any, true),
+                _ if is("REVERSE") => replace(&mut front.is_reverse, true),
+                _ if is("AT") => front.at.replace(Revision(take_number("AT", &mut after)?)).is_some(),
+                _ if is("CONFIRM") => front.confirmed.replace(take_number("CONFIRM", &mut after)?).is_some(),
+                _ if is("PREFIX") => front.extent.replace(Extent::Prefix).is_some(),
+                _ if is("RANGE") => front.extent.replace(Extent::Range).is_some(),
+                _ if is("IF") => {
+                    front.expected.push(take_expected(&mut after)?);
+                    api::check_size(front.expected.len(), 0)?;
+                    false
+                }
+                _ => break,
+            };
+            if is_repeated {
+                return Err(bad_arguments(format!("{} repeats an earlier word; only IF may stand twice", shown(word))));
+            }
+            *rest = after;
+        }
+        Ok(front)
+    }
+
+    /// Whether [`Front::take`] takes `word`, with or without an error.
+    pub fn has_word(mut word: &[u8]) -> bool {
+        Front::take(&mut word).is_err() || word.is_empty()
+    }
+
+    pub fn take_read_by(&mut self) -> ReadBy {
+        if take(&mut self.is_any) { ReadBy::Any } else { ReadBy::Leader }
+    }
+
+    pub fn take_id(&mut self) -> Option<WriteId> {
+        self.id.take().map(|id| WriteId { confirmed: self.confirmed.take().unwrap_or(0), ..id })
+    }
+
+    /// Refuses a word that the command has not taken.
+    pub fn check_all_used(&self) -> Result<(), Error> {
+        let left = [
+            (self.is_any, "ANY stands before a read: ANY GET key, or ANY LIST"),
+            (self.at.is_some(), "AT stands before a read: AT 12 GET key, AT 12 LIST or AT 12 SCAN"),
+            (self.is_reverse, "REVERSE stands before LIST or SCAN"),
+            (
+                !self.expected.is_empty(),
+                "IF stands before a PUT, DELETE or ADD of one key, or on its own line after TXN",
+            ),
+            (self.extent.is_some(), "PREFIX and RANGE stand before DELETE; SCAN reads a range"),
+            (self.id.is_some(), "@id:number stands before PUT, DELETE, ADD or TXN; a read is always safe to repeat"),
+            (self.confirmed.is_some(), "CONFIRM goes with a write of a session: @id:7 CONFIRM 6 PUT key value"),
+        ];
+        left.iter().find(|(is_left, _)| *is_left).map_or(Ok(()), |(_, message)| Err(bad_arguments(*message)))
+    }
+}
+
+fn parse_id(id: &[u8]) -> Result<WriteId, Error> {
+    parsed(id).ok_or_else(|| {
+        bad_arguments(format!("@ needs the id from SESSION, a colon and the write's number, not {}", shown(id)))
+    })
+}
+
+fn take_number(keyword: &str, rest: &mut &[u8]) -> Result<u64, Error> {
+    let word = take_verb(rest).unwrap_or_default();
+    parsed(word).ok_or_else(|| bad_arguments(format!("{keyword} needs a whole number, 0 or more, not {}", shown(word))))
+}
+
+/// Takes the words after `IF`, up to the command or the key.
+pub fn take_expected(rest: &mut &[u8]) -> Result<Expected, Error> {
+    let subject = take_verb(rest).unwrap_or_default();
+    Ok(match subject.to_ascii_uppercase().as_slice() {
+        b"EXISTS" => Expected::Exists,
+        b"ABSENT" => Expected::Absent,
+        b"VERSION" => Expected::Version(take_comparison(rest)?, take_number("IF VERSION", rest)?),
+        b"REVISION" => Expected::Revision(take_comparison(rest)?, Revision(take_number("IF REVISION", rest)?)),
+        b"CREATED" => Expected::Created(take_comparison(rest)?, Revision(take_number("IF CREATED", rest)?)),
+        b"VALUE" => match (take_comparison(rest)?, take_word(rest)?) {
+            (how, Some(value)) => Expected::Value(how, value.bytes),
+            (_, None) => return Err(bad_arguments("IF VALUE needs the expected value: IF VALUE \"old\"")),
+        },
+        _ => {
+            let wrong = shown(subject);
+            return Err(bad_arguments(format!(
+                "IF takes ABSENT, EXISTS, VALUE, REVISION, VERSION or CREATED, not {wrong}"
+            )));
+        }
+    })
+}
+
+/// Without a sign, the comparison is for equality.
+fn take_comparison(rest: &mut &[u8]) -> Result<Comparison, Error> {
+    let mut after = *rest;
+    let Some(sign) = take_verb(&mut after).filter(|word| b"=!<>".contains(&word[0])) else {
+        return Ok(Comparison::Equal);
+    };
+    *rest = after;
+    let known = Comparison::ALL.into_iter().find(|how| how.sign().as_bytes() == sign);
+    known.ok_or_else(|| {
+        let wrong = shown(sign);
+        bad_arguments(format!("{wrong} is no comparison; write =, !=, < or > and a space, or a value in double quotes"))
+    })
+}

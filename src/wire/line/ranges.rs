@@ -1,0 +1,129 @@
+//! The arguments of commands on many keys: `LIST`, `SCAN`, `COUNT`, and the delete of a prefix or range. Pure.
+
+use std::mem::take;
+
+use bytes::Bytes;
+
+use super::commands::LineCommand;
+use super::front::{Extent, Front};
+use super::quote::{Word, bad_arguments, take_word};
+use super::words::{parsed, shown};
+use crate::api::{self, Error, KeyRange, Order, PagedScan, Scan, ScanContent};
+
+/// A prefix, and four keywords with an argument each.
+const WORDS_MAX: usize = 9;
+
+/// The keys of a listing, as a line or the command line names them. All bounds follow the order of the listing.
+#[derive(Debug, Default)]
+pub struct Selection {
+    pub prefix: Bytes,
+    pub from: Option<Bytes>,
+    pub after: Option<Bytes>,
+    pub before: Option<Bytes>,
+    pub limit: Option<usize>,
+    pub order: Order,
+}
+
+impl Selection {
+    pub fn scan(&self, content: ScanContent) -> Scan {
+        let Selection { prefix, from, after, before, limit, order } = self;
+        let mut range = KeyRange::prefix(prefix);
+        range = from.iter().fold(range, |range, key| range.starting_at(key, *order));
+        range = after.iter().fold(range, |range, key| range.after(key, *order));
+        range = before.iter().fold(range, |range, key| range.before(key, *order));
+        Scan { range, order: *order, content, limit: limit.unwrap_or(0) as u64 }
+    }
+
+    /// Whether `Request::List` can express the selection. Nodes of all versions know that request.
+    pub fn is_plain(&self) -> bool {
+        self.from.is_none() && self.before.is_none() && self.order == Order::Ascending
+    }
+}
+
+pub(super) fn parse_listing(content: ScanContent, rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
+    let (revision, read_by) = (front.at.take(), front.take_read_by());
+    let order = if take(&mut front.is_reverse) { Order::Descending } else { Order::Ascending };
+    let selection = Selection { order, ..parse_selection(verb_of(content), rest)? };
+    if content == ScanContent::Keys && revision.is_none() && selection.is_plain() {
+        let Selection { prefix, after, limit, .. } = selection;
+        return Ok(LineCommand::ListAll { prefix, after, limit, read_by });
+    }
+    Ok(LineCommand::Scan { scan: PagedScan { scan: selection.scan(content), revision }, read_by })
+}
+
+pub(super) fn verb_of(content: ScanContent) -> &'static str {
+    match content {
+        ScanContent::Keys => "LIST",
+        ScanContent::Pairs => "SCAN",
+        ScanContent::Count => "COUNT",
+    }
+}
+
+fn parse_selection(verb: &str, mut rest: &[u8]) -> Result<Selection, Error> {
+    let words = std::iter::from_fn(|| take_word(&mut rest).transpose()).take(WORDS_MAX + 1);
+    let mut words = words.collect::<Result<Vec<Word>, Error>>()?.into_iter().peekable();
+    // Keywords come in pairs with their arguments. So `LIST from` lists the keys that start with "from".
+    let is_paired = words.len().is_multiple_of(2);
+    let is_keyword =
+        |word: &Word| word.is("LIMIT") || word.is("AFTER") || (is_paired && (word.is("FROM") || word.is("BEFORE")));
+    let prefix = words.next_if(|word| !is_keyword(word)).map(|word| word.bytes).unwrap_or_default();
+    let mut selection = Selection { prefix, ..Selection::default() };
+    while let Some(word) = words.next() {
+        let argument = words.next().map(|word| word.bytes);
+        let bounds =
+            [("AFTER", &mut selection.after), ("FROM", &mut selection.from), ("BEFORE", &mut selection.before)];
+        let is_wrong = match bounds.into_iter().find(|(keyword, _)| word.is(keyword)) {
+            Some((keyword, bound)) => bound.replace(parse_bound(keyword, argument)?).is_some(),
+            None => !word.is("LIMIT") || selection.limit.replace(parse_limit(&argument.unwrap_or_default())?).is_some(),
+        };
+        if is_wrong {
+            return Err(bad_arguments(format!(
+                "{verb} takes one prefix and each keyword once, the prefix first: {verb} [prefix] [LIMIT n] [AFTER key] \
+                 [FROM key] [BEFORE key]"
+            )));
+        }
+    }
+    api::check_length("prefix", &selection.prefix)?;
+    Ok(selection)
+}
+
+fn parse_bound(keyword: &str, key: Option<Bytes>) -> Result<Bytes, Error> {
+    let key = key.ok_or_else(|| bad_arguments(format!("{keyword} needs a key, which bounds the listing")))?;
+    api::check_length(&format!("key after {keyword}"), &key).map(|()| key)
+}
+
+fn parse_limit(word: &[u8]) -> Result<usize, Error> {
+    parsed(word).filter(|number| *number > 0).ok_or_else(|| {
+        let wrong = shown(word);
+        bad_arguments(format!("LIMIT needs a number of keys, 1 or more, not {wrong}; write a prefix LIMIT in quotes"))
+    })
+}
+
+/// Reads the arguments of `PREFIX DELETE` or `RANGE DELETE`.
+pub(super) fn parse_extent(extent: Extent, mut rest: &[u8]) -> Result<KeyRange, Error> {
+    match (extent, take_word(&mut rest)?, take_word(&mut rest)?, take_word(&mut rest)?) {
+        (Extent::Prefix, Some(prefix), None, _) => prefix_to_delete(&prefix.bytes),
+        (Extent::Range, Some(first), Some(end), None) => range_to_delete(&first.bytes, &end.bytes),
+        (Extent::Prefix, ..) => Err(bad_arguments("PREFIX DELETE takes one prefix; write spaces in double quotes")),
+        (Extent::Range, ..) => Err(bad_arguments("RANGE DELETE takes the first key, and the key before which it ends")),
+    }
+}
+
+/// Refuses the empty prefix, which usually comes from an unset variable in a script.
+pub fn prefix_to_delete(prefix: &[u8]) -> Result<KeyRange, Error> {
+    if prefix.is_empty() {
+        return Err(bad_arguments("the empty prefix would delete all keys; name a prefix, or a range"));
+    }
+    Ok(KeyRange::prefix(prefix))
+}
+
+/// Refuses swapped bounds, which would silently delete nothing.
+pub fn range_to_delete(first: &[u8], end: &[u8]) -> Result<KeyRange, Error> {
+    if end < first {
+        let (first, end) = (shown(first), shown(end));
+        return Err(bad_arguments(format!(
+            "the range begins at {first} and ends before {end}; name the lesser key first"
+        )));
+    }
+    Ok(KeyRange::between(first, end))
+}

@@ -1,0 +1,78 @@
+//! The answers to `LIST`, `SCAN` and `COUNT` on a line. Each takes any number of pages, one after the other.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::api::{IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
+use crate::wire;
+
+#[derive(Debug)]
+pub struct PagedAnswer {
+    pub rest: Unlisted,
+    pub read_by: ReadBy,
+}
+
+/// The keys that a listing has not reached yet.
+#[derive(Debug)]
+pub enum Unlisted {
+    /// A plain `LIST`. Each page is atomic; the whole listing is not. `left`: how many keys the client still wants.
+    Keys { prefix: Bytes, after: Option<Bytes>, left: Option<usize> },
+    /// All pages have one revision. `counted`: the keys of the earlier pages.
+    Scan { scan: PagedScan, counted: u64 },
+}
+
+impl PagedAnswer {
+    pub fn held_bytes(&self) -> usize {
+        let keys = match &self.rest {
+            Unlisted::Keys { prefix, after, .. } => prefix.len() + after.as_ref().map_or(0, Bytes::len),
+            Unlisted::Scan { scan, .. } => scan.scan.range.bytes(),
+        };
+        size_of::<PagedAnswer>() + keys
+    }
+
+    pub fn next_page(&self, page_keys: usize) -> (Request, IfNotLeading) {
+        let request = match &self.rest {
+            Unlisted::Keys { prefix, after, left } => {
+                let limit = left.map_or(page_keys, |left| left.min(page_keys));
+                Request::List { prefix: prefix.clone(), after: after.clone(), limit, revision: None }
+            }
+            Unlisted::Scan { scan, .. } => scan.request(),
+        };
+        let if_not_leading = self.read_by.if_not_leading(&request);
+        (request, if_not_leading)
+    }
+
+    /// Writes one page. Returns whether another page follows. An error ends the answer in place of `END`.
+    pub fn write_page(&mut self, reply: &Reply, out: &mut BytesMut) -> bool {
+        let goes_on = self.advance(reply);
+        match &self.rest {
+            _ if reply.result.is_err() => wire::write_reply(reply, out),
+            Unlisted::Scan { scan, counted } if scan.scan.content == ScanContent::Count => {
+                if !goes_on {
+                    out.extend_from_slice(format!("{counted}\n").as_bytes());
+                }
+            }
+            _ => {
+                wire::write_reply(reply, out);
+                if !goes_on {
+                    out.extend_from_slice(b"END\n");
+                }
+            }
+        }
+        goes_on
+    }
+
+    /// Moves past the page in `reply`. Returns whether keys are left.
+    fn advance(&mut self, reply: &Reply) -> bool {
+        match (&mut self.rest, &reply.result) {
+            (Unlisted::Keys { after, left, .. }, Ok(Outcome::Keys { keys, more, .. })) => {
+                (*after, *left) = (keys.last().cloned(), left.map(|left| left.saturating_sub(keys.len())));
+                *more && after.is_some() && *left != Some(0)
+            }
+            (Unlisted::Scan { scan, counted }, Ok(Outcome::Scanned { revision, page })) => {
+                *counted = counted.saturating_add(page.count);
+                scan.rest(*revision, page).map(|rest| *scan = rest).is_some()
+            }
+            _ => false,
+        }
+    }
+}
