@@ -9,4 +9,5 @@ pub mod link;
 pub mod plan;
 pub mod report;
 mod resp;
+pub mod shape;
 mod timer;

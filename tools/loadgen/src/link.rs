@@ -9,7 +9,7 @@ use std::time::Instant;
 use bytes::{Buf, BufMut, BytesMut};
 use clap::ValueEnum;
 use mio::net::TcpStream;
-use raftkv::api::{Applied, ErrorCode, ReadBy, Request};
+use raftkv::api::{Applied, ErrorCode, Outcome, ReadBy, Request};
 use raftkv::base::Operation;
 use raftkv::client::Pipeline;
 
@@ -202,7 +202,9 @@ impl Link {
                 while let Some((_, reply)) = pipeline.take_reply().map_err(broken)? {
                     let sent = self.waiting.pop_front().ok_or_else(unasked)?;
                     let (verdict, found) = match reply.result {
-                        Ok(outcome) => (Verdict::Done, sent.asked.as_ref().and_then(|_| Found::in_reply(outcome))),
+                        Ok(outcome) => {
+                            (outcome_verdict(&outcome), sent.asked.as_ref().and_then(|_| Found::in_reply(outcome)))
+                        }
                         Err(error) => {
                             (Verdict::Refused { code: error.code.to_string(), applied: error.code.applied() }, None)
                         }
@@ -244,6 +246,16 @@ fn write_line(request: &Request, out: &mut BytesMut) {
     words.iter().for_each(|word| out.put_slice(word));
 }
 
+/// The conditions of a load always hold. An unmet transaction has written nothing, so it must not raise the rate.
+fn outcome_verdict(outcome: &Outcome) -> Verdict {
+    match outcome {
+        Outcome::Transaction(result) if result.unmet.is_some() => {
+            Verdict::Refused { code: "unmet".to_string(), applied: Applied::No }
+        }
+        _ => Verdict::Done,
+    }
+}
+
 fn line_verdict(line: &[u8]) -> Verdict {
     let Some(error) = line.strip_prefix(b"ERR ") else { return Verdict::Done };
     let code = error.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
@@ -257,6 +269,9 @@ fn line_verdict(line: &[u8]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use raftkv::api::{TransactionResult, Unmet};
+    use raftkv::base::Revision;
+
     use super::*;
 
     #[test]
@@ -267,5 +282,16 @@ mod tests {
         assert_eq!(line_verdict(b"ERR busy the node has too much to do\n"), busy);
         let unknown = Verdict::Refused { code: "outcome_unknown".into(), applied: Applied::Maybe };
         assert_eq!(line_verdict(b"ERR outcome_unknown\n"), unknown);
+    }
+
+    #[test]
+    fn an_unmet_transaction_is_an_error() {
+        let verdict = |unmet| {
+            let result = TransactionResult { revision: Revision(1), unmet, results: Vec::new() };
+            outcome_verdict(&Outcome::Transaction(Box::new(result)))
+        };
+        assert_eq!(verdict(None), Verdict::Done);
+        let unmet = Unmet { condition: 0, found: None, value_bytes: 0 };
+        assert_eq!(verdict(Some(unmet)), Verdict::Refused { code: "unmet".into(), applied: Applied::No });
     }
 }

@@ -19,6 +19,7 @@ use loadgen::history::{Recorder, Witness};
 use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
+use loadgen::shape::{OPERATIONS_MAX, WriteKind, WriteShape};
 
 /// Puts load on a raftkv cluster and reports rates and latencies
 #[derive(Parser, Debug)]
@@ -32,6 +33,7 @@ Examples:
   loadgen --connections 64 --rate 20000 --read-share 0.5 --preload --json report.json
   loadgen --protocol lines --depth 16 --spread all
   loadgen --preload --read-share 1 --read any
+  loadgen --write transaction --operations 10
   loadgen --protocol resp --servers localhost:6379      the same load on Redis
   loadgen --connections 10 --keys 5 --read-share 0.3 --history h.txt && tools/check-history h.txt
 
@@ -67,6 +69,14 @@ struct Arguments {
     /// How often each key is chosen
     #[arg(long, value_enum, default_value_t = Distribution::Uniform)]
     distribution: Distribution,
+
+    /// Kind of each write; only put works with --history, or with a protocol other than frames
+    #[arg(long, value_enum, default_value_t = WriteKind::Put)]
+    write: WriteKind,
+
+    /// Number of puts in each transaction of --write transaction; a transaction counts once in the rate
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=OPERATIONS_MAX))]
+    operations: u64,
 
     /// Share of reads, 0 to 1
     #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = share)]
@@ -114,6 +124,34 @@ struct Arguments {
     seed: u64,
 }
 
+impl Arguments {
+    fn shape(&self) -> WriteShape {
+        WriteShape { kind: self.write, operations: self.operations }
+    }
+
+    /// Refuses options that contradict each other.
+    fn check(&self) -> Result<(), String> {
+        if self.read == ReadBy::Any && self.protocol != Protocol::Frames {
+            return Err("--read any works only with --protocol frames; leave out --protocol or --read any".to_string());
+        }
+        let Arguments { write, operations, keys, .. } = *self;
+        if operations > 1 && write != WriteKind::Transaction {
+            return Err(format!("--operations {operations} works only with --write transaction"));
+        }
+        if operations > keys {
+            return Err(format!("--operations {operations} needs as many keys, but --keys is {keys}; raise --keys"));
+        }
+        let name = self.shape().name();
+        if write != WriteKind::Put && self.protocol != Protocol::Frames {
+            return Err(format!("--write {name} works only with --protocol frames; leave out --protocol or --write"));
+        }
+        if write != WriteKind::Put && self.history.is_some() {
+            return Err(format!("--history can't record --write {name}; leave out --history or --write"));
+        }
+        Ok(())
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Spread {
     /// All connections go to the leader, and move when it changes; with --protocol lines they don't move, because its
@@ -146,8 +184,8 @@ fn seconds(text: &str) -> Result<f64, String> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if arguments.read == ReadBy::Any && arguments.protocol != Protocol::Frames {
-        eprintln!("loadgen: --read any works only with --protocol frames; leave out --protocol or --read any");
+    if let Err(why) = arguments.check() {
+        eprintln!("loadgen: {why}");
         return ExitCode::from(2);
     }
     let Some(settings) = settings(&arguments) else { return ExitCode::from(3) };
@@ -212,7 +250,7 @@ fn run(arguments: &Arguments, settings: Settings) -> io::Result<bool> {
     if arguments.preload && !preload(&settings, &plan)? {
         return Ok(false);
     }
-    let (mut mixer, mut report) = (Mixer::new(plan), Report::default());
+    let (mut mixer, mut report) = (Mixer::new(plan).writing(arguments.shape()), Report::default());
     let until = Until::Time {
         warmup: Duration::from_secs_f64(arguments.warmup_s),
         measured: Duration::from_secs_f64(arguments.duration_s),
@@ -278,6 +316,8 @@ fn plan_json(arguments: &Arguments) -> Value {
         "value_bytes": arguments.value_bytes,
         "keys": arguments.keys,
         "distribution": name(arguments.distribution.to_possible_value()),
+        "write": arguments.shape().name(),
+        "operations": arguments.operations,
         "read_share": arguments.read_share,
         "read": if arguments.read == ReadBy::Any { "any" } else { "leader" },
         "protocol": name(arguments.protocol.to_possible_value()),
@@ -295,5 +335,21 @@ mod tests {
     #[test]
     fn the_arguments_are_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn a_refusal_names_the_option_that_contradicts_the_write() {
+        let check = |line: &str| Arguments::try_parse_from(format!("loadgen {line}").split(' ')).unwrap().check();
+        assert_eq!(check("--write transaction --operations 10 --keys 10"), Ok(()));
+        assert_eq!(check("--write put --protocol lines --history h"), Ok(()));
+        for (line, option) in [
+            ("--write conditional --protocol lines", "--protocol"),
+            ("--write transaction --protocol resp", "--protocol"),
+            ("--write conditional --history h", "--history"),
+            ("--write conditional --operations 2", "--operations"),
+            ("--write transaction --operations 10 --keys 9", "--keys"),
+        ] {
+            assert!(check(line).unwrap_err().contains(option), "{line}");
+        }
     }
 }

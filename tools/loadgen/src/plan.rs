@@ -1,9 +1,13 @@
 //! Generates the requests of a load. The same seed gives the same requests.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use clap::ValueEnum;
-use raftkv::api::Request;
+use raftkv::api::{Request, Transaction};
 use raftkv::base::{Operation, Random};
+
+use crate::shape::{WriteKind, WriteShape};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Distribution {
@@ -29,6 +33,16 @@ pub struct Plan {
     pub run: Option<String>,
 }
 
+impl Plan {
+    /// A key has 16 bytes, as in `compare-etcd`.
+    fn key(&self, rank: u64) -> Bytes {
+        match &self.run {
+            None => format!("load/{rank:011}").into(),
+            Some(run) => format!("load/{run}/{rank:010}").into(),
+        }
+    }
+}
+
 /// Draws requests according to a plan.
 #[derive(Debug)]
 pub struct Mixer {
@@ -37,6 +51,10 @@ pub struct Mixer {
     zipf: Option<Zipf>,
     sequence: u64,
     value: Bytes,
+    shape: WriteShape,
+    /// The last transaction and the ranks of its keys. The next transaction reuses their memory.
+    transaction: Arc<Transaction>,
+    ranks: Vec<u64>,
 }
 
 impl Mixer {
@@ -46,10 +64,45 @@ impl Mixer {
         // Letters need no quotes in the line protocol. Random letters keep disks and links from compressing the values.
         let letter = |_| b'a' + u8::try_from(random.below(26)).expect("26 fits");
         let value: Vec<u8> = (0..plan.value_bytes).map(letter).collect();
-        Mixer { plan, random, zipf, sequence: 0, value: value.into() }
+        let (shape, transaction, ranks) = (WriteShape::PUT, Arc::default(), Vec::new());
+        Mixer { plan, random, zipf, sequence: 0, value: value.into(), shape, transaction, ranks }
+    }
+
+    /// Sets the shape of the writes. Only frames can carry a shape other than the plain put.
+    pub fn writing(self, shape: WriteShape) -> Mixer {
+        assert!((1..=self.plan.keys).contains(&shape.operations), "each put needs its own key");
+        assert!(shape == WriteShape::PUT || self.plan.run.is_none(), "histories and ledgers record no transactions");
+        Mixer { shape, ..self }
     }
 
     pub fn draw(&mut self) -> Request {
+        let rank = self.draw_rank();
+        if self.plan.read_share > 0.0 && self.fraction() < self.plan.read_share {
+            Request::Get { key: self.plan.key(rank), revision: None }
+        } else if self.shape.kind == WriteKind::Put {
+            Request::Write(Operation::Put { key: self.plan.key(rank), value: self.value() })
+        } else {
+            self.draw_transaction(rank)
+        }
+    }
+
+    fn draw_transaction(&mut self, first_rank: u64) -> Request {
+        self.ranks.clear();
+        self.ranks.push(first_rank);
+        for _ in 1..self.shape.operations {
+            let mut rank = self.draw_rank();
+            // Drawing again might never end, because `scatter` does not reach every key.
+            while self.ranks.contains(&rank) {
+                rank = (rank + 1) % self.plan.keys;
+            }
+            self.ranks.push(rank);
+        }
+        let keys = self.ranks.iter().map(|rank| self.plan.key(*rank));
+        self.shape.fill(Arc::make_mut(&mut self.transaction), keys, &self.value);
+        Request::Transaction(Arc::clone(&self.transaction))
+    }
+
+    fn draw_rank(&mut self) -> u64 {
         let rank = match self.plan.distribution {
             Distribution::Zipf => {
                 let fraction = self.fraction();
@@ -60,16 +113,7 @@ impl Mixer {
             Distribution::Uniform => self.random.below(self.plan.keys),
         };
         self.sequence += 1;
-        // A key has 16 bytes, as in `compare-etcd`.
-        let key = match &self.plan.run {
-            None => format!("load/{rank:011}").into(),
-            Some(run) => format!("load/{run}/{rank:010}").into(),
-        };
-        if self.plan.read_share > 0.0 && self.fraction() < self.plan.read_share {
-            Request::Get { key, revision: None }
-        } else {
-            Request::Write(Operation::Put { key, value: self.value() })
-        }
+        rank
     }
 
     fn value(&self) -> Bytes {
@@ -129,6 +173,10 @@ impl Zipf {
 
 #[cfg(test)]
 mod tests {
+    use raftkv::api::Action;
+    use raftkv::base::{Command, CommandKind};
+    use raftkv::kv::{CommandResult, Store};
+
     use super::*;
 
     fn mixer(distribution: Distribution, read_share: f64) -> Mixer {
@@ -189,6 +237,38 @@ mod tests {
             assert!(ranks.iter().all(|rank| *rank < keys), "{keys}");
             let first = ranks.iter().filter(|rank| **rank == 0).count();
             assert!(first > 1000, "{keys}: rank 0 came {first} times of 10,000");
+        }
+    }
+
+    fn transaction(mixer: &mut Mixer) -> Arc<Transaction> {
+        let Request::Transaction(transaction) = mixer.draw() else { panic!("only transactions were asked for") };
+        transaction
+    }
+
+    #[test]
+    fn a_transaction_puts_distinct_keys_and_checks_the_first() {
+        for distribution in Distribution::value_variants() {
+            let mut mixer = mixer(*distribution, 0.0).writing(WriteShape::transaction(100));
+            mixer.draw();
+            let drawn = transaction(&mut mixer);
+            let [condition] = &drawn.conditions[..] else { panic!("{drawn:?}") };
+            let put = |key| Action::Put { key, value: mixer.value() };
+            assert_eq!(drawn.then.len(), 100);
+            assert!((0..100).all(|rank| drawn.then.contains(&put(mixer.plan.key(rank)))));
+            assert_eq!(drawn.then[0], put(condition.key.clone()));
+            assert_eq!(drawn.otherwise, [Action::Get { key: condition.key.clone() }]);
+        }
+    }
+
+    #[test]
+    fn a_conditional_write_commits_on_absent_and_on_stored_keys() {
+        let mut mixer = mixer(Distribution::Sequential, 0.0).writing(WriteShape::CONDITIONAL);
+        let mut store = Store::new();
+        for _ in 0..200 {
+            let drawn = transaction(&mut mixer);
+            assert_eq!((drawn.conditions.len(), drawn.then.len(), drawn.otherwise.len()), (1, 1, 0));
+            let result = store.apply(&Command::from(CommandKind::Transaction(drawn)));
+            assert!(matches!(result, CommandResult::Transaction(result) if result.is_committed()));
         }
     }
 }
