@@ -1,4 +1,4 @@
-//! The part of etcd's gRPC that the load needs: `Range` and `Put` of `etcdserverpb.KV`, and `Status` of
+//! The part of etcd's gRPC that the load needs: `Range`, `Put` and `Txn` of `etcdserverpb.KV`, and `Status` of
 //! `etcdserverpb.Maintenance`.
 //!
 //! The messages are written by hand with the field numbers of etcd's rpc.proto, so that the build needs no protoc. They
@@ -43,6 +43,67 @@ struct PutRequest {
 #[derive(Clone, PartialEq, Message)]
 struct PutResponse {}
 
+/// `Compare.CompareResult.LESS`.
+const RESULT_LESS: i32 = 2;
+/// `Compare.CompareTarget.MOD`.
+const TARGET_MOD_REVISION: i32 = 2;
+/// No run reaches this revision. An absent key has revision 0.
+const DISTANT_REVISION: i64 = 1 << 40;
+
+#[derive(Clone, PartialEq, Message)]
+struct Compare {
+    #[prost(int32, tag = "1")]
+    result: i32,
+    #[prost(int32, tag = "2")]
+    target: i32,
+    #[prost(bytes = "vec", tag = "3")]
+    key: Vec<u8>,
+    #[prost(int64, tag = "6")]
+    mod_revision: i64,
+}
+
+/// Exactly one field is set.
+#[derive(Clone, PartialEq, Message)]
+struct RequestOp {
+    #[prost(message, optional, tag = "1")]
+    range: Option<RangeRequest>,
+    #[prost(message, optional, tag = "2")]
+    put: Option<PutRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct TxnRequest {
+    #[prost(message, repeated, tag = "1")]
+    compare: Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+    #[prost(message, repeated, tag = "3")]
+    failure: Vec<RequestOp>,
+}
+
+impl TxnRequest {
+    /// Puts `value` at all `keys`, under a condition that reads the record of the first key and always holds.
+    pub fn conditional(keys: Vec<Vec<u8>>, value: &[u8]) -> TxnRequest {
+        let key = keys[0].clone();
+        let compare = Compare { result: RESULT_LESS, target: TARGET_MOD_REVISION, key, mod_revision: DISTANT_REVISION };
+        let put = |key| RequestOp { range: None, put: Some(PutRequest { key, value: value.to_vec() }) };
+        TxnRequest { compare: vec![compare], success: keys.into_iter().map(put).collect(), failure: Vec::new() }
+    }
+
+    /// Reads the key of the condition in the else branch.
+    pub fn otherwise_get(mut self) -> TxnRequest {
+        let range = RangeRequest { key: self.compare[0].key.clone(), serializable: false };
+        self.failure.push(RequestOp { range: Some(range), put: None });
+        self
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TxnResponse {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
+}
+
 #[derive(Clone, PartialEq, Message)]
 struct StatusRequest {}
 
@@ -79,6 +140,11 @@ impl Etcd {
     pub async fn get(&mut self, key: Vec<u8>, serializable: bool) -> Result<Option<Vec<u8>>, Status> {
         let response: RangeResponse = self.call("/etcdserverpb.KV/Range", RangeRequest { key, serializable }).await?;
         Ok(response.kvs.into_iter().next().map(|kv| kv.value))
+    }
+
+    /// Returns whether the condition held.
+    pub async fn transact(&mut self, request: TxnRequest) -> Result<bool, Status> {
+        self.call("/etcdserverpb.KV/Txn", request).await.map(|response: TxnResponse| response.succeeded)
     }
 
     /// Whether this member leads.

@@ -9,14 +9,17 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use serde_json::json;
 
 mod etcd;
 mod report;
 
-use etcd::Etcd;
+use etcd::{Etcd, TxnRequest};
 use report::Report;
+
+/// etcd's default limit on the operations of a transaction.
+const OPERATIONS_MAX: u64 = 128;
 
 /// Puts the load of raftkv's loadgen on an etcd cluster
 #[derive(Parser, Debug)]
@@ -46,6 +49,12 @@ struct Arguments {
     /// Number of keys; each is equally likely
     #[arg(long, value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
+    /// Kind of each write
+    #[arg(long, value_enum, default_value_t = WriteKind::Put)]
+    write: WriteKind,
+    /// Number of puts in each transaction of --write transaction; a transaction counts once in the rate
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=OPERATIONS_MAX))]
+    operations: u64,
     /// Share of reads, 0 to 1
     #[arg(long, value_name = "SHARE", default_value_t = 0.0)]
     read_share: f64,
@@ -69,9 +78,37 @@ struct Arguments {
     seed: u64,
 }
 
+impl Arguments {
+    /// Refuses options that contradict each other.
+    fn check(&self) -> Result<(), String> {
+        let Arguments { write, operations, keys, .. } = *self;
+        if operations > 1 && write != WriteKind::Transaction {
+            return Err(format!("--operations {operations} works only with --write transaction"));
+        }
+        if operations > keys {
+            return Err(format!("--operations {operations} needs as many keys, but --keys is {keys}; raise --keys"));
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum WriteKind {
+    /// A plain put
+    Put,
+    /// One put under a condition on its key; the condition always holds
+    Conditional,
+    /// The same condition on the first key, --operations puts on distinct keys, and a get in the else branch
+    Transaction,
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments = Rc::new(Arguments::parse());
+    if let Err(why) = arguments.check() {
+        eprintln!("compare-etcd: {why}");
+        return ExitCode::from(2);
+    }
     let endpoint = match leader(&arguments.endpoints).await {
         Ok(endpoint) => endpoint,
         Err(why) => {
@@ -187,21 +224,57 @@ async fn ask(
         if sent >= until {
             return;
         }
-        let key = key(random.next() % arguments.keys);
+        let first = random.next() % arguments.keys;
         let is_write = (random.next() >> 11) as f64 / (1_u64 << 53) as f64 >= arguments.read_share;
         let done = match is_write {
-            true => client.put(key, value.clone()).await,
-            false => client.get(key, arguments.serializable).await.map(|_| ()),
+            true => write(&mut client, &arguments, first, &value, &mut random).await,
+            false => client.get(key(first), arguments.serializable).await.map(|_| ()).map_err(failure_code),
         };
         match done {
             Ok(()) if sent >= from => report.borrow_mut().on_done(is_write, sent.elapsed()),
             Ok(()) => {}
-            Err(status) => {
-                report.borrow_mut().on_failed(&format!("{:?}", status.code()));
+            Err(code) => {
+                report.borrow_mut().on_failed(&code);
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
     }
+}
+
+/// Sends one write, whose first key has the number `first`. The error is a code for the report.
+async fn write(
+    client: &mut Etcd,
+    arguments: &Arguments,
+    first: u64,
+    value: &[u8],
+    random: &mut Random,
+) -> Result<(), String> {
+    let request = match arguments.write {
+        WriteKind::Put => return client.put(key(first), value.to_vec()).await.map_err(failure_code),
+        WriteKind::Conditional => TxnRequest::conditional(vec![key(first)], value),
+        WriteKind::Transaction => {
+            TxnRequest::conditional(distinct_keys(arguments, first, random), value).otherwise_get()
+        }
+    };
+    if client.transact(request).await.map_err(failure_code)? { Ok(()) } else { Err("unmet".to_string()) }
+}
+
+fn failure_code(status: tonic::Status) -> String {
+    format!("{:?}", status.code())
+}
+
+/// The keys of a transaction. etcd refuses two puts on one key, so the next free key replaces a repeated key.
+fn distinct_keys(arguments: &Arguments, first: u64, random: &mut Random) -> Vec<Vec<u8>> {
+    let mut numbers = Vec::with_capacity(arguments.operations as usize);
+    numbers.push(first);
+    for _ in 1..arguments.operations {
+        let mut number = random.next() % arguments.keys;
+        while numbers.contains(&number) {
+            number = (number + 1) % arguments.keys;
+        }
+        numbers.push(number);
+    }
+    numbers.into_iter().map(key).collect()
 }
 
 async fn preload(arguments: &Rc<Arguments>, clients: &[Etcd]) -> Result<(), String> {
@@ -239,6 +312,8 @@ fn plan_json(arguments: &Arguments) -> serde_json::Value {
         ("value_bytes", json!(arguments.value_bytes)),
         ("keys", json!(arguments.keys)),
         ("distribution", json!("uniform")),
+        ("write", json!(arguments.write.to_possible_value().expect("no kind is hidden").get_name())),
+        ("operations", json!(arguments.operations)),
         ("read_share", json!(arguments.read_share)),
         ("protocol", json!("etcd")),
         ("serializable", json!(arguments.serializable)),
@@ -257,5 +332,21 @@ impl Random {
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_has_distinct_keys() {
+        let arguments = Arguments::parse_from("compare-etcd --write transaction --operations 10 --keys 10".split(' '));
+        assert_eq!(arguments.check(), Ok(()));
+        let mut keys = distinct_keys(&arguments, 7, &mut Random(1));
+        assert_eq!(keys[0], key(7));
+        keys.sort();
+        assert_eq!(keys, (0..10).map(key).collect::<Vec<_>>());
+        assert!(Arguments { keys: 9, ..arguments }.check().is_err());
     }
 }

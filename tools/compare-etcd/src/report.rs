@@ -21,7 +21,7 @@ pub struct Report {
     second: Histogram<u64>,
     writes: Histogram<u64>,
     reads: Histogram<u64>,
-    /// Failures by gRPC status. etcd does not tell which of these requests may have been applied.
+    /// Failures by gRPC status, or `unmet`. etcd does not tell which of these requests may have been applied.
     errors: BTreeMap<String, u64>,
     seconds: u64,
 }
