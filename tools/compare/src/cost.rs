@@ -105,9 +105,9 @@ impl<'a> Meter<'a> {
         servers.sort_by(|one, other| us(other).total_cmp(&us(one)));
         let sleeps = servers.iter().chain([&generator]).flat_map(BTreeMap::values).map(|used| used.sleeps).sum::<f64>();
         let syncs = begin.syncs.zip(end.syncs).map(|(begin, end)| self.operations / (end - begin));
-        let (leader, followers) = servers.split_first().map_or((0.0, 0.0), |(leader, followers)| {
-            (us(leader), followers.iter().map(us).sum::<f64>() / followers.len().max(1) as f64)
-        });
+        let leader = servers.first().map(us);
+        let followers = servers.get(1..).filter(|followers| !followers.is_empty());
+        let follower = followers.map(|followers| followers.iter().map(us).sum::<f64>() / followers.len() as f64);
         let threads =
             |threads: &Threads| threads.iter().map(|(name, used)| (name.clone(), json!(used.us))).collect::<Value>();
         json!({
@@ -117,7 +117,7 @@ impl<'a> Meter<'a> {
             "sleeps": sleeps,
             "generator_us": us(&generator),
             "leader_us": leader,
-            "follower_us": followers,
+            "follower_us": follower,
             "operations_per_sync": syncs,
             "threads": servers.iter().map(threads).collect::<Vec<_>>(),
         })
