@@ -39,7 +39,7 @@ use workload::WORKLOADS;
     args_conflicts_with_subcommands = true,
     after_help = "\
 Examples:
-  compare --out results                    all loads, 5 rounds of 30 s each: about two hours
+  compare --out results                    all loads, 5 rounds of 30 s each: over two hours
   compare --rounds 3 --seconds 3           a first look
   compare --only write --without redis     only loads with write in their names, without Redis
   compare grow --out results               what raftkv costs when keys, connections, nodes, values grow
@@ -175,8 +175,8 @@ fn run(arguments: &Arguments) -> io::Result<()> {
     let rounds = measure(common, &programs, &running)?;
     let versions = [Some(&programs.raftkv), programs.etcd.as_ref(), programs.redis.as_ref()];
     let versions: Vec<&Path> = versions.into_iter().flatten().map(PathBuf::as_path).collect();
-    let settings = "3 nodes each of raftkv and etcd, defaults; one Redis with appendfsync always; loopback; 10,000 keys, \
-                    128-byte values; one thread drives the load";
+    let settings = "3 nodes each of raftkv and etcd, defaults except etcd's quota of 8 GiB; one Redis with \
+                    appendfsync always; loopback; 10,000 keys, 128-byte values; one thread drives the load";
     let heading = heading(common, &versions, directory.path(), settings);
     let text = format!("{heading}{}", table::markdown(&rounds));
     println!("{text}");

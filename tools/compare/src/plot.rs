@@ -47,10 +47,7 @@ pub fn by_percentile(rounds: &Rounds, at: usize, file: &Path) -> Result<(), Box<
 
 /// Draws the median rates of writes by number of clients, for closed loops with one request per connection.
 pub fn by_clients(rounds: &Rounds, file: &Path) -> Result<(), Box<dyn Error>> {
-    let is_in = |at: &usize| {
-        let workload = &WORKLOADS[*at];
-        workload.read_share == 0.0 && workload.depth == 1 && workload.rate.is_none()
-    };
+    let is_in = |at: &usize| WORKLOADS[*at].is_plain_write();
     let line = |system: System| {
         let point = |at: usize| {
             let rate = spread(rounds.get(&(at, system))?, part(&WORKLOADS[at]), "per_second")?.median;

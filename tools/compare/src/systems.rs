@@ -16,6 +16,7 @@ use crate::programs::Programs;
 
 /// Time for a system to start.
 const PATIENCE: Duration = Duration::from_secs(30);
+const ETCD_QUOTA_BYTES: u64 = 8 * 1024 * 1024 * 1024;
 const LOG_LINES_SHOWN: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -213,6 +214,8 @@ impl Running {
             let mut command = Command::new(etcd);
             command.args(["--name", &format!("m{at}"), "--initial-cluster-state", "new"]);
             command.args(["--initial-cluster", &members.join(","), "--data-dir"]).arg(directory.join(at.to_string()));
+            // etcd keeps every revision. The transactions of a whole run can exceed its default quota of 2 GiB.
+            command.args(["--quota-backend-bytes", &ETCD_QUOTA_BYTES.to_string()]);
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
             self.spawn(command, directory.join(format!("{at}.log")))?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use loadgen::shape::WriteShape;
 use serde_json::Value;
 
 use crate::cost;
@@ -80,6 +81,19 @@ pub fn ratios(part: &str, ours: Option<&Vec<Value>>, theirs: Option<&Vec<Value>>
     ["per_second", "p50_us", "p99_us"].map(|key| cell(key).unwrap_or_default()).join(" | ")
 }
 
+/// Relates raftkv's rate under load `at` to its plain writes with as many clients, round by round. `None`: the load has
+/// no condition, or the plain writes did not run.
+fn relative_to_plain(rounds: &Rounds, at: usize) -> Option<String> {
+    let workload = WORKLOADS.get(at).filter(|workload| workload.shape != WriteShape::PUT)?;
+    let plain = WORKLOADS.iter().position(|plain| plain.is_plain_write() && plain.clients == workload.clients)?;
+    let pairs = rounds.get(&(at, System::Raftkv))?.iter().zip(rounds.get(&(plain, System::Raftkv))?);
+    let rate = |round: &Value| round["writes"]["per_second"].as_f64();
+    let ratios = pairs.filter_map(|(ours, plain)| Some(rate(ours)? / rate(plain)?));
+    let Spread { low, median, high } = Spread::of(ratios.filter(|ratio| ratio.is_finite()).collect())?;
+    let name = WORKLOADS[plain].name;
+    Some(format!("raftkv's rate relative to \"{name}\" in the same round: {median:.2} x ({low:.2}-{high:.2})"))
+}
+
 /// One section for each load that was run: rates, latencies, and raftkv's ratios to the other systems.
 pub fn markdown(rounds: &Rounds) -> String {
     let mut out = String::new();
@@ -96,6 +110,9 @@ pub fn markdown(rounds: &Rounds) -> String {
             let raftkv = of(System::Raftkv).filter(|_| system != System::Raftkv);
             let ratios = ratios(part, raftkv.map(|(_, raftkv)| raftkv), Some(rounds));
             let _ = writeln!(out, "| {} | {} | {ratios} |", system.name(), figures(part, rounds));
+        }
+        if let Some(line) = relative_to_plain(rounds, at) {
+            let _ = writeln!(out, "\n{line}");
         }
         let costs = System::ALL.iter().filter_map(|system| Some((system.name(), cost::cells(of(*system)?.1)?)));
         for (at, (name, cells)) in costs.enumerate() {
@@ -143,5 +160,20 @@ mod tests {
         assert!(table.contains("| bare relay | 1,000 | 10 | 20 | 30 | 40 | 0.80 x | 1.00 x | 1.00 x |"), "{table}");
         assert!(table.contains("| raftkv | 800 | 10 | 20 | 30 | 40 |  |  |  |"), "{table}");
         assert!(!table.contains("read, 1 client"), "{table}");
+    }
+
+    #[test]
+    fn a_conditional_load_is_related_to_the_plain_writes_of_each_round() {
+        let load = |name: &str, rates: [f64; 3]| {
+            let at = WORKLOADS.iter().position(|workload| workload.name == name).unwrap();
+            ((at, System::Raftkv), rates.map(|rate| json!({"writes": {"per_second": rate}})).to_vec())
+        };
+        let table = markdown(&Rounds::from([
+            load("write, 64 clients", [100.0, 200.0, 400.0]),
+            load("conditional write, 64 clients", [90.0, 100.0, 400.0]),
+            load("conditional write, 1 client", [1.0, 2.0, 3.0]),
+        ]));
+        assert!(table.contains("\"write, 64 clients\" in the same round: 0.90 x (0.50-1.00)"), "{table}");
+        assert_eq!(table.matches("relative to").count(), 1, "{table}");
     }
 }

@@ -9,6 +9,7 @@ use loadgen::driver::{Driver, Settings, Until};
 use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::{Report, Second};
+use loadgen::shape::WriteShape;
 use serde_json::Value;
 
 use crate::cost::Meter;
@@ -24,11 +25,19 @@ pub struct Workload {
     pub clients: usize,
     pub depth: usize,
     pub read_share: f64,
+    pub shape: WriteShape,
     pub keys: u64,
     pub value_bytes: usize,
     /// Operations per second; `None`: closed loop.
     pub rate: Option<f64>,
     pub systems: &'static [System],
+}
+
+impl Workload {
+    /// Whether each client sends one plain put after the other.
+    pub fn is_plain_write(&self) -> bool {
+        self.shape == WriteShape::PUT && self.read_share == 0.0 && self.depth == 1 && self.rate.is_none()
+    }
 }
 
 const WRITERS: &[System] = &[System::Relay, System::Raftkv, System::Etcd, System::Redis];
@@ -45,10 +54,15 @@ pub const fn closed(
     read_share: f64,
     systems: &'static [System],
 ) -> Workload {
-    Workload { name, clients, depth, read_share, keys: KEYS, value_bytes: VALUE_BYTES, rate: None, systems }
+    let shape = WriteShape::PUT;
+    Workload { name, clients, depth, read_share, shape, keys: KEYS, value_bytes: VALUE_BYTES, rate: None, systems }
 }
 
-pub const WORKLOADS: [Workload; 10] = [
+const fn with_condition(name: &'static str, clients: usize, shape: WriteShape) -> Workload {
+    Workload { shape, ..closed(name, clients, 1, 0.0, &[System::Raftkv, System::Etcd]) }
+}
+
+pub const WORKLOADS: [Workload; 16] = [
     closed("write, 1 client", 1, 1, 0.0, WRITERS),
     closed("write, 16 clients", 16, 1, 0.0, WRITERS),
     closed("write, 64 clients", 64, 1, 0.0, WRITERS),
@@ -59,6 +73,12 @@ pub const WORKLOADS: [Workload; 10] = [
     closed("read, 64 clients", 64, 1, 1.0, READERS),
     closed("read, 16 clients, 32 deep", 16, 32, 1.0, DEEP_READERS),
     closed("mixed 80R/20W, 64 clients", 64, 1, 0.8, &[System::Raftkv, System::Etcd, System::Redis]),
+    with_condition("conditional write, 1 client", 1, WriteShape::CONDITIONAL),
+    with_condition("conditional write, 64 clients", 64, WriteShape::CONDITIONAL),
+    with_condition("transaction of 1, 1 client", 1, WriteShape::transaction(1)),
+    with_condition("transaction of 1, 64 clients", 64, WriteShape::transaction(1)),
+    with_condition("transaction of 10, 1 client", 1, WriteShape::transaction(10)),
+    with_condition("transaction of 10, 64 clients", 64, WriteShape::transaction(10)),
 ];
 
 /// Runs a load on a system. Returns loadgen's report, with its fields "writes" and "reads", and the cost of an operation.
@@ -99,7 +119,7 @@ fn load_watched(
     let settings = settings(on, protocol, clients, depth, rate);
     let until = Until::Time { warmup: duration / 10, measured: duration };
     let plan = Plan { keys, value_bytes, distribution: Distribution::Uniform, read_share, seed: 1, run: None };
-    let (mut mixer, mut report) = (Mixer::new(plan), Report::default());
+    let (mut mixer, mut report) = (Mixer::new(plan).writing(workload.shape), Report::default());
     let elapsed = Driver::new(settings, &mut mixer, &mut report, until)?.run(each_second)?;
     Ok((report, elapsed))
 }
@@ -120,6 +140,7 @@ fn run_etcd(workload: &Workload, on: &Running, programs: &Programs, duration: Du
     command.args(["--endpoints", &on.addresses.join(","), "--clients", &workload.clients.to_string(), "--json", "-"]);
     command.args(["--keys", &KEYS.to_string(), "--value-bytes", &VALUE_BYTES.to_string()]);
     command.args(["--read-share", &workload.read_share.to_string()]);
+    command.args(["--write", &workload.shape.name(), "--operations", &workload.shape.operations.to_string()]);
     command.args(workload.rate.iter().flat_map(|rate| ["--rate".to_string(), rate.to_string()]));
     command.args(["--duration-s", &duration.as_secs().max(1).to_string(), "--warmup-s", "1"]);
     let output = Process::output(&mut command)?;
