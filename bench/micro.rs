@@ -3,7 +3,7 @@
 //! `cargo bench --bench micro` runs all benchmarks, and `-- WORDS` those whose names contain the words. Keys have 16
 //! bytes, and values have 128. The names of the log's benchmarks tell the disk: `memory` is a disk in memory.
 //! `directory` is a real directory below `target/tmp`, where each append costs an fdatasync. Each run also prints the
-//! memory that a key takes in the store.
+//! memory that a key takes in the store, with and without history. `-- resident` prints only these figures.
 
 use std::fs;
 use std::hint::black_box;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BatchSize, Criterion, Throughput, criterion_group};
 use raftkv::api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv::base::limits::{self, ENVELOPE_VERSION, FRAME_BYTES_MAX};
 use raftkv::base::{
@@ -36,9 +36,18 @@ const MANY: usize = 64;
 criterion_group! {
     name = micro;
     config = Criterion::default().warm_up_time(Duration::from_secs(1)).measurement_time(Duration::from_secs(3));
-    targets = memory, client_frames, envelopes, append_messages, consensus, wal_appends, recovery, store, restore
+    targets = client_frames, envelopes, append_messages, consensus, wal_appends, recovery, store, restore
 }
-criterion_main!(micro);
+
+fn main() {
+    memory();
+    // Criterion's filter would still prepare the data of every benchmark.
+    if std::env::args().any(|argument| argument == "resident") {
+        return;
+    }
+    micro();
+    Criterion::default().configure_from_args().final_summary();
+}
 
 fn node(id: u32) -> NodeId {
     NodeId::new(id).expect("no node is 0")
@@ -340,14 +349,35 @@ fn filled_store(numbers: &[u64]) -> Store {
 }
 
 /// Prints the memory that a key takes. Runs first, because memory that other benchmarks have freed would be used again.
-fn memory(_: &mut Criterion) {
+fn memory() {
     let numbers = shuffled(100 * KEYS);
+    let delete = |number| Operation::Delete { key: key(number) };
+    // For the same reason, all stores live until the end, and the deletes come last.
+    let _stores = [
+        measure_store("no history", limits::TRANSACTIONS_LEVEL - 1, &numbers, &[put]),
+        measure_store("history, written once", limits::TRANSACTIONS_LEVEL, &numbers, &[put]),
+        measure_store("history, overwritten once", limits::TRANSACTIONS_LEVEL, &numbers, &[put, put]),
+        measure_store("history, written and deleted", limits::TRANSACTIONS_LEVEL, &numbers, &[put, delete]),
+    ];
+}
+
+/// Applies each pass to all keys of a new store, and prints the memory of a key. Nothing trims the history.
+fn measure_store(name: &str, level: u32, numbers: &[u64], passes: &[fn(u64) -> Operation]) -> Store {
     let before = resident_bytes();
-    let store = filled_store(&numbers);
-    if let (Some(before), Some(after)) = (before, resident_bytes()) {
-        println!("store, 1,000,000 keys: {} resident bytes a key", (after - before) / (100 * KEYS));
+    let mut store = Store::new();
+    store.on_level(level);
+    for operation in passes {
+        for number in numbers {
+            store.apply(&Command::from(operation(*number)));
+        }
     }
-    drop(store);
+    if let (Some(before), Some(after)) = (before, resident_bytes()) {
+        let keys = numbers.len() as u64;
+        let resident = after.saturating_sub(before) / keys;
+        let estimate = store.view().history().map(|history| format!("; History::bytes() {}", history.bytes() / keys));
+        println!("store, 1,000,000 keys, {name}: {resident} resident bytes a key{}", estimate.unwrap_or_default());
+    }
+    store
 }
 
 /// The resident memory of this process. `None` on systems other than Linux.
