@@ -4,7 +4,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv::base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
+use raftkv::base::limits::TRANSACTIONS_LEVEL;
+use raftkv::base::{Command, CommandKind, Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
+use raftkv::wire;
 
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};
@@ -12,9 +14,12 @@ use super::checkers::leaders::Leaders;
 use super::checkers::linear::Linear;
 use super::checkers::matching::Matching;
 use super::checkers::members::Roster;
+use super::checkers::model::Model;
+use super::checkers::past::Past;
 use super::checkers::replies::Replies;
 use super::checkers::state::States;
-use super::checkers::{Verdict, Violation};
+use super::checkers::transactions::{CommitPlace, Transactions};
+use super::checkers::{Verdict, Violation, ensure, levels};
 
 #[derive(Default)]
 pub struct Checks {
@@ -27,7 +32,11 @@ pub struct Checks {
     /// For each node: the number of the last request that consensus has handed to the wal.
     pub queued_seq: Vec<Option<PersistSeq>>,
     pub states: States,
+    /// The store after all committed entries.
+    pub model: Model,
     pub replies: Replies,
+    pub transactions: Transactions,
+    pub past: Past,
     pub linear: Linear,
     /// Values of puts that were certainly not applied, according to the answers.
     pub refused: Vec<Bytes>,
@@ -68,8 +77,9 @@ impl Checks {
         self.roster.members().map(|members| Members::clone(members)).into_iter().chain(later).collect()
     }
 
-    /// The entry at `index` is now known to be committed, for the first time. Returns its kind. See [`Checks::deciding`].
-    pub fn on_committed(&mut self, index: LogIndex, deciding: &[Arc<Members>]) -> Result<EntryKind, Violation> {
+    /// The entry at `place` is now known to be committed, for the first time. Returns its kind. See [`Checks::deciding`].
+    pub fn on_committed(&mut self, place: CommitPlace, deciding: &[Arc<Members>]) -> Result<EntryKind, Violation> {
+        let index = place.index;
         let term = self.commit.term(index).expect("it was just committed");
         let Some(entry) = self.matching.entry(index, term) else {
             return Err(Violation {
@@ -77,13 +87,36 @@ impl Checks {
                 what: format!("entry {index} of term {term} is committed, and no node ever persisted it"),
             });
         };
-        if entry.kind == EntryKind::Members {
-            let wrong = |what| Violation { property: "log matching", what };
+        let (kind, wrong) = (entry.kind, |what| Violation { property: "log matching", what });
+        if kind == EntryKind::Members {
             self.roster.on_committed(Members::decode(&entry.data).map_err(wrong)?)?;
         }
         durable::on_committed(index, term, deciding, &self.shadows)?;
-        self.replies.on_committed(entry)?;
-        Ok(entry.kind)
+        match kind {
+            EntryKind::Level if levels::announced_by(entry) >= TRANSACTIONS_LEVEL => {
+                self.past.begin(self.model.revision())
+            }
+            EntryKind::Commands => {
+                let envelope = wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
+                envelope.commands.into_iter().try_for_each(|command| self.on_command(command, place))?;
+            }
+            _ => {}
+        }
+        Ok(kind)
+    }
+
+    fn on_command(&mut self, command: Command, place: CommitPlace) -> Verdict {
+        if command.kind == CommandKind::Atomic && command.session == 0 {
+            return command.operations.into_iter().try_for_each(|write| self.replies.on_write(&mut self.model, write));
+        }
+        ensure("a new kind of command follows its feature level", self.past.has_begun(), || {
+            format!("entry {} has {command:?}", place.index)
+        })?;
+        if let CommandKind::Trim { oldest } = command.kind {
+            self.past.on_trim(self.model.revision(), oldest);
+            return Ok(());
+        }
+        self.transactions.on_committed(&mut self.model, &command, place)
     }
 
     /// Call this when the run is over.

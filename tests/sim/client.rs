@@ -2,18 +2,25 @@
 //!
 //! Most clients speak frames through the production codecs, and some send lines. A client may send its bytes in several
 //! parts, as a network would split them. A request without an answer stays open for ever, because it may have been
-//! applied.
+//! applied. Only a write with a number in a session is sent again.
+
+mod extended;
+mod resends;
+mod workload;
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use linearizability::{self as history, Id};
 use raftkv::api::{Applied, ErrorCode, IfNotLeading, Outcome, ReadBy, Request, Written};
-use raftkv::base::{Operation, Random, Revision, Role};
+use raftkv::base::{LogIndex, Operation, Random, Revision, Role};
 use raftkv::net::ConnectionId;
 use raftkv::wire;
 
+use self::extended::is_extended;
+use self::resends::Resends;
 use super::chance::Chance;
+use super::checkers::model::Answer;
 use super::checkers::order::Order;
 use super::checkers::replies::revision_of;
 use super::checkers::state::UNREAD;
@@ -53,6 +60,7 @@ pub struct Client {
     next: u64,
     input: BytesMut,
     order: Order,
+    resends: Resends,
     /// For a client that speaks lines: the keys of a listing that is not complete yet.
     listed: Vec<Bytes>,
     /// The number of the current wake. Earlier wakes do nothing.
@@ -65,9 +73,11 @@ struct Asked {
     number: u64,
     request: Request,
     if_not_leading: IfNotLeading,
-    /// The ids in the history. A list has one for each of its writes, any other request has one.
+    /// The ids in the history. A list has one for each write. An extended request has none. Other requests have one.
     ids: Vec<Id>,
     floor: Revision,
+    /// The last committed entry when the request was sent.
+    committed: LogIndex,
     at: Time,
 }
 
@@ -106,6 +116,7 @@ impl Client {
             next: 0,
             input: BytesMut::new(),
             order: Order::default(),
+            resends: Resends::default(),
             listed: Vec::new(),
             wake: 0,
             is_content: false,
@@ -114,7 +125,7 @@ impl Client {
 
     /// Operations without an answer. Each write of a list counts.
     fn open_operations(&self) -> usize {
-        self.asked.iter().map(|asked| asked.ids.len()).sum()
+        self.asked.iter().map(|asked| asked.ids.len().max(1)).sum()
     }
 
     /// A request of any kind. Some writes become lists of at most `room` writes.
@@ -233,8 +244,6 @@ impl Client {
     }
 }
 
-type Answer = Result<Outcome, ErrorCode>;
-
 fn found(value: Bytes) -> raftkv::api::Found {
     raftkv::api::Found {
         value: value.into(),
@@ -279,10 +288,11 @@ fn recorded(request: &Request) -> history::Operation {
     }
 }
 
-/// The requests that a request stands for: the writes of a list, or itself.
+/// The requests that a request stands for in the history: the writes of a list, or itself.
 fn parts_of(request: &Request) -> Vec<Request> {
     match request {
         Request::Writes(operations) => operations.iter().cloned().map(Request::Write).collect(),
+        extended if is_extended(extended) => Vec::new(),
         one => vec![one.clone()],
     }
 }
@@ -373,17 +383,19 @@ impl World {
         let count = if is_one || most <= 1 || client.random.below(3) > 0 { 1 } else { 1 + client.random.index(most) };
         let mut out = BytesMut::new();
         for _ in 0..count {
-            let client = &mut self.clients[who];
-            let room = pipelined_max - client.open_operations();
+            let room = pipelined_max - self.clients[who].open_operations();
             if room == 0 {
                 break;
             }
-            let request = client.draw_request(who, &self.keys, value_bytes_max, wants, room);
+            let extended = self.draw_extended(who, wants);
+            let client = &mut self.clients[who];
+            let request =
+                extended.unwrap_or_else(|| client.draw_request(who, &self.keys, value_bytes_max, wants, room));
             let number = client.next;
             client.next += 1;
             let if_not_leading = client.draw_if_not_leading(&request);
             client.encode(number, &request, if_not_leading, &mut out);
-            let floor = self.checks.linear.floor();
+            let (floor, committed) = (self.checks.linear.floor(), self.checks.commit.last());
             let parts = parts_of(&request);
             let ids = parts.iter().map(|part| self.history.invoke(who as u64, now, recorded(part))).collect();
             self.trace.note(
@@ -394,7 +406,15 @@ impl World {
                 format_args!("client {who} #{number}: {}", Brief(&request)),
             );
             self.asked += 1;
-            self.clients[who].asked.push_back(Asked { number, request, if_not_leading, ids, floor, at: now });
+            self.clients[who].asked.push_back(Asked {
+                number,
+                request,
+                if_not_leading,
+                ids,
+                floor,
+                committed,
+                at: now,
+            });
         }
         let mut bytes = out.freeze();
         while self.clients[who].random.below(16) == 0 && bytes.len() > 1 {
@@ -408,7 +428,7 @@ impl World {
     fn hang_up(&mut self, who: usize) -> Verdict {
         let client = &mut self.clients[who];
         let asked = client.asked.len();
-        client.asked.clear();
+        client.asked.drain(..).for_each(|asked| client.resends.on_failed(asked.request));
         if let Some(conn) = client.conn.take() {
             self.trace.note(self.now, 0, Kind::GiveUp, who as u64, format_args!("client {who}, {asked} unanswered"));
             self.tally.count(Fault::ClientLost);
@@ -465,9 +485,19 @@ impl World {
             (who as u64) << 48 | asked.number,
             format_args!("client {who} #{}: {}: {answer:?}", asked.number, Brief(&asked.request)),
         );
-        let parts = parts_of(&asked.request);
         // This node may be no member. The client goes to another one.
-        let mut is_lost = false;
+        let is_last = self.clients[who].asked.is_empty();
+        let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.plan.changes.is_some();
+        if is_extended(&asked.request) {
+            self.on_extended_answer(who, asked, &answer)?;
+        } else {
+            self.on_plain_answer(who, asked, answer)?;
+        }
+        if is_lost { self.hang_up(who) } else { Ok(()) }
+    }
+
+    fn on_plain_answer(&mut self, who: usize, asked: Asked, answer: Answer) -> Verdict {
+        let parts = parts_of(&asked.request);
         match answer {
             Ok(outcome) => {
                 self.answered += 1;
@@ -488,8 +518,6 @@ impl World {
                 Applied::Maybe => {}
                 Applied::No => {
                     self.refused += 1;
-                    let is_last = self.clients[who].asked.is_empty();
-                    is_lost = code == ErrorCode::NoLeader && is_last && self.plan.changes.is_some();
                     for (id, part) in asked.ids.into_iter().zip(parts) {
                         self.history.fail(id, self.now);
                         if let Request::Write(Operation::Put { value, .. }) = part {
@@ -499,7 +527,7 @@ impl World {
                 }
             },
         }
-        if is_lost { self.hang_up(who) } else { Ok(()) }
+        Ok(())
     }
 
     /// Checks the outcome of one operation and adds it to the history. `floor`: the highest revision that any client
@@ -510,7 +538,7 @@ impl World {
             let stated = revision_of(&outcome).unwrap_or_default();
             revision = Some(stated.0);
             let is_write = asked.is_write();
-            self.checks.replies.on_answer(asked, &outcome)?;
+            self.checks.replies.on_answer(&self.checks.model, asked, &outcome)?;
             self.clients[who].order.on_revision(stated, is_write)?;
             self.checks.linear.on_answer(floor, stated, is_write)?;
         }

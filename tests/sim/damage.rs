@@ -8,10 +8,10 @@
 //!
 //! Memory can be damaged, too. Then one node has a wrong value, and the others must tell.
 
-use raftkv::base::limits::SNAPSHOTS_LEVEL;
+use raftkv::base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv::base::{LogIndex, RecordParts, Term};
 use raftkv::disk::Wal;
-use raftkv::kv::StoreBuilder;
+use raftkv::kv::{AnnexCursor, StoreBuilder};
 
 use super::checkers::state::UNREAD;
 use super::disk::{Place, SimDisk};
@@ -57,7 +57,9 @@ impl World {
         let Some(running) = self.nodes[at].running() else { return };
         let mut state = running.actors.net.served.write();
         let frozen = state.store.freeze();
-        let mut builder = StoreBuilder::new(frozen.revision());
+        let level = if state.store.view().history().is_some() { TRANSACTIONS_LEVEL } else { SNAPSHOTS_LEVEL };
+        // The next entry sets the cluster time again.
+        let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(level, 0);
         let mut is_wrong = false;
         for record in frozen.records_after(None) {
             let mut value = record.value().to_vec();
@@ -67,6 +69,10 @@ impl World {
             }
             builder.push(RecordParts { value: &value, ..record.parts() }).expect("the record was in a state");
         }
+        frozen.annex_items(&mut AnnexCursor::default(), |item| {
+            builder.push_item(item).expect("the item was in a state");
+            true
+        });
         state.store = builder.finish();
         drop(state);
         self.nodes[at].is_wrong = is_wrong;

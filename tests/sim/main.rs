@@ -11,11 +11,11 @@
 //! | `plan`, `nemesis`, `drills`, `faults` | the plan of a seed; random and planned faults; how often each occurred |
 //! | `world` | time, the order of events, the phases of a run |
 //! | `node` | the threads of a node, as actors around the production code |
-//! | `network`, `client` | links and connections as bytes; the clients |
+//! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends |
 //! | `disk`, `clock` | the disks and clocks of the nodes, which can fail |
 //! | `operator` | changes of the members, and new nodes |
 //! | `damage` | the data that a disk may lose for good |
-//! | `checks`, `checkers` | the properties that must hold, one in each file |
+//! | `checks`, `checkers` | the properties that must hold, one in each file; a naive model of the store |
 //! | `trace` | what happened in a run, as a hash and as text |
 //! | `runs`, `shrink`, `mutants` | runs seeds; reduces a failing seed; runs seeds without a guard |
 //!

@@ -33,8 +33,14 @@ pub struct Wanted {
 }
 
 /// The guards that the test command removes. If the checkers work, a few seeds notice each of them.
-const SAMPLE: [Guard; 4] =
-    [Guard::AckAfterDurable, Guard::LogSynced, Guard::PipelineOrdered, Guard::VoteForCompleteLog];
+const SAMPLE: [Guard; 6] = [
+    Guard::AckAfterDurable,
+    Guard::LogSynced,
+    Guard::PipelineOrdered,
+    Guard::VoteForCompleteLog,
+    Guard::ConditionAtApply,
+    Guard::ResendRecognized,
+];
 const SAMPLE_SEEDS: u64 = 30;
 
 /// Removes each guard of the sample for a few seeds.

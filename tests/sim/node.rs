@@ -61,6 +61,8 @@ pub struct Node {
     /// The highest feature level that the node's program can read. Some nodes begin with an older program, and get the
     /// new one at a later start.
     pub level: u32,
+    /// The last entry of the last snapshot that the node has installed from another node.
+    pub installed: LogIndex,
     pub paused_until: Time,
     /// When consensus continues after a pause. The net thread may continue earlier.
     pub consensus_paused_until: Time,
@@ -150,6 +152,7 @@ impl Node {
             epoch: 0,
             life: Life::Down,
             level: SNAPSHOTS_LEVEL,
+            installed: LogIndex::ZERO,
             paused_until: 0,
             consensus_paused_until: 0,
             pause_backlog: 0,

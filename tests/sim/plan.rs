@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use raftkv::base::Random;
 use raftkv::base::limits::{
-    LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
+    LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
 };
+use raftkv::node::HistoryBudget;
 use raftkv::raft::LeaseConfig;
 
 use super::chance::{Chance, Delay, PerMillion};
@@ -209,6 +210,10 @@ pub struct Plan {
     pub leases: Vec<Option<LeaseConfig>>,
     /// For each node: the feature level of its first program.
     pub levels: Vec<u32>,
+    /// Whether the newest program has transactions, sessions, scans and a history, and the clients use them.
+    pub has_transactions: bool,
+    /// For each node.
+    pub histories: Vec<HistoryBudget>,
     /// How long the net thread may stall between the steps of a read: it looks up the value, then checks the clock,
     /// then answers.
     pub read_stands: Delay,
@@ -231,6 +236,7 @@ impl Plan {
             None => plan.with_changes(&mut Random::new(seed ^ 0x6d65_6d62_6572)),
             Some(_) => plan,
         };
+        let plan = plan.with_transactions(&mut Random::new(seed ^ 0x7472_616e_7361));
         let leases = draw_leases(&plan, &mut random);
         let levels = draw_levels(&plan, &mut random);
         let snapshots = draw_snapshots(&plan, &mut random);
@@ -257,6 +263,12 @@ impl Plan {
         Plan { nodes, changes: Some(ChangePlan { founders, every, voters_min }), damages, ..self }
     }
 
+    /// Half of the plans have transactions. The others cover the clusters that have not reached that feature level.
+    fn with_transactions(self, random: &mut Random) -> Plan {
+        let has_transactions = random.below(2) == 0;
+        Plan { has_transactions, histories: (0..self.nodes).map(|_| draw_history(random)).collect(), ..self }
+    }
+
     /// When the faults end.
     pub fn faults_end(&self) -> Time {
         if self.changes.is_some() { SAFETY_PHASE_WITH_CHANGES } else { SAFETY_PHASE }
@@ -269,7 +281,11 @@ impl Plan {
 
     /// The feature level of the newest program in this run.
     pub fn level(&self) -> u32 {
-        if self.changes.is_some() { MEMBER_CHANGES_LEVEL } else { SNAPSHOTS_LEVEL }
+        match self.changes {
+            _ if self.has_transactions => TRANSACTIONS_LEVEL,
+            Some(_) => MEMBER_CHANGES_LEVEL,
+            None => SNAPSHOTS_LEVEL,
+        }
     }
 
     /// Whether any node answers reads by lease. Then no clock may show more time than has passed.
@@ -375,6 +391,8 @@ impl Plan {
             scrub_interval: Duration::from_millis(random.skewed(2000, 60_000)),
             leases: Vec::new(),
             levels: Vec::new(),
+            has_transactions: false,
+            histories: Vec::new(),
             read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
             drill: None,
             nemeses,
@@ -410,13 +428,24 @@ fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaseConfig>> {
     (0..plan.nodes).map(of_one).collect()
 }
 
-/// In half of the seeds, some nodes begin with a program of the previous feature level. The members can change only when
-/// all nodes have the new program, so fewer of those seeds begin like that.
+/// In half of the seeds, some nodes begin with a program of the previous feature level. Transactions and changes of the
+/// members need the new program on all nodes, so fewer of those seeds begin like that.
 fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
-    let seeds = if plan.changes.is_some() { 8 } else { 2 };
+    let seeds = match plan.changes {
+        _ if plan.has_transactions => 4,
+        Some(_) => 8,
+        None => 2,
+    };
     let is_mixed = random.below(seeds) == 0 && plan.drill != Some(Drill::Laggard);
     let is_old = |at: usize, random: &mut Random| is_mixed && at < plan.founders() && random.below(2) == 0;
     (0..plan.nodes).map(|at| plan.level() - u32::from(is_old(at, random))).collect()
+}
+
+/// A history at its limit of bytes needs a trim for nearly every write, which slows the run. So on most nodes, the limit on
+/// the age comes first.
+fn draw_history(random: &mut Random) -> HistoryBudget {
+    let bytes_max = if random.below(6) == 0 { random.below(8) * 1024 } else { 64 * 1024 };
+    HistoryBudget { bytes_max, age_max: Duration::from_millis(random.skewed(500, 10_000)) }
 }
 
 fn draw_snapshots(plan: &Plan, random: &mut Random) -> SnapshotPlan {

@@ -557,7 +557,7 @@ impl World {
 
     fn finish(&mut self) -> Verdict {
         self.checks.finish()?;
-        let digest = self.checks.replies.revision().0;
+        let digest = self.checks.model.revision().0;
         self.trace.mix(digest);
         for record in self.history.records() {
             self.trace.mix(record.completed_ns.unwrap_or(0));
@@ -567,6 +567,7 @@ impl World {
             what: violation.to_string(),
         };
         linearizability::check(&self.history, Limits::default()).map_err(wrong)?;
+        self.tally.add(Fault::Trimmed, self.checks.past.trims());
         self.count_disk_faults();
         Ok(())
     }

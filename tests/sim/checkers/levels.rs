@@ -1,14 +1,18 @@
 //! No node gets an entry that its program can't read, and no older program opens a directory with such an entry.
 
-use raftkv::base::limits::{DATA_FORMAT_VERSION, MEMBER_CHANGES_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv::base::limits::{
+    DATA_FORMAT_VERSION, ENVELOPE_VERSION, MEMBER_CHANGES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
+};
 use raftkv::base::{Entry, EntryKind, Members, NodeId};
+use raftkv::wire;
 
 use super::{Verdict, ensure};
 
 /// Node `id`, whose program can read entries up to `level`, has appended `entry`.
 pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     let needed = match entry.kind {
-        EntryKind::Level => SNAPSHOTS_LEVEL,
+        EntryKind::Level => announced_by(entry).max(SNAPSHOTS_LEVEL),
+        EntryKind::Commands if level < TRANSACTIONS_LEVEL && has_new_envelope(entry) => TRANSACTIONS_LEVEL,
         // Older programs can read the entry if it names no joining nodes.
         EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| !members.joining.is_empty()) => {
             MEMBER_CHANGES_LEVEL
@@ -18,6 +22,15 @@ pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     ensure("every member can read what is in the log", level >= needed, || {
         format!("node {id} knows feature levels up to {level}, and gets entry {} of level {needed}", entry.index)
     })
+}
+
+/// The level in an entry of kind `Level`.
+pub fn announced_by(entry: &Entry) -> u32 {
+    u32::from_be_bytes(entry.data[..].try_into().expect("a level has 4 bytes"))
+}
+
+fn has_new_envelope(entry: &Entry) -> bool {
+    wire::decode_envelope(entry.data.clone()).is_ok_and(|envelope| envelope.version > ENVELOPE_VERSION)
 }
 
 /// Node `id` starts on a directory of this format. `entries` are the last ones of its log.

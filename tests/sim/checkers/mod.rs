@@ -13,10 +13,14 @@ pub mod linear;
 pub mod matching;
 pub mod members;
 pub mod memory;
+pub mod model;
 pub mod order;
+pub mod past;
 pub mod recovery;
 pub mod replies;
+pub mod sessions;
 pub mod state;
+pub mod transactions;
 
 use std::fmt;
 

@@ -15,6 +15,11 @@ pub struct Order {
 }
 
 impl Order {
+    /// The revision at which the last request took effect.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
     /// `wanted` is the request whose answer is due.
     pub fn on_answer(&mut self, wanted: Option<u64>, found: u64) -> Verdict {
         self.answered += 1;

@@ -1,4 +1,5 @@
-//! Nodes with the same applied index have the same state: the same keys, values, revisions and feature level.
+//! Nodes with the same applied index have the same state: the same keys, values, revisions, history, sessions and
+//! feature level.
 
 use std::collections::BTreeSet;
 
@@ -41,6 +42,9 @@ impl States {
 /// The key of a value that clients write and never read. So a wrong value in the memory of one node reaches no client.
 pub const UNREAD: &[u8] = b"unread";
 
+/// The keys that transactions and the writes of sessions change.
+pub const TRANSACTION_KEYS: [&[u8]; 5] = [b"t0", b"t1", b"t2", b"t3", b"t4"];
+
 /// A digest of everything that a client could ever see, and of the feature level.
 pub fn digest<'a>(replica: &Replica, keys: impl Iterator<Item = &'a [u8]>) -> u64 {
     let store = replica.store();
@@ -49,7 +53,10 @@ pub fn digest<'a>(replica: &Replica, keys: impl Iterator<Item = &'a [u8]>) -> u6
     hash.mix(u64::from(replica.level()));
     hash.mix(view.revision().0);
     hash.mix(view.len() as u64);
-    for key in keys.chain([UNREAD]) {
+    hash.mix(view.oldest_revision().0);
+    // Only the store's own digest shows the sessions and the past versions.
+    hash.mix(view.digest());
+    for key in keys.chain(TRANSACTION_KEYS).chain([UNREAD]) {
         match view.get(key) {
             None => hash.mix(0),
             Some(record) => {

@@ -43,8 +43,10 @@ impl fmt::Display for Brief<'_> {
         match self.0 {
             Request::Write(Operation::Put { key, value }) => write!(f, "put {} {}", text(key), text(value)),
             Request::Write(Operation::Delete { key }) => write!(f, "delete {}", text(key)),
-            Request::Get { key, .. } => write!(f, "get {}", text(key)),
-            Request::List { after, limit, .. } => write!(f, "list {limit} after {:?}", after.as_ref().map(text)),
+            Request::Get { key, revision: None } => write!(f, "get {}", text(key)),
+            Request::List { after, limit, revision: None, .. } => {
+                write!(f, "list {limit} after {:?}", after.as_ref().map(text))
+            }
             Request::Writes(operations) => operations.iter().enumerate().try_for_each(|(place, operation)| {
                 let separator = if place > 0 { ", " } else { "" };
                 write!(f, "{separator}{}", Brief(&Request::Write(operation.clone())))

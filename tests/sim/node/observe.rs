@@ -4,6 +4,7 @@ use raftkv::base::{EntryKind, LogIndex, Role};
 use raftkv::node::wal::WalEvent;
 
 use super::super::checkers::lease::Lease;
+use super::super::checkers::transactions::CommitPlace;
 use super::super::checkers::{Verdict, completeness, levels, memory, state};
 use super::super::faults::Fault;
 use super::super::trace::Kind;
@@ -58,7 +59,7 @@ impl World {
             let new = view.commit.0 + 1 - new..=view.commit.0;
             let deciding = if new.is_empty() { Vec::new() } else { self.checks.deciding(new.clone(), &view.members) };
             for index in new.map(LogIndex) {
-                let kind = self.checks.on_committed(index, &deciding)?;
+                let kind = self.checks.on_committed(CommitPlace { index, installed: node.installed }, &deciding)?;
                 self.tally.add(Fault::LevelRaised, u64::from(kind == EntryKind::Level));
             }
         }

@@ -115,7 +115,7 @@ impl World {
             state,
             served,
         };
-        let replica = Replica::new(config, recovered, now);
+        let replica = Replica::new(config, recovered, now).keeping_history(self.plan.histories[at]);
         let view = replica.view();
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
         let snapshotting = Snapshotting::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);

@@ -220,6 +220,8 @@ impl World {
         let moment = self.nodes[at].clock.now(self.now);
         let Some((actors, mut exits)) = self.turn(at, Actor::Background) else { return Ok(false) };
         let kind = event.as_ref().and_then(counted);
+        let installed =
+            if let Some(BackgroundEvent::Installed(snapshot)) = &event { Some(snapshot.last().index) } else { None };
         let done = match event {
             Some(event) => actors.background.on_event(moment, event, &mut exits),
             None => actors.background.on_time(moment, &mut exits),
@@ -230,6 +232,7 @@ impl World {
             self.end(at, &what);
             return Ok(false);
         }
+        self.nodes[at].installed = installed.unwrap_or(self.nodes[at].installed);
         kind.into_iter().for_each(|kind| self.tally.count(kind));
         if kind == Some(Fault::SnapshotPart) {
             self.on_drill_part(at);

@@ -1,0 +1,214 @@
+//! A naive model of the store. It keeps every version of every key, and runs a transaction on a copy of all keys.
+//!
+//! The model must call no logic of the production code, or both could have the same bug. It has no limits on sizes,
+//! because the simulator's requests are small.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raftkv::api::{
+    Action, ActionResult, Comparison, Condition, ErrorCode, Expected, Found, KeyRange, Order, Outcome, Request, Scan,
+    ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Written,
+};
+use raftkv::base::limits::UNMET_VALUE_BYTES_MAX;
+use raftkv::base::{Operation, Revision};
+
+pub type Answer = Result<Outcome, ErrorCode>;
+
+/// All keys at one revision.
+type State = BTreeMap<Bytes, Found>;
+
+#[derive(Default)]
+pub struct Model {
+    revision: Revision,
+    /// The versions of each key, with ascending revisions. `None`: the key was deleted.
+    keys: BTreeMap<Bytes, Vec<(Revision, Option<Found>)>>,
+}
+
+impl Model {
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    pub fn get(&self, key: &Bytes, revision: Revision) -> Option<&Found> {
+        let versions = self.keys.get(key)?;
+        let count = versions.partition_point(|(at, _)| *at <= revision);
+        versions[count.checked_sub(1)?].1.as_ref()
+    }
+
+    fn state(&self, revision: Revision) -> State {
+        self.keys.keys().filter_map(|key| Some((key.clone(), self.get(key, revision)?.clone()))).collect()
+    }
+
+    pub fn read(&self, request: &Request, revision: Revision) -> Outcome {
+        match request {
+            Request::Get { key, .. } | Request::GetAt { key, .. } => {
+                Outcome::Value { revision, found: self.get(key, revision).cloned() }
+            }
+            Request::Scan { scan, .. } => {
+                Outcome::Scanned { revision, page: Box::new(page(&self.state(revision), scan)) }
+            }
+            Request::List { prefix, after, limit, .. } => {
+                let is_listed = |key: &Bytes| key.starts_with(prefix) && after.as_ref().is_none_or(|after| key > after);
+                let mut listed = self.state(revision).into_keys().filter(is_listed);
+                let keys = listed.by_ref().take(keys_max(*limit)).collect();
+                Outcome::Keys { revision, keys, more: listed.next().is_some() }
+            }
+            other => unreachable!("{other:?} is no read"),
+        }
+    }
+
+    /// Runs a write, a list of writes or a transaction.
+    pub fn run(&mut self, request: &Request) -> Answer {
+        Ok(match request {
+            Request::Write(operation) => match self.write(operation) {
+                Written::Deleted { existed } => Outcome::Deleted { revision: self.revision, existed },
+                _ => Outcome::Put { revision: self.revision },
+            },
+            Request::Writes(operations) => {
+                let written = operations.iter().map(|operation| self.write(operation)).collect();
+                Outcome::Writes { revision: self.revision, written }
+            }
+            Request::Transaction(transaction) => Outcome::Transaction(Box::new(self.transact(transaction)?)),
+            other => unreachable!("{other:?} is no write"),
+        })
+    }
+
+    /// A plain write always makes a revision.
+    pub fn write(&mut self, operation: &Operation) -> Written {
+        self.revision.0 += 1;
+        let old = |key| self.get(key, self.revision);
+        let (key, new, written) = match operation {
+            Operation::Put { key, value } => (key, Some(next_version(old(key), value, self.revision)), Written::Put),
+            Operation::Delete { key } => (key, None, Written::Deleted { existed: old(key).is_some() }),
+            other => unreachable!("no client sends {other:?}"),
+        };
+        self.keys.entry(key.clone()).or_default().push((self.revision, new));
+        written
+    }
+
+    fn transact(&mut self, transaction: &Transaction) -> Result<TransactionResult, ErrorCode> {
+        let state = self.state(self.revision);
+        let unmet = first_unmet(&state, &transaction.conditions);
+        let actions = if unmet.is_none() { &transaction.then } else { &transaction.otherwise };
+        let mut copy = WorkingCopy { state, revision: Revision(self.revision.0 + 1), changed: Vec::new() };
+        let results = actions.iter().map(|action| copy.run(action)).collect::<Result<_, _>>()?;
+        for key in copy.changed {
+            self.revision = copy.revision;
+            let new = copy.state.get(&key).cloned();
+            self.keys.entry(key).or_default().push((self.revision, new));
+        }
+        Ok(TransactionResult { revision: self.revision, unmet, results })
+    }
+}
+
+/// The keys as a running transaction sees them.
+struct WorkingCopy {
+    state: State,
+    /// The revision of the changes.
+    revision: Revision,
+    changed: Vec<Bytes>,
+}
+
+impl WorkingCopy {
+    fn run(&mut self, action: &Action) -> Result<ActionResult, ErrorCode> {
+        Ok(match action {
+            Action::Put { key, value } => {
+                self.put(key, value);
+                ActionResult::Put
+            }
+            Action::Delete { key } => ActionResult::Deleted { existed: self.delete(|other| other == key) > 0 },
+            Action::DeleteRange(range) => ActionResult::DeletedRange { count: self.delete(|key| is_in(range, key)) },
+            Action::Add { key, amount } => ActionResult::Number(self.add(key, *amount)?),
+            Action::Get { key } => ActionResult::Value(self.state.get(key).cloned()),
+            Action::Scan(scan) => ActionResult::Scanned(page(&self.state, scan)),
+            other => unreachable!("no client sends {other:?}"),
+        })
+    }
+
+    fn put(&mut self, key: &Bytes, value: &Bytes) {
+        self.state.insert(key.clone(), next_version(self.state.get(key), value, self.revision));
+        self.changed.push(key.clone());
+    }
+
+    /// Returns the number of deleted keys.
+    fn delete(&mut self, is_named: impl Fn(&Bytes) -> bool) -> u64 {
+        let before = self.state.len();
+        self.changed.extend(self.state.keys().filter(|key| is_named(key)).cloned());
+        self.state.retain(|key, _| !is_named(key));
+        (before - self.state.len()) as u64
+    }
+
+    fn add(&mut self, key: &Bytes, amount: i64) -> Result<i64, ErrorCode> {
+        let number = self.state.get(key).map_or(Ok(0), |found| String::from_utf8_lossy(&found.value).parse::<i64>());
+        let sum = number.map_err(|_| ErrorCode::NotANumber)?.checked_add(amount).ok_or(ErrorCode::Overflow)?;
+        self.put(key, &sum.to_string().into());
+        Ok(sum)
+    }
+}
+
+fn next_version(old: Option<&Found>, value: &Bytes, revision: Revision) -> Found {
+    Found {
+        value: value.clone().into(),
+        create_revision: old.map_or(revision, |old| old.create_revision),
+        mod_revision: revision,
+        version: old.map_or(1, |old| old.version + 1),
+    }
+}
+
+fn first_unmet(state: &State, conditions: &[Condition]) -> Option<Unmet> {
+    let condition = conditions.iter().position(|Condition { key, expected }| !meets(state.get(key), expected))?;
+    let found = state.get(&conditions[condition].key);
+    let value_bytes = found.map_or(0, |found| found.value.len());
+    Some(Unmet { condition, found: found.map(|found| cut(found, UNMET_VALUE_BYTES_MAX)), value_bytes })
+}
+
+fn meets(found: Option<&Found>, expected: &Expected) -> bool {
+    match expected {
+        Expected::Exists => found.is_some(),
+        Expected::Absent => found.is_none(),
+        Expected::Value(how, value) => found.is_some_and(|found| compare(&found.value[..], *how, &value[..])),
+        Expected::Version(how, version) => compare(found.map_or(0, |found| found.version), *how, *version),
+        Expected::Revision(how, at) => compare(found.map_or(0, |found| found.mod_revision.0), *how, at.0),
+        Expected::Created(how, at) => compare(found.map_or(0, |found| found.create_revision.0), *how, at.0),
+        other => unreachable!("no client sends {other:?}"),
+    }
+}
+
+fn compare<T: Ord>(stored: T, how: Comparison, named: T) -> bool {
+    match how {
+        Comparison::Equal => stored == named,
+        Comparison::NotEqual => stored != named,
+        Comparison::Less => stored < named,
+        Comparison::Greater => stored > named,
+        other => unreachable!("no client sends {other:?}"),
+    }
+}
+
+fn page(state: &State, scan: &Scan) -> ScanPage {
+    let mut found: Vec<_> = state.iter().filter(|(key, _)| is_in(&scan.range, key)).collect();
+    if scan.order == Order::Descending {
+        found.reverse();
+    }
+    let limit = keys_max(scan.limit as usize);
+    let next = found.get(limit).map(|(key, _)| Bytes::clone(key));
+    found.truncate(limit);
+    let pairs = found.iter().filter_map(|&(key, found)| match scan.content {
+        ScanContent::Pairs => Some((key.clone(), found.clone())),
+        ScanContent::Keys => Some((key.clone(), cut(found, 0))),
+        _ => None,
+    });
+    ScanPage { content: scan.content, pairs: pairs.collect(), count: found.len() as u64, next }
+}
+
+fn keys_max(limit: usize) -> usize {
+    if limit == 0 { usize::MAX } else { limit }
+}
+
+fn is_in(range: &KeyRange, key: &Bytes) -> bool {
+    range.start <= *key && range.end.as_ref().is_none_or(|end| key < end)
+}
+
+fn cut(found: &Found, bytes_max: usize) -> Found {
+    Found { value: found.value[..found.value.len().min(bytes_max)].into(), ..*found }
+}

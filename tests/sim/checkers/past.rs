@@ -1,0 +1,77 @@
+//! A read of a past revision finds the model's state at that revision. Only a committed trim makes a revision
+//! unreadable.
+
+use raftkv::api::{ErrorCode, Request};
+use raftkv::base::Revision;
+
+use super::model::{Answer, Model};
+use super::{Verdict, ensure};
+
+const PROPERTY: &str = "a past revision reads as it was, until an entry trims it";
+
+#[derive(Default)]
+pub struct Past {
+    /// For the start of the history and each trim: the revision at that time, and the oldest revision left.
+    trims: Vec<(Revision, Revision)>,
+}
+
+/// The revision that a read asks for.
+pub fn asked_revision(request: &Request) -> Option<Revision> {
+    match request {
+        Request::GetAt { revision, .. } => Some(*revision),
+        Request::Get { revision, .. } | Request::List { revision, .. } | Request::Scan { revision, .. } => *revision,
+        _ => None,
+    }
+}
+
+impl Past {
+    /// The feature level with the history is committed at `revision`.
+    pub fn begin(&mut self, revision: Revision) {
+        if !self.has_begun() {
+            self.trims.push((revision, revision));
+        }
+    }
+
+    pub fn has_begun(&self) -> bool {
+        !self.trims.is_empty()
+    }
+
+    pub fn on_trim(&mut self, revision: Revision, oldest: Revision) {
+        self.trims.push((revision, oldest.max(self.oldest(revision))));
+    }
+
+    pub fn trims(&self) -> u64 {
+        self.trims.len().saturating_sub(1) as u64
+    }
+
+    /// The oldest readable revision after all trims that were committed while the store was at `revision` or before.
+    /// Without a history, only the current revision is readable.
+    pub fn oldest(&self, revision: Revision) -> Revision {
+        let count = self.trims.partition_point(|(at, _)| *at <= revision);
+        self.trims[..count].last().map_or(revision, |(_, oldest)| *oldest)
+    }
+
+    /// `floor`: the highest revision that any client knew when the read began.
+    pub fn on_answer(&self, model: &Model, request: &Request, floor: Revision, answer: &Answer) -> Verdict {
+        let at = asked_revision(request).expect("the read names a revision");
+        let oldest = self.oldest(model.revision());
+        let holds = match answer {
+            Ok(outcome) => {
+                // A plain get needs no history for a value that has not changed since.
+                let is_kept =
+                    matches!(request, Request::Get { .. }) || at >= self.oldest(Revision(floor.0.saturating_sub(1)));
+                is_kept && at <= model.revision() && *outcome == model.read(request, at)
+            }
+            Err(ErrorCode::RevisionCompacted) => at < oldest,
+            Err(ErrorCode::RevisionFuture) => at > floor,
+            Err(_) => false,
+        };
+        ensure(PROPERTY, holds, || {
+            format!(
+                "{request:?} was answered {answer:?}; a client knew revision {floor}, the history begins at {oldest}, \
+                 and the model has {:?}",
+                model.read(request, at)
+            )
+        })
+    }
+}

@@ -1,0 +1,135 @@
+//! Passes the *extended* requests and their answers to the checkers: transactions, sessions, scans and reads of past
+//! revisions. These requests travel in frames, and stay out of the history for the search.
+
+use raftkv::api::{ErrorCode, Outcome, Request};
+use raftkv::base::Revision;
+
+use super::super::checkers::Verdict;
+use super::super::checkers::model::Answer;
+use super::super::checkers::past::asked_revision;
+use super::super::checkers::replies::revision_of;
+use super::super::checkers::sessions::Handling;
+use super::super::checkers::transactions::Effect;
+use super::super::faults::Fault;
+use super::super::world::World;
+use super::workload::Workload;
+use super::{Asked, Speech, Wants};
+
+pub fn is_extended(request: &Request) -> bool {
+    !matches!(
+        request,
+        Request::Write(_)
+            | Request::Writes(_)
+            | Request::Get { revision: None, .. }
+            | Request::List { revision: None, .. }
+    )
+}
+
+/// Whether the state of the cluster is the reason for this error. The model must explain all other errors.
+fn is_about_cluster(code: ErrorCode) -> bool {
+    use ErrorCode::*;
+    matches!(code, NoLeader | NotLeader | Busy | Timeout | NoSpace | ShuttingDown | UpgradeNeeded)
+}
+
+impl World {
+    /// `None`: the client sends a plain request.
+    pub(super) fn draw_extended(&mut self, who: usize, wants: Wants) -> Option<Request> {
+        let client = &mut self.clients[who];
+        if !self.plan.has_transactions || client.speech == Speech::Lines || wants == Wants::Writes {
+            return None;
+        }
+        // A cluster with an older member refuses most extended requests, and needs plain writes for its log.
+        let percent = if self.checks.past.has_begun() { 60 } else { 15 };
+        if client.random.below(100) >= percent {
+            return None;
+        }
+        let mut workload = Workload {
+            random: &mut client.random,
+            checks: &self.checks,
+            plain_keys: &self.keys,
+            value_bytes_max: self.plan.value_bytes_max,
+            client: who,
+            number: client.next,
+        };
+        if client.only_reads || wants == Wants::Reads || workload.random.below(5) == 0 {
+            return Some(workload.read());
+        }
+        let request = client.resends.draw_write(&mut workload);
+        self.checks.transactions.on_sent(&request);
+        Some(request)
+    }
+
+    pub(super) fn on_extended_answer(&mut self, who: usize, asked: Asked, answer: &Answer) -> Verdict {
+        match *answer {
+            Err(ErrorCode::OutcomeUnknown) => {}
+            Err(code) if is_about_cluster(code) => {
+                self.refused += 1;
+                self.tally.add(Fault::UpgradeNeeded, u64::from(code == ErrorCode::UpgradeNeeded));
+                if asked.request.is_write() {
+                    self.checks.transactions.on_refused(&asked.request)?;
+                }
+            }
+            _ => return self.on_answer_of_store(who, &asked, answer),
+        }
+        self.clients[who].resends.on_failed(asked.request);
+        Ok(())
+    }
+
+    fn on_answer_of_store(&mut self, who: usize, asked: &Asked, answer: &Answer) -> Verdict {
+        self.answered += 1;
+        if asked.request.is_write() {
+            self.on_extended_write(who, asked, answer)
+        } else if let Some(revision) = asked_revision(&asked.request) {
+            self.on_past_read(who, asked, revision, answer)
+        } else {
+            self.on_scan(who, asked, answer)
+        }
+    }
+
+    fn on_extended_write(&mut self, who: usize, asked: &Asked, answer: &Answer) -> Verdict {
+        let effects = self.checks.transactions.on_answer(&asked.request, asked.committed, answer)?;
+        self.checks.linear.on_answer(asked.floor, effects[0].revision, effects[0].made_revision)?;
+        // Among several copies with the same answer, the copy of this connection is unknown.
+        if let [effect] = effects[..] {
+            self.clients[who].order.on_revision(effect.revision, effect.made_revision)?;
+            counted(effect, answer).iter().for_each(|fault| self.tally.count(*fault));
+        }
+        self.clients[who].resends.on_settled(&asked.request, answer);
+        Ok(())
+    }
+
+    fn on_past_read(&mut self, who: usize, asked: &Asked, revision: Revision, answer: &Answer) -> Verdict {
+        let floor = asked.floor.max(self.clients[who].order.revision());
+        self.checks.past.on_answer(&self.checks.model, &asked.request, floor, answer)?;
+        self.tally.add(Fault::PastRead, u64::from(answer.is_ok() && revision < floor));
+        self.tally.add(Fault::PastTrimmed, u64::from(*answer == Err(ErrorCode::RevisionCompacted)));
+        // The client now knows that this revision exists.
+        if answer.is_ok() { self.checks.linear.on_answer(Revision::ZERO, revision, false) } else { Ok(()) }
+    }
+
+    fn on_scan(&mut self, who: usize, asked: &Asked, answer: &Answer) -> Verdict {
+        let outcome = answer.as_ref().expect("the store refuses no scan of its current state");
+        let revision = revision_of(outcome).unwrap_or_default();
+        self.tally.count(Fault::Scanned);
+        self.checks.replies.on_answer(&self.checks.model, &asked.request, outcome)?;
+        self.clients[who].order.on_revision(revision, false)?;
+        self.checks.linear.on_answer(asked.floor, revision, false)
+    }
+}
+
+/// How the totals of a run count an answered write.
+fn counted(effect: Effect, answer: &Answer) -> &'static [Fault] {
+    match (effect.handling, answer) {
+        (Handling::Recognized { first }, _) if first <= effect.place.installed => {
+            &[Fault::ResendRecognized, Fault::ResendAfterInstall]
+        }
+        (Handling::Recognized { .. }, _) => &[Fault::ResendRecognized],
+        (Handling::UnknownSession, _) => &[Fault::UnknownSession],
+        (Handling::ConfirmedNumber, _) => &[Fault::ConfirmedNumber],
+        (_, Ok(Outcome::Transaction(result))) if result.unmet.is_some() => &[Fault::Transacted, Fault::ConditionUnmet],
+        (_, Ok(Outcome::Transaction(_))) => &[Fault::Transacted],
+        (_, Err(ErrorCode::NotANumber)) => &[Fault::Transacted, Fault::NotANumber],
+        (_, Err(ErrorCode::Overflow)) => &[Fault::Transacted, Fault::Overflow],
+        _ => &[],
+    }
+}
