@@ -194,6 +194,7 @@ fn ask_scripted(address: &str, script: &str) -> Output {
 fn a_list_that_is_refused_for_some_of_its_writes_is_done_line_by_line() {
     let address = scripted(|_, request| match request {
         Request::Write(Operation::Delete { .. }) => Ok(Outcome::Deleted { revision: Revision(1), existed: true }),
+        Request::OpenSession => Err(ErrorCode::UpgradeNeeded),
         _ => Err(ErrorCode::NoSpace),
     });
     let output = ask_scripted(&address, "DELETE a\nPUT b 1\nDELETE c\n");

@@ -293,7 +293,7 @@ impl Replica {
 
     /// Publishes the time until which other threads may answer reads. This must be the last step of a turn, after all
     /// its committed entries are applied. It must come before any message of the turn leaves, above all before a vote
-    /// for another node.
+    /// for another node. Only a follower defers entries, and a follower has no lease.
     fn publish_lease(&self, effects: &Effects) {
         let goes_on = !self.is_draining() && effects.fatal.is_none();
         let until = self.raft.lease_until(self.applied).filter(|_| goes_on);

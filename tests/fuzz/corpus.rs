@@ -100,7 +100,7 @@ pub fn line(random: &mut Random) -> Vec<u8> {
         out
     };
     let (a, b) = (key(), key());
-    let words: &[&[u8]] = match random.below(12) {
+    let words: &[&[u8]] = match random.below(18) {
         0..3 => &[b"PUT", &a, &b],
         3 | 4 => &[b"get", &a],
         5 | 6 => &[b"Delete", &a],
@@ -108,6 +108,12 @@ pub fn line(random: &mut Random) -> Vec<u8> {
         8 => &[b"list", b"\"\"", b"after", &b],
         9 => &[b"LIST", b"\"a\"", b"LIMIT", b"1", b"AFTER", &b],
         10 => &[b"STATUS"],
+        11 => &[b"IF", b"VALUE", &b, b"PUT", &a, &b],
+        12 => &[b"if", b"revision", b"12", b"DELETE", &a],
+        13 => &[b"AT", b"12", b"GET", &a],
+        14 => &[b"SCAN", &a, b"LIMIT", b"2", b"AFTER", &b],
+        15 => &[b"ADD", &a, b"-5"],
+        16 => &[b"@9:7", b"IF", b"ABSENT", b"PUT", &a, &b],
         _ => &[b"PING"],
     };
     words.join(&b' ')

@@ -106,7 +106,7 @@ impl Checks {
     }
 
     fn on_command(&mut self, command: Command, place: CommitPlace) -> Verdict {
-        if command.kind == CommandKind::Atomic && command.session == 0 {
+        if command.kind == CommandKind::Plain && command.session == 0 {
             return command.operations.into_iter().try_for_each(|write| self.replies.on_write(&mut self.model, write));
         }
         ensure("a new kind of command follows its feature level", self.past.has_begun(), || {

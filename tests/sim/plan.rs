@@ -445,7 +445,9 @@ fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
 /// the age comes first.
 fn draw_history(random: &mut Random) -> HistoryBudget {
     let bytes_max = if random.below(6) == 0 { random.below(8) * 1024 } else { 64 * 1024 };
-    HistoryBudget { bytes_max, age_max: Duration::from_millis(random.skewed(500, 10_000)) }
+    let mut budget = HistoryBudget::default();
+    (budget.bytes_max, budget.age_max) = (bytes_max, Duration::from_millis(random.skewed(500, 10_000)));
+    budget
 }
 
 fn draw_snapshots(plan: &Plan, random: &mut Random) -> SnapshotPlan {

@@ -179,6 +179,14 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_leader_that_has_removed_itself_announces_no_level_above_its_own() {
+        let members = Rig::start(0).replica.view().members;
+        let mut levels = Levels::new(SNAPSHOTS_LEVEL);
+        members.all().for_each(|member| levels.on_announced(member.id, SNAPSHOTS_LEVEL + 1));
+        assert_eq!(levels.next(NodeId::new(9).unwrap(), &members), Some(SNAPSHOTS_LEVEL));
+    }
+
     /// A new leader may have the entry of the previous one, but not applied it yet.
     #[test]
     fn a_new_leader_appends_a_level_only_if_the_log_has_none() {

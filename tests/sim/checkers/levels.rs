@@ -1,7 +1,7 @@
 //! No node gets an entry that its program can't read, and no older program opens a directory with such an entry.
 
 use raftkv::base::limits::{
-    DATA_FORMAT_VERSION, ENVELOPE_VERSION, MEMBER_CHANGES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
+    ENVELOPE_VERSION, MEMBER_CHANGES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL, data_format_of,
 };
 use raftkv::base::{Entry, EntryKind, Members, NodeId};
 use raftkv::wire;
@@ -35,8 +35,10 @@ fn has_new_envelope(entry: &Entry) -> bool {
 
 /// Node `id` starts on a directory of this format. `entries` are the last ones of its log.
 pub fn on_start(id: NodeId, format: u32, entries: &[Entry]) -> Verdict {
-    let has_level = entries.iter().any(|entry| entry.kind == EntryKind::Level);
-    ensure("an older version refuses a log that it can't read", !has_level || format == DATA_FORMAT_VERSION, || {
-        format!("the log of node {id} has a feature level, and the directory has format {format}")
-    })
+    let level = entries.iter().filter(|entry| entry.kind == EntryKind::Level).map(announced_by).max();
+    ensure(
+        "an older version refuses a log that it can't read",
+        level.is_none_or(|level| format >= data_format_of(level)),
+        || format!("the log of node {id} has a feature level, and the directory has format {format}"),
+    )
 }
