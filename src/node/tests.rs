@@ -454,3 +454,13 @@ fn a_leader_that_has_not_applied_all_that_is_committed_has_no_lease() {
     assert_eq!(rig.replica.applied(), last);
     assert_eq!(rig.served.until(), rig.now + Duration::from_millis(90));
 }
+
+#[test]
+fn a_forwarded_write_enters_the_log_only_in_its_term() {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    for (term, last) in [(1, 2), (2, 3)] {
+        rig.on_net(FromNet::Forwarded { from: node(2), id: term, term: Term(term), request: put() });
+        assert_eq!(rig.replica.view().last, LogIndex(last), "the write is meant for term {term}");
+    }
+}

@@ -142,6 +142,7 @@ fn a_trim_that_found_the_log_full_comes_before_the_next_write() {
     let large = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() });
     while replies(&rig.ask(large.clone())).is_empty() {}
     assert!(rig.tick().raft.persists.is_empty());
-    (0..12).for_each(|_| drop(commit(&mut rig)));
-    assert!(rig.replica.store().view().oldest_revision() >= Revision(2), "it needs no further tick");
+    let entry = commit(&mut rig).raft.persists.into_iter().flat_map(|persist| persist.entries).next();
+    let envelope = crate::wire::decode_envelope(entry.expect("it needs no further tick").data).unwrap();
+    assert_eq!(envelope.commands, [crate::base::CommandKind::Trim { oldest: Revision(2) }.into()]);
 }
