@@ -349,6 +349,36 @@ guards! {
     EntryKeysBounded,
     /// 70. A turn applies a bounded number of keys in ranges.
     TurnKeysBounded,
+
+    // ---- expiry, watches and locks -----------------------------------------------------------------------------
+    /// 28. A watch goes on with the revision after its last page, and repeats none.
+    WatchResumesAfterLast,
+    /// 28. A waiting poll moves past the revisions without a change for it, so a trim of those does not end the watch.
+    PollFollowsRevision,
+    /// 29. While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
+    TimeInLog,
+    /// 69. Keys expire by the leader's entry, and never by a member's own clock.
+    ExpiryByEntry,
+    /// 70. One command ends a bounded number of keys.
+    ExpiredKeysBounded,
+    /// 71. A follower sets its cluster time to each applied stamp, also backwards.
+    TimeFromLastStamp,
+    /// 71. A new leader uses its cluster time only after it has applied all stamps of earlier terms.
+    StampAfterOwnEntry,
+    /// 71. A keep-alive never revives a lease that has begun to lose its keys.
+    EndedLeaseStaysEnded,
+    /// 71. A backup holds the leases and lifetimes, so their keys do not become permanent.
+    ExpiryInBackup,
+    /// 72. A poll for trimmed revisions is refused.
+    WatchGapReported,
+    /// 72. A watch from now begins at a revision that the leader has confirmed.
+    WatchNowConfirmed,
+    /// 72. After an install, all waiting polls search the new history.
+    PollsWokenByInstall,
+    /// 73. A holder counts its lease from the time at which it sent the request.
+    LeaseFromSending,
+    /// 73. The fencing number is a revision at which the lock was held.
+    FencingByRevision,
 }
 
 /// Whether production code applies the rule.

@@ -182,6 +182,11 @@ pub mod reads;
 #[cfg(feature = "node")]
 #[doc(hidden)]
 pub mod threads;
+/// The client needs only the clock.
+#[cfg(not(feature = "node"))]
+mod threads {
+    pub mod clock;
+}
 #[doc(hidden)]
 pub mod wire;
 

@@ -72,6 +72,7 @@ fn a_frame_full_of_empty_elements_is_refused_before_they_are_made() {
         ("conditions in a request", elements(&[14, 34], 1, request_head)),
         ("actions in a session", elements(&[14, 36, 7], 3, request_head)),
         ("writes in a session", elements(&[14, 36, 6], 1, request_head)),
+        ("changes in an answer", elements(&[15, 37], 1, reply_head)),
         ("pairs in an answer", elements(&[15, 32], 2, reply_head)),
         ("results of a transaction", elements(&[15, 33], 2, reply_head)),
         ("pairs that a transaction has read", elements(&[15, 33, 2, 6], 2, reply_head)),

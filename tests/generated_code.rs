@@ -20,6 +20,7 @@ fn generate(root: &Path) -> String {
     for large in ["status", "image_chunk", "storage"] {
         config.boxed(format!(".raftkv.ClientResponse.outcome.{large}"));
     }
+    config.boxed(".raftkv.Command.kind.transaction");
     config.bytes(["."]);
     config.out_dir(out.path()).compile_fds(files).unwrap();
     let made = std::fs::read_to_string(out.path().join("raftkv.rs")).unwrap();

@@ -26,7 +26,7 @@ const LAYERS: [(&str, u32); 14] = [
 ];
 
 /// Folders and files that call themselves pure.
-const PURE: [&str; 17] = [
+const PURE: [&str; 19] = [
     "base",
     "api",
     "raft",
@@ -40,10 +40,12 @@ const PURE: [&str; 17] = [
     "node/admit.rs",
     "node/apply.rs",
     "node/member_change.rs",
+    "node/polls.rs",
     "node/replica.rs",
     "node/replica",
     "node/reply.rs",
     "node/waiting.rs",
+    "node/watch_index.rs",
 ];
 /// Crates that pure code may use. `log` is allowed because a log message changes no result.
 const PURE_CRATES: [&str; 8] =

@@ -1,15 +1,18 @@
 //! The limits of a request. Clients check them before they send a request, and nodes before they admit it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{
-    Action, Condition, Error, ErrorCode, Expected, KeyRange, MemberChange, Request, Scan, Transaction, WriteId,
+    Action, Condition, Error, ErrorCode, Expected, KeyRange, LeaseCommand, Lifetime, MemberChange, Request, Scan,
+    Transaction, WriteId,
 };
-use crate::base::Operation;
 use crate::base::limits::{
-    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX, WRITES_BYTES_MAX,
-    WRITES_MAX,
+    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, TTL_MAX, TTL_MIN, VALUE_BYTES_MAX,
+    WRITES_BYTES_MAX, WRITES_MAX,
 };
+use crate::base::{Operation, time_text};
 
 impl Request {
     /// Refuses requests that no node would accept, for example an empty key or a value that is too large.
@@ -17,7 +20,9 @@ impl Request {
         match self {
             Request::Write(operation) => check_operation(operation),
             Request::Writes(operations) => check_operations(operations),
-            Request::Get { key, .. } | Request::GetAt { key, .. } => check_key(key),
+            Request::Get { key, .. } | Request::GetAt { key, .. } | Request::KeyTimeLeft(key) => check_key(key),
+            Request::Lease(command) => check_lease(*command),
+            Request::Changes(poll) => check_range(&poll.watch.range).and_then(|()| check_length("key", &poll.from_key)),
             Request::Scan { scan, .. } => check_range(&scan.range),
             Request::Transaction(transaction) => check_transaction(transaction),
             Request::Once { id, write } => check_once(*id, write),
@@ -28,6 +33,7 @@ impl Request {
             Request::Image { prefix } => check_length("prefix", prefix),
             Request::Status
             | Request::OpenSession
+            | Request::LeaseTimeLeft(_)
             | Request::Scrub
             | Request::Latency
             | Request::Snapshot { .. }
@@ -98,10 +104,28 @@ pub(crate) fn check_condition(condition: &Condition) -> Result<(), Error> {
 
 fn check_action(action: &Action) -> Result<(), Error> {
     match action {
-        Action::Put { key, value } => check_key(key).and_then(|()| check_value(value)),
+        Action::PutExpiring { key, value, lifetime: Lifetime::Ttl(ttl) } => {
+            check_key(key).and_then(|()| check_value(value)).and_then(|()| check_ttl(*ttl))
+        }
+        Action::Put { key, value } | Action::PutExpiring { key, value, .. } => {
+            check_key(key).and_then(|()| check_value(value))
+        }
         Action::Delete { key } | Action::Add { key, .. } | Action::Get { key } => check_key(key),
         Action::DeleteRange(range) | Action::Scan(Scan { range, .. }) => check_range(range),
     }
+}
+
+/// Every node repeats this check when it applies the command.
+pub(crate) fn check_lease(command: LeaseCommand) -> Result<(), Error> {
+    if let LeaseCommand::Grant { ttl } = command { check_ttl(ttl) } else { Ok(()) }
+}
+
+fn check_ttl(ttl: Duration) -> Result<(), Error> {
+    if (TTL_MIN..=TTL_MAX).contains(&ttl) {
+        return Ok(());
+    }
+    let [ttl, least, most] = [ttl, TTL_MIN, TTL_MAX].map(time_text);
+    Err(Error::new(ErrorCode::BadArguments, format!("the time to live is {ttl}; use one from {least} to {most}")))
 }
 
 /// A bound may have one zero byte more than a key: the range after the longest key begins there.

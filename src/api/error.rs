@@ -88,6 +88,10 @@ codes! {
     SessionExpired = 22, "session_expired", false;
     /// The request needs a newer version of raftkv on some members.
     UpgradeNeeded = 23, "upgrade_needed", false;
+    /// The lease has ended, or never existed. The request has changed nothing.
+    LeaseExpired = 24, "lease_expired", false;
+    /// The cluster has as many leases as it can have.
+    TooManyLeases = 25, "too_many_leases", false;
 }
 
 impl ErrorCode {

@@ -13,18 +13,21 @@ mod paged_scan;
 mod reports;
 mod request;
 mod transaction;
+mod watch_cursor;
 
 pub use crate::base::Written;
 #[doc(inline)]
 pub use crate::base::{
+    expiry::{LeaseCommand, LeaseResult, Lifetime, TimeLeft},
     range::{KeyRange, Order, Scan, ScanContent, ScanPage},
     record::Found,
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
+    watch::{Change, ChangePage, Watch, WatchPoll},
 };
 pub use check::check_key;
-pub(crate) use check::check_transaction;
 #[cfg(feature = "node")]
 pub(crate) use check::{check_condition, check_length, check_size};
+pub(crate) use check::{check_lease, check_transaction};
 pub use error::{Applied, Error, ErrorCode};
 pub use image::ImageChunk;
 pub use into_bytes::IntoBytes;
@@ -34,3 +37,5 @@ pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
 pub use paged_scan::PagedScan;
 pub use reports::{Report, StoredData, StoredSnapshot, TakenBackup};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
+#[doc(hidden)]
+pub use watch_cursor::WatchCursor;

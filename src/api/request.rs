@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    ActionResult, Error, ErrorCode, Found, ImageChunk, Latency, MemberChange, MemberList, Report, Scan, ScanPage,
-    StoredData, Transaction, TransactionResult,
+    ActionResult, ChangePage, Error, ErrorCode, Found, ImageChunk, Latency, LeaseCommand, LeaseResult, MemberChange,
+    MemberList, Report, Scan, ScanPage, StoredData, TimeLeft, Transaction, TransactionResult, WatchPoll,
 };
-use crate::base::{LogIndex, NodeId, Operation, Revision, Role, SessionId, Term, Written};
+use crate::base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX, TRANSACTIONS_LEVEL};
+use crate::base::{LeaseId, LogIndex, NodeId, Operation, Revision, Role, SessionId, Term, Written};
 
 /// A client's request to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +77,14 @@ pub enum Request {
     /// A write, a list of writes or a transaction that takes effect once, however often it is sent. Each copy gets the answer
     /// of the first.
     Once { id: WriteId, write: Box<Request> },
+    /// Grants, keeps or ends a lease. It makes a revision only if it deletes keys.
+    Lease(LeaseCommand),
+    /// Reads how long a lease has left.
+    LeaseTimeLeft(LeaseId),
+    /// Reads how long a key has left.
+    KeyTimeLeft(Bytes),
+    /// One poll of a watch.
+    Changes(Box<WatchPoll>),
 }
 
 impl Request {
@@ -88,6 +97,7 @@ impl Request {
                 | Request::Writes(_)
                 | Request::Transaction(_)
                 | Request::OpenSession
+                | Request::Lease(_)
                 | Request::Once { .. }
                 | Request::ChangeMembers { .. }
                 | Request::Transfer { .. }
@@ -99,19 +109,33 @@ impl Request {
         matches!(self, Request::ChangeMembers { .. } | Request::Members | Request::Transfer { .. })
     }
 
-    /// Whether nodes below [`TRANSACTIONS_LEVEL`](crate::base::limits::TRANSACTIONS_LEVEL) don't know this request.
-    pub(crate) fn needs_transactions(&self) -> bool {
-        matches!(self, Request::Transaction(_) | Request::Scan { .. } | Request::OpenSession | Request::Once { .. })
+    /// The feature level that a node needs for this request. 0 stands for all levels before transactions.
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Request::Lease(_) | Request::LeaseTimeLeft(_) | Request::KeyTimeLeft(_) | Request::Changes(_) => {
+                EXPIRY_LEVEL
+            }
+            Request::Transaction(transaction) if transaction.has_lifetimes() => EXPIRY_LEVEL,
+            Request::Transaction(_) | Request::Scan { .. } | Request::OpenSession => TRANSACTIONS_LEVEL,
+            Request::Once { write, .. } => write.level().max(TRANSACTIONS_LEVEL),
+            _ => 0,
+        }
+    }
+
+    /// How long the node may delay the answer on purpose. `None`: the request is no waiting poll.
+    pub(crate) fn wait(&self) -> Option<Duration> {
+        let Request::Changes(poll) = self else { return None };
+        poll.waits().then(|| poll.wait.min(POLL_WAIT_MAX))
     }
 
     /// Whether the answer comes from a scan, which may visit many more keys than it returns.
     pub(crate) fn scans(&self) -> bool {
-        matches!(self, Request::Scan { .. } | Request::List { revision: Some(_), .. })
+        matches!(self, Request::Scan { .. } | Request::Changes(_) | Request::List { revision: Some(_), .. })
     }
 
     /// Whether [`Request::Once`] can carry this request.
     pub(crate) fn fits_session(&self) -> bool {
-        matches!(self, Request::Write(_) | Request::Writes(_) | Request::Transaction(_))
+        matches!(self, Request::Write(_) | Request::Writes(_) | Request::Transaction(_) | Request::Lease(_))
     }
 
     /// This write in a session, if there is an `id`.
@@ -196,7 +220,7 @@ impl ReadBy {
                 ReadBy::Any,
                 Request::Get { .. } | Request::GetAt { .. } | Request::List { .. } | Request::Scan { .. },
             ) => IfNotLeading::Read,
-            (_, Request::Image { .. }) => IfNotLeading::Read,
+            (_, Request::Image { .. } | Request::Changes(_)) => IfNotLeading::Read,
             _ => IfNotLeading::Forward,
         }
     }
@@ -280,6 +304,20 @@ pub enum Outcome {
     Session {
         revision: Revision,
         id: SessionId,
+    },
+    Lease {
+        revision: Revision,
+        result: LeaseResult,
+    },
+    /// `None`: the key is absent or permanent, or the lease has ended.
+    TimeLeft {
+        revision: Revision,
+        left: Option<TimeLeft>,
+    },
+    /// The node has further changes if [`ChangePage::next`] is not after `revision`.
+    Changes {
+        revision: Revision,
+        page: Box<ChangePage>,
     },
 }
 

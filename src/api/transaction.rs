@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Action, Comparison, Condition, Expected, IntoBytes, Request, Transaction};
-use crate::base::Revision;
+use bytes::Bytes;
+
+use super::{Action, Comparison, Condition, Expected, IntoBytes, Lifetime, Request, Transaction};
+use crate::base::{Operation, Revision};
 
 impl Transaction {
     pub fn new() -> Transaction {
@@ -40,6 +42,10 @@ impl Action {
         Action::Put { key: key.into_bytes(), value: value.into_bytes() }
     }
 
+    pub fn put_expiring(key: impl IntoBytes, value: impl IntoBytes, lifetime: Lifetime) -> Action {
+        Action::PutExpiring { key: key.into_bytes(), value: value.into_bytes(), lifetime }
+    }
+
     pub fn delete(key: impl IntoBytes) -> Action {
         Action::Delete { key: key.into_bytes() }
     }
@@ -53,10 +59,27 @@ impl Action {
     }
 
     /// The request that runs this action if its key meets all of `expected`. An action on a range has no conditions.
+    /// A put or delete without conditions is a plain write, which nodes of all versions know.
     pub(crate) fn into_request(self, expected: Vec<Expected>) -> Request {
+        match self {
+            Action::Put { key, value } if expected.is_empty() => Request::Write(Operation::Put { key, value }),
+            Action::Delete { key } if expected.is_empty() => Request::Write(Operation::Delete { key }),
+            other => other.into_transaction(expected).into(),
+        }
+    }
+
+    /// A put, which expires if it has a `lifetime`.
+    pub(crate) fn put_for(key: Bytes, value: Bytes, lifetime: Option<Lifetime>) -> Action {
+        match lifetime {
+            Some(lifetime) => Action::PutExpiring { key, value, lifetime },
+            None => Action::Put { key, value },
+        }
+    }
+
+    fn into_transaction(self, expected: Vec<Expected>) -> Transaction {
         let key = || self.key().expect("only an action on one key has conditions").clone();
         let conditions = expected.into_iter().map(|expected| Condition { key: key(), expected }).collect();
-        Transaction { conditions, then: vec![self], otherwise: Vec::new() }.into()
+        Transaction { conditions, then: vec![self], otherwise: Vec::new() }
     }
 }
 

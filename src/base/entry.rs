@@ -10,10 +10,10 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
-    TRANSACTIONS_ENVELOPE_VERSION,
+    COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION,
+    EXPIRY_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
 };
-use super::{LogIndex, NodeId, Revision, SessionId, Term, Transaction};
+use super::{LeaseCommand, LogIndex, NodeId, Revision, SessionId, Term, Transaction};
 
 /// One entry of the replicated log. Cloning shares `data`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ pub struct HardState {
 pub struct Envelope {
     /// Tells which operations a reader must know: the highest [`Command::version`].
     pub version: u32,
-    /// Cluster time in milliseconds. It never goes back and is not wall-clock time. The history ages by it.
+    /// Cluster time in milliseconds. The history ages by it, and keys expire by it. 0: the leader did not know it yet.
     pub cluster_time_ms: u64,
     pub commands: Vec<Command>,
 }
@@ -134,6 +134,13 @@ pub enum CommandKind {
     Trim {
         oldest: Revision,
     },
+    /// A granted lease takes its id from the series of the sessions, with the same meaning of `after`.
+    Lease {
+        command: LeaseCommand,
+        after: SessionId,
+    },
+    /// Ends a bounded number of the keys and leases whose time is over.
+    Expire,
 }
 
 impl From<CommandKind> for Command {
@@ -162,7 +169,18 @@ impl Command {
     pub fn version(&self) -> u32 {
         match (&self.kind, self.session) {
             (CommandKind::Plain, 0) => ENVELOPE_VERSION,
+            (CommandKind::Lease { .. } | CommandKind::Expire, _) => EXPIRY_ENVELOPE_VERSION,
+            (CommandKind::Transaction(transaction), _) if transaction.has_lifetimes() => EXPIRY_ENVELOPE_VERSION,
             _ => TRANSACTIONS_ENVELOPE_VERSION,
+        }
+    }
+
+    /// The feature level that the log must have before this command.
+    pub fn level(&self) -> u32 {
+        match self.version() {
+            ENVELOPE_VERSION => 0,
+            TRANSACTIONS_ENVELOPE_VERSION => TRANSACTIONS_LEVEL,
+            _ => EXPIRY_LEVEL,
         }
     }
 
@@ -172,7 +190,11 @@ impl Command {
 
     /// The share of an entry's limit on keys that the command takes.
     pub fn keys_max(&self) -> usize {
-        self.transaction().map_or(self.operations.len().max(1), Transaction::keys_max)
+        match &self.kind {
+            CommandKind::Transaction(transaction) => transaction.keys_max(),
+            CommandKind::Lease { command: LeaseCommand::End(_), .. } | CommandKind::Expire => EXPIRED_KEYS_MAX,
+            _ => self.operations.len().max(1),
+        }
     }
 
     /// Each key that may get a value, and the greatest length of that value.

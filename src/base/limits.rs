@@ -22,7 +22,11 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
-    if level >= TRANSACTIONS_LEVEL { 4 } else { 3 }
+    match level {
+        EXPIRY_LEVEL.. => 5,
+        TRANSACTIONS_LEVEL => 4,
+        _ => 3,
+    }
 }
 
 /// The format of a new data directory, and the oldest that this version opens.
@@ -33,11 +37,13 @@ pub const LOG_FORMAT_VERSION: u32 = 2;
 pub const ENVELOPE_VERSION: u32 = 1;
 /// Version of an envelope with a transaction, a session or a trim.
 pub const TRANSACTIONS_ENVELOPE_VERSION: u32 = 2;
+/// Version of an envelope with a lifetime, a lease or an expiry.
+pub const EXPIRY_ENVELOPE_VERSION: u32 = 3;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = TRANSACTIONS_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = EXPIRY_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 6;
+pub const PEER_PROTOCOL_LEVEL: u32 = 7;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -52,6 +58,8 @@ pub const SNAPSHOTS_LEVEL: u32 = 4;
 pub const MEMBER_CHANGES_LEVEL: u32 = 5;
 /// The first level with transactions, sessions, scans and history. The history begins at the entry that announces it.
 pub const TRANSACTIONS_LEVEL: u32 = 6;
+/// The first level with lifetimes of keys, clients' leases and forwarded polls.
+pub const EXPIRY_LEVEL: u32 = 7;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// A restored cluster begins this many revisions after its backup. The old cluster may have used the revisions in between:
@@ -103,6 +111,14 @@ pub const SESSION_RESULTS_MAX: usize = 1024;
 pub const RESULT_OVERHEAD_BYTES: usize = 64;
 /// Most bytes of unconfirmed results of one session. Reached: as for [`SESSION_RESULTS_MAX`].
 pub const SESSION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Shortest time to live of a key or a lease. A shorter one could not end within twice its time. Reached: `bad_arguments`.
+pub const TTL_MIN: Duration = Duration::from_millis(100);
+/// Longest time to live. Reached: `bad_arguments`.
+pub const TTL_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+/// Most leases of clients. Reached: `too_many_leases`.
+pub const LEASES_MAX: usize = 100_000;
+/// Most keys that one command deletes because their time or lease has ended. Reached: the leader proposes another one.
+pub const EXPIRED_KEYS_MAX: usize = TRANSACTION_KEYS_MAX;
 
 /// The longest promise that a node gives to its leader: until it ends, the node helps no other node to lead. A node
 /// that has just started behaves as if it had given this promise, since it may have done so before. Until the promise
@@ -181,6 +197,27 @@ pub const HISTORY_DATA_PERCENT: u64 = 15;
 pub const TRIM_VERSIONS_MAX: usize = 8192;
 /// Most trims that one tick proposes. Reached: the next tick goes on.
 pub const TICK_TRIMS_MAX: usize = 4;
+
+// ---- expiry and watches ------------------------------------------------------------------------------------
+
+/// An estimate of the memory of a lease, or of a key's lifetime without the key's bytes.
+pub const EXPIRY_OVERHEAD_BYTES: usize = 192;
+/// The bounds for the time between two stamps in the log, while anything can expire. A restart loses the time since the
+/// last stamp. Within the bounds, the interval is an eighth of the time until the next expiry.
+pub const STAMP_INTERVAL_MIN: Duration = Duration::from_millis(250);
+pub const STAMP_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// Longest name of a lock or an election. Reached: `bad_arguments`.
+pub const LOCK_NAME_BYTES_MAX: usize = 1024;
+/// Longest wait of a poll. Reached: the answer is an empty page.
+pub const POLL_WAIT_MAX: Duration = Duration::from_secs(30);
+/// A page of changes ends between two revisions, by the limits of a scan. Only at this size, it ends within a revision.
+pub const CHANGE_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Most changes in a page.
+pub const CHANGE_PAGE_CHANGES_MAX: usize = SCAN_VISITS_MAX + TRANSACTION_KEYS_MAX;
+/// Most polls that one turn of consensus answers, and the most changes that it visits for them. Reached: the next turn
+/// follows at once.
+pub const TURN_POLLS_MAX: usize = 256;
+pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
 
 // ---- connections (defaults of settings) --------------------------------------------------------------------
 

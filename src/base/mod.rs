@@ -18,6 +18,8 @@ pub mod close_reason;
 #[doc(hidden)]
 pub mod entry;
 #[doc(hidden)]
+pub mod expiry;
+#[doc(hidden)]
 pub mod ids;
 pub mod limits;
 #[doc(hidden)]
@@ -43,10 +45,12 @@ pub mod steps;
 #[doc(hidden)]
 pub mod transaction;
 #[doc(hidden)]
+pub mod watch;
+#[doc(hidden)]
 pub mod words;
 
 pub use entry::{Operation, Written};
-pub use ids::{LogIndex, NodeId, Revision, SessionId, Term};
+pub use ids::{LeaseId, LogIndex, NodeId, Revision, SessionId, Term};
 pub use record::Value;
 pub use role::Role;
 pub use stage::Stage;
@@ -57,6 +61,7 @@ pub use self::{
     address::{is_dialable, is_same_address},
     chunked::ChunkedQueue,
     entry::{Command, CommandKind, Entry, EntryId, EntryKind, Envelope, HardState, decode_level},
+    expiry::{LeaseCommand, LeaseResult, Lifetime, TimeLeft, whole_ms},
     ids::{ClusterId, InstanceId, PersistSeq},
     members::{Joining, Member, Members, Moved},
     moment::Moment,
@@ -65,7 +70,8 @@ pub use self::{
     record::{Found, Record, RecordMaker, RecordParts},
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
-    words::{brief, counted, mebibytes},
+    watch::{Change, ChangePage, Watch, WatchPoll},
+    words::{brief, counted, mebibytes, parse_time, time_text},
 };
 #[cfg(feature = "node")]
 #[doc(hidden)]

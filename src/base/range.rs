@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Found;
 
 /// The keys from `start` up to, but without, `end`, in the order of their bytes. The default holds all keys.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyRange {
     pub start: Bytes,
     /// `None`: the range has no end.
@@ -15,6 +15,11 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
+    /// Only this key.
+    pub fn key(key: impl AsRef<[u8]>) -> KeyRange {
+        KeyRange { start: Bytes::copy_from_slice(key.as_ref()), end: Some(successor(key.as_ref())) }
+    }
+
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> KeyRange {
         let prefix = prefix.as_ref();

@@ -89,7 +89,8 @@ impl RecordMaker {
     /// Like [`RecordMaker::change`], but returns the old record. A small record still changes in place, and the caller gets
     /// a copy. Otherwise the current records would spread over all the memory of the history.
     pub fn replace(&mut self, record: &mut Record, value: &[u8], revision: Revision) -> Record {
-        let old = match record.value().len() == value.len() && record.0.slice.len() <= COPIED_BYTES_MAX {
+        let stays = record.value().len() == value.len() && record.0.with_arc(Arc::is_unique);
+        let old = match stays && record.0.slice.len() <= COPIED_BYTES_MAX {
             true => Record(ThinArc::from_header_and_slice(record.about(), &record.0.slice)),
             false => record.clone(),
         };

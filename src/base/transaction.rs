@@ -5,9 +5,10 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, KEY_WORK_BYTES, NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
+    COMMAND_OVERHEAD_BYTES, EXPIRY_OVERHEAD_BYTES, KEY_WORK_BYTES, NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
+    TRANSACTION_KEYS_MAX,
 };
-use super::{Found, KeyRange, Operation, Revision, Scan, ScanPage};
+use super::{Found, KeyRange, Lifetime, Operation, Revision, Scan, ScanPage};
 
 /// Conditions and two lists of actions. The cluster decides the conditions and runs one list in a single step. All changes
 /// get the same new revision. A transaction that changes no key makes no revision, and one that fails changes nothing.
@@ -84,7 +85,7 @@ pub enum Action {
     Delete {
         key: Bytes,
     },
-    /// Adds to a decimal number of 64 bits with a sign. An absent key counts as 0.
+    /// Adds to a decimal number of 64 bits with a sign. An absent key counts as 0. The key keeps its lifetime.
     Add {
         key: Bytes,
         amount: i64,
@@ -95,6 +96,12 @@ pub enum Action {
     },
     /// The result is a single page with all keys up to the scan's limit.
     Scan(Scan),
+    /// A put whose key the cluster deletes later. A lease that has ended fails the whole transaction.
+    PutExpiring {
+        key: Bytes,
+        value: Bytes,
+        lifetime: Lifetime,
+    },
 }
 
 impl From<Operation> for Action {
@@ -118,9 +125,11 @@ impl Action {
     /// The key of an action on a single key.
     pub(crate) fn key(&self) -> Option<&Bytes> {
         match self {
-            Action::Put { key, .. } | Action::Delete { key } | Action::Add { key, .. } | Action::Get { key } => {
-                Some(key)
-            }
+            Action::Put { key, .. }
+            | Action::PutExpiring { key, .. }
+            | Action::Delete { key }
+            | Action::Add { key, .. }
+            | Action::Get { key } => Some(key),
             Action::DeleteRange(_) | Action::Scan(_) => None,
         }
     }
@@ -128,7 +137,7 @@ impl Action {
     /// The most bytes that the action takes in a log entry.
     pub(crate) fn cost_bytes(&self) -> usize {
         let bytes = match self {
-            Action::Put { key, value } => key.len() + value.len(),
+            Action::Put { key, value } | Action::PutExpiring { key, value, .. } => key.len() + value.len(),
             Action::Delete { key } | Action::Add { key, .. } | Action::Get { key } => key.len(),
             Action::DeleteRange(range) | Action::Scan(Scan { range, .. }) => range.bytes(),
         };
@@ -152,6 +161,10 @@ impl Transaction {
         self.conditions.iter().map(Condition::cost_bytes).chain(self.actions().map(Action::cost_bytes)).sum()
     }
 
+    pub(crate) fn has_lifetimes(&self) -> bool {
+        self.actions().any(|action| matches!(action, Action::PutExpiring { .. }))
+    }
+
     /// Whether the answer can be much larger than the transaction.
     pub(crate) fn reads(&self) -> bool {
         self.actions().any(|action| matches!(action, Action::Get { .. } | Action::Scan(_)))
@@ -165,10 +178,11 @@ impl Transaction {
         self.parts().max(if self.reads() { TRANSACTION_ANSWER_BYTES_MAX / KEY_WORK_BYTES } else { 1 })
     }
 
-    /// Each key that may get a value, and the greatest length of that value.
+    /// Each key that may get a value, and the greatest length of that value. A lifetime counts as further bytes.
     pub(crate) fn puts(&self) -> impl Iterator<Item = (&[u8], usize)> {
         self.actions().filter_map(|action| match action {
             Action::Put { key, value } => Some((&key[..], value.len())),
+            Action::PutExpiring { key, value, .. } => Some((&key[..], value.len() + key.len() + EXPIRY_OVERHEAD_BYTES)),
             Action::Add { key, .. } => Some((&key[..], NUMBER_BYTES_MAX)),
             _ => None,
         })

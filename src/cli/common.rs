@@ -8,7 +8,7 @@ use clap::Args;
 use super::interrupt::Interrupt;
 use super::peers::Servers;
 use crate::api::ReadBy;
-use crate::base::Random;
+use crate::base::{LeaseId, Random, parse_time, time_text};
 use crate::client::{Client, ClientSettings};
 
 /// The environment variable with the default for `--server`. An empty value counts as unset.
@@ -138,6 +138,20 @@ pub fn number_within(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64,
         let known = text.parse::<u64>().ok().filter(|number| range.contains(number));
         known.ok_or_else(|| format!("use a whole number from {} to {}", range.start(), range.end()))
     }
+}
+
+/// Parses a time with a unit in `range`.
+pub fn time_within(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
+    move |text| {
+        parse_time(text.trim()).filter(|time| range.contains(time)).ok_or_else(|| {
+            let [least, most] = [*range.start(), *range.end()].map(time_text);
+            format!("use a whole number and one of the units ms, s, m, h and d, such as 30s; from {least} to {most}")
+        })
+    }
+}
+
+pub fn lease_id(text: &str) -> Result<LeaseId, String> {
+    text.trim().parse().map(LeaseId).map_err(|_| "use the number that raftkv lease grant has printed".to_string())
 }
 
 /// A seed that differs between processes, so that many clients don't retry at the same moments. Not for secrets.

@@ -20,8 +20,9 @@ use crate::client::{Client, ClientSettings, Error};
 use crate::wire::{self, Quotes};
 
 const VERBS: &[&str] = &[
-    "ABORT", "ADD", "ANY", "AT", "COMMIT", "COUNT", "DELETE", "ELSE", "EXIT", "GET", "HELP", "IF", "LIST", "PING",
-    "PREFIX", "PUT", "QUIT", "RANGE", "REVERSE", "SCAN", "SCRUB", "SESSION", "SNAPSHOT", "STAT", "STATUS", "TXN",
+    "ABORT", "ADD", "ANY", "AT", "COMMIT", "COUNT", "DELETE", "ELSE", "EXIT", "EXPIRY", "GET", "HELP", "IF", "KEY",
+    "LEASE", "LIST", "PING", "PREFIX", "PREVIOUS", "PUT", "QUIT", "RANGE", "REVERSE", "SCAN", "SCRUB", "SESSION",
+    "SNAPSHOT", "STAT", "STATUS", "TTL", "TXN", "WATCH",
 ];
 const READS: &[&str] = &["COUNT", "GET", "LIST", "SCAN", "STAT"];
 const WRITES: &[&str] = &["ADD", "DELETE", "PUT"];
@@ -78,9 +79,18 @@ fn expected(before: &[&str]) -> NextWord {
         [at, _] if is(at, "AT") => NextWord::Word(READS),
         [at, _, rest @ ..] if is(at, "AT") => expected(rest),
         [word, rest @ ..]
-            if word.starts_with('@') || ["REVERSE", "PREFIX", "RANGE"].iter().any(|front| is(word, front)) =>
+            if word.starts_with('@')
+                || ["REVERSE", "PREFIX", "RANGE", "KEY", "PREVIOUS"].iter().any(|front| is(word, front)) =>
         {
             expected(rest)
+        }
+        [lease] if is(lease, "LEASE") => NextWord::Word(&["END", "GRANT", "KEEP", "SHOW"]),
+        [word, number, rest @ ..] if (is(word, "TTL") || is(word, "LEASE")) && number.starts_with(char::is_numeric) => {
+            if rest.is_empty() {
+                NextWord::Word(&["PUT"])
+            } else {
+                expected(rest)
+            }
         }
         [word] if is(word, "IF") => NextWord::Word(SUBJECTS),
         [word, subject, rest @ ..] if is(word, "IF") => {
@@ -93,7 +103,7 @@ fn expected(before: &[&str]) -> NextWord {
         }
         [verb, rest @ ..] if is(verb, "SCAN") || is(verb, "COUNT") => expected(&[&["LIST"], rest].concat()),
         [verb] if is(verb, "PUT") || is(verb, "ADD") => NextWord::Key(" "),
-        [verb] if is(verb, "GET") || is(verb, "STAT") || is(verb, "DELETE") => NextWord::Key(""),
+        [verb] if ["GET", "STAT", "DELETE", "EXPIRY", "WATCH"].iter().any(|name| is(verb, name)) => NextWord::Key(""),
         [list] if is(list, "LIST") => NextWord::PrefixOrWord(LIST_WORDS),
         [list, .., after] if is(list, "LIST") && is(after, "AFTER") => NextWord::Key(""),
         [list, .., limit] if is(list, "LIST") && is(limit, "LIMIT") => NextWord::Nothing,
@@ -303,7 +313,10 @@ mod tests {
     #[test]
     fn commands_complete_in_any_case() {
         assert_eq!(words("pu"), (0, vec!["put ".to_string()]));
-        assert_eq!(words("P"), (0, vec!["PING ".to_string(), "PREFIX ".to_string(), "PUT ".to_string()]));
+        assert_eq!(
+            words("P"),
+            (0, vec!["PING ".to_string(), "PREFIX ".to_string(), "PREVIOUS ".to_string(), "PUT ".to_string()])
+        );
         assert_eq!(words("Li"), (0, vec!["LIST ".to_string()]));
         assert_eq!(words("").1.len(), VERBS.len());
         assert_eq!(words("any l"), (4, vec!["list ".to_string()]));

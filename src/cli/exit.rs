@@ -15,8 +15,10 @@ pub enum Exit {
     OutcomeUnknown = 4,
     /// With `--exit-status`: the key is absent, or a listing found no key.
     Absent = 5,
-    /// A condition of a write or transaction did not hold.
+    /// A condition of a write or transaction did not hold, or a lock was not free in time.
     Unmet = 6,
+    /// `raftkv lock` has lost its lock, and has ended the command.
+    LockLost = 7,
     /// An option is out of its range, or contradicts another option or the data directory. Also a locked directory, or
     /// an address in use.
     NodeConfiguration = 10,
@@ -24,6 +26,9 @@ pub enum Exit {
     NodeDamaged = 11,
     /// The node's files or sockets failed.
     NodeIo = 12,
+    /// The user's command exists, but can't start.
+    CommandUnusable = 126,
+    CommandMissing = 127,
 }
 
 impl From<Exit> for ExitCode {

@@ -2,15 +2,15 @@
 
 use std::io::{self, Write};
 use std::ops::ControlFlow;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use serde_json::json;
 
 use super::output::{self, Format, complain};
-use super::{Exit, VERSION, results, scrub, snapshot, status};
+use super::{Exit, VERSION, results, scrub, snapshot, status, watch};
 use crate::api;
-use crate::api::{ErrorCode, Outcome, PagedScan, ReadBy, Request};
+use crate::api::{ErrorCode, Outcome, PagedScan, ReadBy, Request, Watch};
 use crate::base::NodeId;
 use crate::client::{Client, Error, Page};
 use crate::wire::{self, LineCommand, LineForm, LineReader};
@@ -29,6 +29,9 @@ PREFIX DELETE p, RANGE DELETE a b      deletes many keys in one step, and shows 
 IF ABSENT PUT key value                OK, or (unmet); also IF EXISTS, IF VALUE \"old\", IF REVISION 12, IF VERSION 3
 TXN                                    then conditions (IF ABSENT key), operations, ELSE, others; COMMIT or ABORT
 SESSION, @id:7 PUT key value           a write that is applied once, however often it is sent
+TTL 30s PUT key value, EXPIRY key      a key that disappears after this time; the time that it has left
+LEASE GRANT 30s, LEASE id PUT ...      keys that disappear together; also LEASE KEEP id, LEASE END id, LEASE SHOW id
+WATCH [prefix] [FROM revision]         each change, until Ctrl-C; also KEY WATCH, RANGE WATCH, PREVIOUS WATCH
 ANY GET key, ANY LIST ...              a read, answered by the connected node even if it does not lead
 STATUS                                 shows all nodes
 STATUS LATENCY                         how long each stage of a request takes in the connected node
@@ -186,6 +189,7 @@ impl Interpreter {
             LineCommand::Aborted => out.write_all(b"aborted\n"),
             LineCommand::Help if self.printer.format == Format::Json => writeln!(out, "{}", json!({ "help": HELP })),
             LineCommand::Help => out.write_all(HELP.as_bytes()),
+            LineCommand::Watch(watch) => self.watch(watch, out),
             LineCommand::Ping => self.ping(out),
             LineCommand::Request { request: Request::Status, .. } => self.status(out),
             LineCommand::Request { request, read_by, form } => {
@@ -216,6 +220,32 @@ impl Interpreter {
     fn scan(&mut self, scan: PagedScan, out: &mut dyn Write) -> io::Result<()> {
         let print = |page| self.printer.answer(page, out).map_or_else(ControlFlow::Break, ControlFlow::Continue);
         results::print_scan(&mut self.client, scan, print).break_value().map_or(Ok(()), Err)
+    }
+
+    /// Prints changes until Ctrl-C. A script has no way to end a watch, so its later lines would never run.
+    fn watch(&mut self, watch: Watch, out: &mut dyn Write) -> io::Result<()> {
+        let begun = match self.client.settings().interrupt {
+            Some(_) => self.client.watch(watch),
+            None => Err(Error::Refused(api::Error::new(
+                ErrorCode::BadArguments,
+                "WATCH would keep a script from ending; use raftkv watch, or a terminal",
+            ))),
+        };
+        let mut watcher = match begun {
+            Ok(watcher) => watcher,
+            Err(error) => return self.printer.fail(&error, out),
+        };
+        watch::announce(&watcher);
+        loop {
+            match watch::next_despite_outage(&mut watcher, Duration::MAX) {
+                Ok(changes) => out.write_all(&results::changes(&changes.unwrap_or_default(), self.printer.format))?,
+                Err(Error::Interrupted) => break,
+                Err(error) => return self.printer.fail(&error, out),
+            }
+            out.flush()?;
+        }
+        complain(&format!("the watch has ended; FROM {} resumes it", watcher.next_revision()));
+        Ok(())
     }
 
     /// `ANY` applies to one line. Lines without it follow the settings.

@@ -68,6 +68,11 @@ impl Interrupt {
         self.is_set.clone()
     }
 
+    /// Takes the last signal, for a caller that passes it to another process.
+    pub fn take_signal(&self) -> Option<i32> {
+        i32::try_from(self.signal.swap(0, Ordering::SeqCst)).ok().filter(|signal| *signal > 0)
+    }
+
     /// If a signal came, ends the process by this signal. A shell then also ends the script or loop that runs the
     /// command. Call this last, because it removes no temporary files.
     pub fn pass_on(&self) {

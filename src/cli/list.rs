@@ -87,12 +87,13 @@ pub fn run(args: ListArgs) -> Exit {
     let order = if args.reverse { Order::Descending } else { Order::Ascending };
     let selection = Selection { prefix: bytes(args.prefix), from, after, before, limit: args.limit, order };
     let mut client = args.server.reader(args.read);
-    let printed = if content == ScanContent::Keys && args.revision.is_none() && selection.is_plain() {
+    let revision = args.revision.map(Revision);
+    let printed = if selection.is_plain(content, revision) {
         let outcome = |Page { revision, keys, more }| Outcome::Keys { revision, keys, more };
         let mut pages = client.list_all(selection.prefix, selection.after, selection.limit);
         pages.try_for_each(|page| printer.print(page.map(outcome)))
     } else {
-        let scan = PagedScan { scan: selection.scan(content), revision: args.revision.map(Revision) };
+        let scan = PagedScan { scan: selection.scan(content), revision };
         results::print_scan(&mut client, scan, |page| printer.print(page))
     };
     printed.break_value().unwrap_or_else(|| printer.finish(content))

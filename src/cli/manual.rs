@@ -89,7 +89,7 @@ mod tests {
         for word in ["inspect", "verify", "passphrase", "json", "systemd", "exit status", "--every"] {
             assert!(find(word).unwrap().starts_with("(from raftkv manual "), "{word}");
         }
-        assert!(find("l").unwrap_err().contains("lines, leader, limits"));
+        assert!(find("l").unwrap_err().contains("lines, locks, leader, limits"));
         for none in ["", "xyz"] {
             assert!(find(none).unwrap_err().contains("its pages are commands, lines"), "{none}");
         }

@@ -8,7 +8,8 @@
 //! | 3 | no node can be reached, or no node answered in time | |
 //! | 4 | the outcome of a write is unknown | |
 //! | 5 | with `--exit-status`: there is no such key | |
-//! | 6 | a condition did not hold | |
+//! | 6 | a condition did not hold, or a lock was not free in time | |
+//! | 7 | `raftkv lock` has lost its lock | |
 //! | 10, 11, 12 | | configuration, damaged data, input or output |
 //!
 //! | file | content |
@@ -16,7 +17,9 @@
 //! | `usage`, `common`, `peers` | parsing the arguments; options that several commands share; addresses |
 //! | `oneshot`, `write_args` | `raftkv put`, `get`, `delete`, `add` and `session`; their conditions |
 //! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
-//! | `results` | prints the results of transactions and scans |
+//! | `lease`, `watch`, `lock` | the commands with these names, and `raftkv expiry` |
+//! | `user_command`, `watchdog` | starts the command of a watch or a lock; ends it before the lock is lost |
+//! | `results` | prints the results of transactions, scans, leases and watches |
 //! | `repl`, `interpreter` | `raftkv client`, and the commands that it runs |
 //! | `terminal`, `completion`, `hints` | the prompt of `raftkv client` |
 //! | `script`, `lines`, `encoding` | `raftkv client` without a terminal, and its input |
@@ -60,8 +63,10 @@ mod inspect;
 mod interpreter;
 mod interrupt;
 mod latency;
+mod lease;
 mod lines;
 mod list;
+mod lock;
 mod manual;
 mod member;
 mod memory_args;
@@ -90,8 +95,11 @@ mod terminal;
 mod transaction;
 mod transfer;
 mod usage;
+mod user_command;
 mod utc;
 mod verify;
+mod watch;
+mod watchdog;
 mod write_args;
 mod writes;
 
@@ -138,6 +146,10 @@ enum Command {
     Add(oneshot::CounterArgs),
     Txn(transaction::TransactionArgs),
     Session(oneshot::SessionArgs),
+    Expiry(lease::ExpiryArgs),
+    Lease(lease::LeaseArgs),
+    Watch(watch::WatchArgs),
+    Lock(lock::LockArgs),
     Status(status::StatusArgs),
     #[command(alias = "members")]
     Member(member::MemberArgs),
@@ -188,7 +200,10 @@ fn keep_own_rights() {
 pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
     COMMIT.get_or_init(|| commit);
     keep_own_rights();
-    let arguments = arguments.into_iter().collect();
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    if arguments.get(1).is_some_and(|first| first == watchdog::ARGUMENT) {
+        return watchdog::run().into();
+    }
     let matches = usage::parse(arguments_of(std::env::var_os(SERVERS_VARIABLE)), arguments);
     let parsed = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match parsed.command {
@@ -205,6 +220,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
         Command::Add(args) => oneshot::add(args).into(),
         Command::Txn(args) => transaction::run(&args).into(),
         Command::Session(args) => oneshot::session(&args).into(),
+        Command::Expiry(args) => lease::expiry(args).into(),
+        Command::Lease(args) => lease::run(args).into(),
+        Command::Watch(args) => watch::run(&args),
+        Command::Lock(args) => lock::run(&args),
         Command::Status(args) => status::run(args).into(),
         Command::Member(args) => member::run(args).into(),
         Command::Transfer(args) => transfer::run(args).into(),

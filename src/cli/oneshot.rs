@@ -3,17 +3,18 @@
 use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
 
-use super::common::{ReadArgs, ServerArgs};
+use super::common::{ReadArgs, ServerArgs, lease_id, time_within};
 use super::output::{self, Format, complain, emit};
 use super::write_args::{ConditionArgs, OnceArgs};
 use super::{Exit, results};
-use crate::api::{self, Action, ActionResult, ErrorCode, Outcome, Request};
-use crate::base::limits::VALUE_BYTES_MAX;
-use crate::base::{Operation, Revision};
+use crate::api::{self, Action, ActionResult, ErrorCode, Lifetime, Outcome, Request};
+use crate::base::limits::{TTL_MAX, TTL_MIN, VALUE_BYTES_MAX};
+use crate::base::{LeaseId, Revision};
 use crate::client::Error;
 use crate::wire::{self, LineForm};
 
@@ -23,6 +24,7 @@ use crate::wire::{self, LineForm};
 Examples:
   raftkv put greeting 'hello world'
   raftkv put --if-absent owner me             exits with status 6 if the key exists
+  raftkv put --ttl 30s code 4711              the key disappears after 30 seconds
   raftkv put picture - < picture.png          reads the value from standard input
   raftkv put --server a:5001,b:5001 -- -k -v  the key is -k and the value is -v: there are no options after --")]
 pub struct PutArgs {
@@ -32,6 +34,12 @@ pub struct PutArgs {
     conditions: ConditionArgs,
     #[command(flatten)]
     once: OnceArgs,
+    /// Delete the key after this time, for example 500ms, 30s, 5m, 2h or 7d [default: never]
+    #[arg(long, value_name = "TIME", value_parser = time_within(TTL_MIN..=TTL_MAX), allow_hyphen_values = true)]
+    ttl: Option<Duration>,
+    /// Delete the key when this lease ends. raftkv lease grant prints an id [default: none]
+    #[arg(long, value_name = "ID", value_parser = lease_id, conflicts_with = "ttl")]
+    lease: Option<LeaseId>,
     /// The key: any bytes, at most 4 KiB
     #[arg(allow_negative_numbers = true)]
     key: OsString,
@@ -124,8 +132,9 @@ pub struct SessionArgs {
 }
 
 pub fn put(args: PutArgs) -> Exit {
-    let request = read_value(args.value).map(|value| Operation::Put { key: bytes(args.key), value });
-    let request = request.map(|operation| args.once.number(args.conditions.request_for(operation)));
+    let lifetime = args.ttl.map(Lifetime::Ttl).or(args.lease.map(Lifetime::Lease));
+    let request = read_value(args.value).map(|value| Action::put_for(bytes(args.key), value, lifetime));
+    let request = request.map(|put| args.once.number(put.into_request(args.conditions.expected())));
     write(&args.server, request, LineForm::Plain, |_| false)
 }
 
@@ -133,9 +142,9 @@ pub fn delete(args: DeleteArgs) -> Exit {
     let key = bytes(args.key);
     let of_range = |range| Action::DeleteRange(range).into_request(Vec::new());
     let request = match args.before {
-        Some(end) => wire::range_to_delete(&key, &bytes(end)).map(of_range),
+        Some(end) => wire::range_between(&key, &bytes(end)).map(of_range),
         None if args.prefix => wire::prefix_to_delete(&key).map(of_range),
-        None => Ok(args.conditions.request_for(Operation::Delete { key })),
+        None => Ok(Action::Delete { key }.into_request(args.conditions.expected())),
     };
     let request = request.map(|request| args.once.number(request)).map_err(Error::Refused);
     write(&args.server, request, LineForm::Plain, |outcome| args.exit_status && has_deleted_nothing(outcome))

@@ -252,7 +252,7 @@ pub fn local_error_json(code: &str, message: &str) -> Value {
 
 /// Whether the node runs an older version. It gives this answer to each request that it does not know.
 pub fn is_from_older_node(error: &Error) -> bool {
-    matches!(error, Error::Refused(refusal) if refusal.code == ErrorCode::BadFrame)
+    error.is(ErrorCode::BadFrame)
 }
 
 pub fn outcome_json(outcome: &Outcome) -> Value {
@@ -281,8 +281,14 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         Outcome::Snapshot { revision, index, bytes, keys } => {
             json!({ "index": index.0, "revision": revision.0, "keys": keys, "bytes": bytes })
         }
+        Outcome::Lease { revision, result } => results::lease_json(*result, *revision),
+        Outcome::TimeLeft { revision, left } => results::time_left_json(*left, *revision),
         // No line asks for these.
-        Outcome::ImageChunk(_) | Outcome::Storage(_) | Outcome::Report(_) | Outcome::Members(_) => {
+        Outcome::Changes { .. }
+        | Outcome::ImageChunk(_)
+        | Outcome::Storage(_)
+        | Outcome::Report(_)
+        | Outcome::Members(_) => {
             json!({ "ok": true })
         }
     }

@@ -1,4 +1,4 @@
-//! Prints the results of transactions and scans, for the prompt and for single commands.
+//! Prints the results of transactions, scans, leases and watches, for the prompt and for single commands.
 
 use std::ops::ControlFlow;
 
@@ -6,8 +6,11 @@ use bytes::BytesMut;
 use serde_json::{Value, json};
 
 use super::output::{self, Format, bytes_json, outcome_json};
-use crate::api::{ActionResult, Outcome, PagedScan, Reply, Request, ScanContent, ScanPage, TransactionResult};
-use crate::base::Revision;
+use crate::api::{
+    ActionResult, Change, LeaseResult, Outcome, PagedScan, Reply, Request, ScanContent, ScanPage, TimeLeft,
+    TransactionResult,
+};
+use crate::base::{Revision, whole_ms};
 use crate::client::{Client, Error};
 use crate::wire::{self, LineForm};
 
@@ -76,6 +79,49 @@ pub fn page_json(page: &ScanPage, revision: Revision) -> Value {
         ScanContent::Count => ("count", json!(page.count)),
     };
     json!({ name: content, "more": page.next.is_some(), "revision": revision.0 })
+}
+
+/// The id of a lease is a string, because many readers of JSON round numbers of more than 53 bits.
+pub fn lease_json(result: LeaseResult, revision: Revision) -> Value {
+    let (name, content) = match result {
+        LeaseResult::Granted(id) => ("lease", json!(id.to_string())),
+        LeaseResult::Kept { ttl } => ("ttl_ms", json!(whole_ms(ttl))),
+        LeaseResult::Ended { keys } => ("deleted", json!(keys)),
+    };
+    json!({ "ok": true, name: content, "revision": revision.0 })
+}
+
+pub fn time_left_json(left: Option<TimeLeft>, revision: Revision) -> Value {
+    let Some(TimeLeft { time, lease, keys }) = left else { return json!({ "expires": false, "revision": revision.0 }) };
+    let lease = lease.map(|id| id.to_string());
+    json!({ "expires": true, "left_ms": whole_ms(time), "lease": lease, "keys": keys, "revision": revision.0 })
+}
+
+pub fn event_of(change: &Change) -> &'static str {
+    if change.current.is_some() { "PUT" } else { "DELETE" }
+}
+
+/// Formats the changes of one revision, one a line.
+pub fn changes(changes: &[Change], format: Format) -> BytesMut {
+    let mut out = BytesMut::new();
+    for (count, change) in (1..).zip(changes) {
+        write_change(change, changes.len() - count, format, &mut out);
+    }
+    out
+}
+
+/// `following` is the number of further changes with the same revision.
+pub fn write_change(change: &Change, following: usize, format: Format, out: &mut BytesMut) {
+    if format != Format::Json {
+        return wire::write_change(change, out);
+    }
+    let mut object = change.current.as_ref().map_or(json!({}), output::found_json);
+    (object["revision"], object["event"]) = (json!(change.revision.0), json!(event_of(change)));
+    (object["key"], object["more"]) = (bytes_json(&change.key), json!(following > 0));
+    if let Some(previous) = &change.previous {
+        object["previous"] = output::found_json(previous);
+    }
+    output::line(out, &object);
 }
 
 /// The bytes of a page. `between` follows each key that has a value, and `end` follows each key or pair.

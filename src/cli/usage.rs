@@ -73,6 +73,7 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
                 "scan" | "range" => return Some("use 'raftkv list --values'".to_string()),
                 "stat" => return Some("use 'raftkv get --json' for a key, or 'raftkv status'".to_string()),
                 "count" => return Some("use 'raftkv list --count'".to_string()),
+                "ttl" | "expire" | "setex" => return Some("use 'raftkv put --ttl', or 'raftkv expiry'".to_string()),
                 _ => {}
             }
             let own = match wire::instead_of(typed.as_bytes()) {
@@ -92,6 +93,7 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
                 ["status", "scrub", "snapshot"].contains(&name) || (name == "member" && asks_for == Some("list"));
             match (takes_keys, takes_servers) {
                 (true, _) => Some("put quotes around a key or value that contains spaces".to_string()),
+                _ if ["lock", "watch"].contains(&name) => Some(format!("write -- before the command: -- {unknown}")),
                 (_, true) => Some(format!("to ask another node, use '--server {unknown}'")),
                 _ => None,
             }

@@ -5,8 +5,8 @@ use std::os::unix::ffi::OsStringExt;
 
 use clap::Args;
 
-use crate::api::{Action, Comparison, Expected, Request, WriteId};
-use crate::base::{Operation, Revision};
+use crate::api::{Comparison, Expected, Request, WriteId};
+use crate::base::Revision;
 
 #[derive(Args, Debug)]
 pub struct ConditionArgs {
@@ -37,14 +37,6 @@ impl ConditionArgs {
             self.if_version.map(|version| Expected::Version(Comparison::Equal, version)),
         ];
         all.into_iter().flatten().collect()
-    }
-
-    /// The request for `operation` under these conditions.
-    pub fn request_for(self, operation: Operation) -> Request {
-        match self.expected() {
-            none if none.is_empty() => Request::Write(operation),
-            expected => Action::from(operation).into_request(expected),
-        }
     }
 }
 

@@ -12,7 +12,7 @@ const AVOID: Duration = Duration::from_secs(5);
 const ADDRESSES_MAX: usize = 64;
 
 /// The addresses from the caller, the addresses that nodes have named, and the last known leader.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Addresses {
     known: Vec<String>,
     leader: Option<Leader>,

@@ -133,8 +133,13 @@ impl Client {
 
     /// A client that knows only one address, and connects in the same way.
     pub(super) fn only(&self, address: &str) -> Client {
-        let (settings, dialer) = (self.settings.clone(), Arc::clone(&self.dialer));
-        let (addresses, random) = (Addresses::new(vec![address.to_string()]), Random::new(settings.seed));
+        Client { addresses: Addresses::new(vec![address.to_string()]), ..self.sibling(self.settings.clone()) }
+    }
+
+    /// A client of the same nodes, with a connection and a session of its own.
+    pub(super) fn sibling(&self, settings: ClientSettings) -> Client {
+        let (dialer, addresses, random) =
+            (Arc::clone(&self.dialer), self.addresses.clone(), Random::new(settings.seed));
         Client { settings, dialer, addresses, link: None, random, session: OwnSession::Closed }
     }
 
@@ -221,6 +226,9 @@ impl Client {
         if request.fits_session() || matches!(request, Request::Once { .. }) {
             return self.write_once(request);
         }
+        if let (Request::Changes(poll), Some(wait)) = (request, request.wait()) {
+            return self.call_waiting(poll, wait);
+        }
         self.with_retries(|client, patience| client.attempt(request, patience))
     }
 
@@ -284,7 +292,7 @@ impl Client {
         let left = patience.until.saturating_duration_since(Instant::now());
         let alone = self.addresses.known().len() < 2 || left < self.settings.dial_timeout;
         let is_sent_once = has_effect(request) && !matches!(request, Request::Once { .. });
-        if is_sent_once || alone { patience } else { patience.half() }
+        if is_sent_once || alone || request.wait().is_some() { patience } else { patience.half() }
     }
 
     fn on_reply(&mut self, request: &Request, reply: Reply) -> Result<Outcome, Failure> {

@@ -77,6 +77,11 @@ impl Error {
         }
     }
 
+    /// Whether the request was refused with this code.
+    pub fn is(&self, code: api::ErrorCode) -> bool {
+        matches!(self, Error::Refused(refusal) if refusal.code == code)
+    }
+
     /// Whether the request may have taken effect although the call failed.
     pub fn applied(&self) -> Applied {
         match self {

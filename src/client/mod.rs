@@ -1,5 +1,5 @@
-//! Layer 4: the client library. Each call blocks the caller's thread. Only [`Client::census`] and [`Client::leading`]
-//! start threads, to ask several nodes at once.
+//! Layer 4: the client library. Each call blocks the caller's thread. [`Client::census`] and [`Client::leading`]
+//! start threads, to ask several nodes at once. Each [`HeldLease`] and each [`Lock`] has a thread for its keep-alives.
 //!
 //! A [`Client`] needs the address of one node, and learns the others from it. Each new connection begins with a
 //! greeting, which asks the node for its status. The answer shows that the node is alive and has room for this client.
@@ -30,7 +30,7 @@
 //! If there are other addresses to try, the client spends at most half of the remaining time on an unreachable address.
 //! It tries all IP addresses of one host name at the same time (`race`).
 //!
-//! The client keeps only one connection, and no cache. An [`Image`] has a connection of its own.
+//! The client keeps only one connection, and no cache. An [`Image`] and a [`Watcher`] have their own connections.
 
 mod addresses;
 mod batch;
@@ -38,8 +38,12 @@ mod call;
 mod census;
 mod channel;
 mod connection;
+mod election;
 mod error;
+mod held_lease;
 mod image;
+mod leases;
+mod lock;
 mod operating;
 mod pages;
 mod patience;
@@ -48,18 +52,25 @@ mod race;
 mod session;
 mod snapshot;
 mod transactions;
+mod watcher;
 
 pub use call::{Client, ClientSettings};
 pub use census::{Census, Leading, Seen};
 pub use channel::{Channel, Dialer};
 pub use connection::Connection;
+pub use election::{Leadership, Observer};
 pub use error::{Error, Tried};
+pub use held_lease::HeldLease;
 pub use image::Image;
+#[cfg(feature = "cli")]
+pub(crate) use lock::LockQueue;
+pub use lock::{Candidate, Lock};
 pub use pages::{Page, Pages};
 pub use patience::Patience;
 pub use pipeline::Pipeline;
 pub use snapshot::TakenSnapshot;
 pub use transactions::ScanPages;
+pub use watcher::Watcher;
 
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,7 @@ use super::call::Failure;
 use super::{Client, Error, Patience};
 use crate::api::{ErrorCode, Outcome, Request, WriteId};
 use crate::base::SessionId;
+use crate::base::limits::TRANSACTIONS_LEVEL;
 use crate::guard::{Guard, holds};
 
 /// After a cluster has refused a session, the client writes without one for this long.
@@ -89,6 +90,10 @@ impl Client {
                 attempts.unknown.get_or_insert_with(|| error.clone());
                 Err(Failure::Again(error))
             }
+            // A cluster with sessions may be too old for this write. Another session would not help.
+            Err(failure) if write.level() > TRANSACTIONS_LEVEL && !failure.error().is(ErrorCode::SessionExpired) => {
+                Err(failure)
+            }
             Err(failure) if attempts.numbered.is_some() && ends_session(failure.error()) => {
                 (self.session, attempts.numbered) = (OwnSession::Closed, None);
                 let error = failure.error().clone();
@@ -124,17 +129,17 @@ impl Client {
     }
 }
 
-fn code_of(error: &Error) -> Option<ErrorCode> {
-    if let Error::Refused(refusal) = error { Some(refusal.code) } else { None }
-}
-
 /// Whether the error is the result that the session keeps for the write. It then holds for all attempts.
 fn is_result(error: &Error) -> bool {
-    use ErrorCode::{NotANumber, Overflow, ResultTooLarge, TooManyKeys, TransactionTooLarge};
-    matches!(code_of(error), Some(NotANumber | Overflow | ResultTooLarge | TooManyKeys | TransactionTooLarge))
+    use ErrorCode::{
+        LeaseExpired, NotANumber, Overflow, ResultTooLarge, TooManyKeys, TooManyLeases, TransactionTooLarge,
+    };
+    [NotANumber, Overflow, ResultTooLarge, TooManyKeys, TransactionTooLarge, LeaseExpired, TooManyLeases]
+        .into_iter()
+        .any(|code| error.is(code))
 }
 
 /// The last two codes come from clusters with an older version.
 fn ends_session(error: &Error) -> bool {
-    matches!(code_of(error), Some(ErrorCode::SessionExpired | ErrorCode::BadFrame | ErrorCode::UpgradeNeeded))
+    error.is(ErrorCode::SessionExpired) || error.is(ErrorCode::BadFrame) || error.is(ErrorCode::UpgradeNeeded)
 }

@@ -6,28 +6,34 @@
 //!                   | key | value | create revision | mod revision | version |
 //! session       | 3 | id | order of its last use | numbers up to this one are forgotten |
 //! result        | 4 | session id | number | fingerprint of the write | result, see `result` |
+//! lease         | 5 | id | time to live, in ms | deadline in cluster time, in ms |
+//! expiring key  | 6 | deadline in cluster time, in ms | key |      or      | 7 | id of the lease | key |
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
 //! item adds one hash to the digest. The counters are left out while both are 0. So an empty annex adds nothing, and
-//! backups and states of older versions keep their digest.
+//! states of older versions keep their digest. A backup has only the leases and the expiring keys.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use super::builder::BadRecord;
 use super::digest::{self, Digest};
+use super::expiries::{ExpiryTrees, KeyEnd, LeaseHead};
 use super::history::{PastVersion, Replacement};
 use super::packing::{Pack, Unpacker};
 use super::result::CommandResult;
 use super::sessions::{KeptSession, SessionHead};
 use super::tree::Tree;
-use crate::base::{ChunkedQueue, RecordParts, Revision};
+use crate::base::{ChunkedQueue, LeaseId, RecordParts, Revision};
 
 const COUNTERS: u8 = 1;
 const VERSION: u8 = 2;
 const SESSION: u8 = 3;
 const RESULT: u8 = 4;
+const LEASE: u8 = 5;
+const KEY_WITH_DEADLINE: u8 = 6;
+const KEY_WITH_LEASE: u8 = 7;
 
 /// A frozen annex.
 #[derive(Debug, Default)]
@@ -35,6 +41,7 @@ pub(super) struct Annex {
     pub counters: Counters,
     pub versions: ChunkedQueue<PastVersion>,
     pub sessions: Tree<Arc<KeptSession>>,
+    pub expiries: ExpiryTrees,
     pub digest: Digest,
 }
 
@@ -45,13 +52,16 @@ pub(super) struct Counters {
 }
 
 /// The next item of an annex. The default is the first item.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct AnnexCursor {
     has_counters: bool,
     versions: usize,
     /// The lowest id of the sessions that are left, and how many items of the first of them are done.
     session: u64,
     session_items: usize,
+    /// The last lease and the last expiring key that are done.
+    lease: u64,
+    key: Vec<u8>,
 }
 
 impl Annex {
@@ -78,6 +88,14 @@ impl Annex {
                 cursor.session_items += 1;
             }
             (cursor.session, cursor.session_items) = (session.head.id + 1, 0);
+        }
+        for lease in self.expiries.leases.iter_from(Bound::Excluded(&cursor.lease.to_be_bytes())) {
+            offer(lease_item(lease.head).bytes())?;
+            cursor.lease = lease.head.id.0;
+        }
+        for expiring in self.expiries.keys.iter_from(Bound::Excluded(&cursor.key)) {
+            offer(&expiring_item(expiring.end, &expiring.key))?;
+            expiring.key[..].clone_into(&mut cursor.key);
         }
         Some(())
     }
@@ -127,6 +145,19 @@ fn session_item(head: SessionHead) -> ShortItem {
     ShortItem::of(SESSION, &[head.id, head.used, head.forgotten])
 }
 
+fn lease_item(head: LeaseHead) -> ShortItem {
+    ShortItem::of(LEASE, &[head.id.0, head.ttl_ms, head.deadline_ms])
+}
+
+fn expiring_item(end: KeyEnd, key: &[u8]) -> Vec<u8> {
+    let mut item = Vec::with_capacity(16 + key.len());
+    match end {
+        KeyEnd::DeadlineMs(deadline_ms) => item.tag(KEY_WITH_DEADLINE).number(deadline_ms).sized(key),
+        KeyEnd::Lease(id) => item.tag(KEY_WITH_LEASE).number(id.0).sized(key),
+    };
+    item
+}
+
 pub(super) fn result_item(session: u64, number: u64, write: u64, result: &CommandResult) -> Vec<u8> {
     let mut item = Vec::with_capacity(64 + result.read_bytes());
     result.pack(item.tag(RESULT).number(session).number(number).number(write));
@@ -140,6 +171,14 @@ pub(super) fn version_digest(replacement: Replacement, hash: u64) -> Digest {
 
 pub(super) fn session_digest(head: SessionHead) -> Digest {
     item_digest(session_item(head).bytes())
+}
+
+pub(super) fn lease_digest(head: LeaseHead) -> Digest {
+    item_digest(lease_item(head).bytes())
+}
+
+pub(super) fn expiring_digest(end: KeyEnd, key: &[u8]) -> Digest {
+    item_digest(&expiring_item(end, key))
 }
 
 /// For all items except past versions.
@@ -158,6 +197,8 @@ pub(super) enum Item<'a> {
         write: u64,
         result: CommandResult,
     },
+    Lease(LeaseHead),
+    Expiring(KeyEnd, &'a [u8]),
 }
 
 impl Item<'_> {
@@ -180,6 +221,13 @@ impl Item<'_> {
                 let (session, number, write) = (from.number()?, from.number()?, from.number()?);
                 return Some(Item::Result { session, number, write, result: CommandResult::unpack(from.0)? });
             }
+            LEASE => Item::Lease(LeaseHead {
+                id: LeaseId(from.number()?),
+                ttl_ms: from.number()?,
+                deadline_ms: from.number()?,
+            }),
+            KEY_WITH_DEADLINE => Item::Expiring(KeyEnd::DeadlineMs(from.number()?), from.sized()?),
+            KEY_WITH_LEASE => Item::Expiring(KeyEnd::Lease(LeaseId(from.number()?)), from.sized()?),
             _ => return None,
         };
         from.end(item)
@@ -187,6 +235,14 @@ impl Item<'_> {
 }
 
 impl Digest {
+    /// Adds an item of a backup's annex.
+    pub fn add_backup_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
+        match item.first() {
+            Some(&(LEASE | KEY_WITH_DEADLINE | KEY_WITH_LEASE)) => self.add_item(item),
+            _ => Err(BadRecord::Annex),
+        }
+    }
+
     /// Adds an item of a snapshot's annex.
     pub fn add_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         *self = self.plus(match Item::unpack(item).ok_or(BadRecord::Annex)? {

@@ -1,7 +1,10 @@
 //! Makes a store from the records and the annex of a snapshot. Pure.
 
+use std::ops::Bound;
+
 use super::annex::{Counters, Item};
 use super::digest;
+use super::expiries::KeyEnd;
 use super::history::History;
 use super::size::record_bytes;
 use super::store::Store;
@@ -32,7 +35,7 @@ pub enum BadRecord {
          version {version}, in a state of revision {revision}"
     )]
     Numbers { create_revision: Revision, mod_revision: Revision, version: u64, revision: Revision },
-    #[error("an item of the history or of a session is malformed or out of place")]
+    #[error("an item of the history, of a session or of a lease is malformed or out of place")]
     Annex,
 }
 
@@ -90,7 +93,7 @@ impl StoreBuilder {
 
     /// Adds the next item of the annex.
     pub fn push_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
-        let Store { history, sessions, maker, revision, readable_from, .. } = &mut *self.store;
+        let Store { history, sessions, expiries, maker, revision, readable_from, .. } = &mut *self.store;
         let require = |is_possible: bool| if is_possible { Ok(()) } else { Err(BadRecord::Annex) };
         let history = history.as_mut().ok_or(BadRecord::Annex)?;
         match Item::unpack(item).ok_or(BadRecord::Annex)? {
@@ -107,6 +110,15 @@ impl StoreBuilder {
             }
             Item::Session(head) => require(sessions.restore(head))?,
             Item::Result { session, number, .. } => require(sessions.restore_result(session, number, item))?,
+            Item::Lease(head) => {
+                require(head.id.0 > 0 && expiries.lease(head.id).is_none())?;
+                expiries.set_lease(head);
+            }
+            Item::Expiring(end, key) => {
+                require((1..=KEY_BYTES_MAX).contains(&key.len()) && expiries.end_of(key).is_none())?;
+                require(if let KeyEnd::Lease(id) = end { expiries.lease(id).is_some() } else { true })?;
+                expiries.attach(key, end);
+            }
         }
         Ok(())
     }
@@ -114,6 +126,9 @@ impl StoreBuilder {
     /// The digest of the store is computed from the records and the items.
     pub fn finish(mut self) -> Store {
         self.store.records = self.records.finish();
+        if let Some(history) = &mut self.store.history {
+            history.find_creations(self.store.records.iter_from(Bound::Unbounded), self.store.time_ms);
+        }
         *self.store
     }
 }

@@ -6,7 +6,10 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::packing::Pack;
-use crate::base::{Action, Command, CommandKind, Condition, Expected, KeyRange, Operation, Scan, Transaction};
+use crate::base::{
+    Action, Command, CommandKind, Condition, Expected, KeyRange, LeaseCommand, Lifetime, Operation, Scan, Transaction,
+    whole_ms,
+};
 
 /// The hash of each value is the seed for the next.
 struct Hasher(u64);
@@ -26,6 +29,13 @@ pub fn fingerprint(command: &Command) -> u64 {
     });
     if let Some(Transaction { conditions, then, otherwise }) = command.transaction() {
         hasher.list(conditions, Hasher::condition).list(then, Hasher::action).list(otherwise, Hasher::action);
+    }
+    if let CommandKind::Lease { command, .. } = command.kind {
+        match command {
+            LeaseCommand::Grant { ttl } => hasher.tag(0).number(whole_ms(ttl)),
+            LeaseCommand::Keep(id) => hasher.tag(1).number(id.0),
+            LeaseCommand::End(id) => hasher.tag(2).number(id.0),
+        };
     }
     hasher.0
 }
@@ -53,6 +63,10 @@ impl Hasher {
             Action::Scan(Scan { range, order, content, limit }) => {
                 self.tag(5).range(range).tag(*order as u8).tag(*content as u8).number(*limit)
             }
+            Action::PutExpiring { key, value, lifetime } => match lifetime {
+                Lifetime::Ttl(ttl) => self.tag(6).sized(key).sized(value).number(whole_ms(*ttl)),
+                Lifetime::Lease(id) => self.tag(7).sized(key).sized(value).number(id.0),
+            },
         }
     }
 

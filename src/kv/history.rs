@@ -1,7 +1,8 @@
 //! The history: the records that later revisions have replaced or deleted. Pure.
 //!
 //! The past versions of all keys wait in one queue, ordered by the revision that replaced them, and then by key. A put only
-//! appends to the queue. A new key adds nothing, because its record knows its create revision.
+//! appends to the queue. Watches also need the first version of each key, so a second queue lists the creations in the
+//! same order. That queue follows from the records and the past versions. Neither snapshots nor the digest contain it.
 //!
 //! A record's mod revision is the revision that replaced its predecessor. So a read can walk back from any version of a
 //! key, with one binary search for each step. An index gives the walk a start near its goal. It names the last version of
@@ -36,6 +37,7 @@ pub struct History {
     /// The first readable revision. All versions in the queue were replaced after it.
     oldest: Revision,
     versions: ChunkedQueue<PastVersion>,
+    creations: ChunkedQueue<Creation>,
     /// For each key, the revisions that replaced its indexed versions, ascending.
     index: BTreeMap<Box<[u8]>, VecDeque<Revision>>,
     /// [`PastVersion::offset_bytes`] of the next version.
@@ -62,10 +64,30 @@ pub(super) struct PastVersion {
     offset_bytes: u64,
 }
 
+/// Shares its record with the store, and later with a past version, which stays at least as long.
+#[derive(Clone, Debug)]
+struct Creation {
+    revision: Revision,
+    record: Record,
+    /// Cluster time, in whole seconds.
+    time_s: u32,
+}
+
+/// One revision has changed one key.
+pub(super) struct KeyChange<'a> {
+    pub revision: Revision,
+    pub key: &'a [u8],
+    pub previous: Option<&'a Record>,
+}
+
+fn whole_seconds(time_ms: u64) -> u32 {
+    u32::try_from(time_ms / 1000).unwrap_or(u32::MAX)
+}
+
 impl History {
     pub(super) fn new(oldest: Revision) -> History {
-        let (versions, index, digest) = Default::default();
-        History { oldest, versions, index, end_bytes: 0, digest }
+        let (versions, creations, index, digest) = Default::default();
+        History { oldest, versions, creations, index, end_bytes: 0, digest }
     }
 
     /// The first revision that can be read.
@@ -75,7 +97,13 @@ impl History {
 
     /// An estimate of the memory that the history takes, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.versions.front().map_or(0, |first| self.end_bytes - first.offset_bytes)
+        self.bytes_after(self.count_until(self.oldest))
+    }
+
+    /// The memory without this many versions and creations at the front.
+    fn bytes_after(&self, (versions, creations): (usize, usize)) -> u64 {
+        let versions_bytes = self.versions.get(versions).map_or(0, |first| self.end_bytes - first.offset_bytes);
+        versions_bytes + ((self.creations.len() - creations) * size_of::<Creation>()) as u64
     }
 
     pub(super) fn digest(&self) -> Digest {
@@ -91,8 +119,50 @@ impl History {
         // A transaction can raise a version by more than 1, or delete a key and create it again.
         let stretch = |record: &Record| (record.create_revision(), record.version() / INDEX_STRIDE);
         let is_indexed = new.map(stretch) != Some(stretch(&old));
-        let time_s = u32::try_from(time_ms / 1000).unwrap_or(u32::MAX);
-        self.push(old, hash, Replacement { revision, time_s, is_indexed });
+        self.push(old, hash, Replacement { revision, time_s: whole_seconds(time_ms), is_indexed });
+    }
+
+    /// Notes the first record of a key that was absent.
+    pub(super) fn add_creation(&mut self, record: &Record, time_ms: u64) {
+        let (revision, time_s) = (record.mod_revision(), whole_seconds(time_ms));
+        self.creations.push_back(Creation { revision, record: record.clone(), time_s });
+    }
+
+    /// Finds the creations of a loaded state, whose current `records` these are. Their age counts from `time_ms`.
+    pub(super) fn find_creations<'a>(&mut self, records: impl Iterator<Item = &'a Record>, time_ms: u64) {
+        let creation = |record: &Record| {
+            let (revision, time_s) = (record.mod_revision(), whole_seconds(time_ms));
+            let is_first = revision == record.create_revision() && revision > self.oldest;
+            is_first.then(|| Creation { revision, record: record.clone(), time_s })
+        };
+        let past = self.versions.iter_from(0).filter_map(|version| creation(&version.record));
+        let mut creations: Vec<Creation> = records.filter_map(creation).chain(past).collect();
+        creations.sort_unstable_by(|one, other| {
+            one.revision.cmp(&other.revision).then_with(|| one.record.key().cmp(other.record.key()))
+        });
+        self.creations = creations.into_iter().collect();
+    }
+
+    /// All changes from `key` of `revision` on, ordered by revision and key.
+    pub(super) fn changes_from<'a>(
+        &'a self,
+        revision: Revision,
+        key: &[u8],
+    ) -> impl Iterator<Item = KeyChange<'a>> + use<'a> {
+        let first_version = self.versions.partition_point(|version| version.is_before(revision, key));
+        let first_creation =
+            self.creations.partition_point(|creation| (creation.revision, creation.record.key()) < (revision, key));
+        let mut versions = self.versions.iter_from(first_version).peekable();
+        let mut creations = self.creations.iter_from(first_creation).peekable();
+        std::iter::from_fn(move || {
+            let replaced = versions.peek().map(|&version| (version.replacement.revision, version.record.key()));
+            let created = creations.peek().map(|&creation| (creation.revision, creation.record.key()));
+            let next = replaced.into_iter().chain(created).min()?;
+            // A transaction that deletes a key and creates it again can be in both queues.
+            creations.next_if(|_| created == Some(next));
+            let previous = versions.next_if(|_| replaced == Some(next)).map(|version| &version.record);
+            Some(KeyChange { revision: next.0, key: next.1, previous })
+        })
     }
 
     /// Whether a version of `key` that `revision` replaced belongs at the end of the queue.
@@ -116,15 +186,18 @@ impl History {
     /// Drops the versions that no revision from `oldest` on needs. Returns their number.
     pub(super) fn trim(&mut self, oldest: Revision) -> u64 {
         self.oldest = self.oldest.max(oldest);
-        let count = self.count_until(oldest);
-        for _ in 0..count {
+        let (versions, creations) = self.count_until(oldest);
+        for _ in 0..creations {
+            self.creations.pop_front();
+        }
+        for _ in 0..versions {
             let PastVersion { record, replacement, digest, .. } = self.versions.pop_front().expect("it was counted");
             self.digest = self.digest.minus(digest);
             if replacement.is_indexed {
                 self.unindex_oldest(record.key());
             }
         }
-        count as u64
+        (versions + creations) as u64
     }
 
     fn unindex_oldest(&mut self, key: &[u8]) {
@@ -137,24 +210,35 @@ impl History {
         }
     }
 
-    /// The number of versions that were replaced up to `revision`.
-    fn count_until(&self, revision: Revision) -> usize {
-        self.versions.partition_point(|version| version.replacement.revision <= revision)
+    /// The number of versions that were replaced up to `revision`, and the number of creations.
+    fn count_until(&self, revision: Revision) -> (usize, usize) {
+        let versions = self.versions.partition_point(|version| version.replacement.revision <= revision);
+        (versions, self.creations.partition_point(|creation| creation.revision <= revision))
     }
 
     /// The next trim towards a history of at most `bytes_max`, without versions that were replaced before the cluster time
     /// `expired_ms`. Earlier proposals trim up to `proposed`. `None`: these suffice.
     pub fn trim_for(&self, bytes_max: u64, expired_ms: u64, proposed: Revision) -> Option<Revision> {
-        let exceeds = |version: &PastVersion, bytes_max: u64| {
-            self.end_bytes - version.offset_bytes > bytes_max
-                || u64::from(version.replacement.time_s) < expired_ms / 1000
+        let exceeds = |counts @ (versions, creations), bytes_max: u64| {
+            let replaced_s = self.versions.get(versions).map(|version| version.replacement.time_s);
+            let created_s = self.creations.get(creations).map(|creation| creation.time_s);
+            self.bytes_after(counts) > bytes_max
+                || replaced_s.into_iter().chain(created_s).any(|time_s| time_s < whole_seconds(expired_ms))
         };
-        let first = self.count_until(proposed);
-        self.versions.get(first).filter(|version| exceeds(version, bytes_max))?;
-        // Without the margin, each tick would propose a trim.
-        let end = self.versions.partition_point(|version| exceeds(version, bytes_max - bytes_max / 128));
-        let last = self.versions.get(end.clamp(first + 1, first + TRIM_VERSIONS_MAX) - 1)?;
-        Some(last.replacement.revision)
+        let first = Some(self.count_until(proposed)).filter(|first| exceeds(*first, bytes_max))?;
+        let is_too_early = |revision: Revision| {
+            let counts = self.count_until(revision);
+            // Without the margin, each tick would propose a trim.
+            exceeds(counts, bytes_max - bytes_max / 128) && counts.0 + counts.1 < first.0 + first.1 + TRIM_VERSIONS_MAX
+        };
+        let version =
+            self.versions.get(self.versions.partition_point(|version| is_too_early(version.replacement.revision)));
+        let creation = self.creations.get(self.creations.partition_point(|creation| is_too_early(creation.revision)));
+        version
+            .map(|version| version.replacement.revision)
+            .into_iter()
+            .chain(creation.map(|creation| creation.revision))
+            .min()
     }
 
     /// Ascending keys in `range` that include all deleted keys of the history.

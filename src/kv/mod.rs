@@ -14,7 +14,8 @@
 //! |---|---|
 //! | `store`, `transaction`, `result` | run commands |
 //! | `view`, `ranges` | read keys and ranges |
-//! | `history` | the past versions of keys |
+//! | `history`, `changes` | the past versions of keys, and the pages of watches |
+//! | `expiry`, `expiries` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
 //! | `frozen`, `builder`, `annex`, `packing` | the way into a snapshot, and back |
 //! | `digest`, `size` | the checksum and the memory of the state |
@@ -22,7 +23,10 @@
 
 mod annex;
 mod builder;
+mod changes;
 mod digest;
+mod expiries;
+mod expiry;
 mod fingerprint;
 mod frozen;
 mod history;

@@ -8,17 +8,24 @@
 //!          | 3 transaction | revision | option: condition, option: found, length of the value | list of actions |
 //!          | 4 not a number | key | start of the value |      | 5 overflow | key | number | amount |
 //!          | 6 too many keys |      | 7 reads too much |      | 8 replaces too much |
+//!          | 9 lease expired | id |      | 10 too many leases |
+//!          | 11 lease | revision | 0 granted, 1 kept, 2 ended | id, time to live in ms, or number of keys |
 //! action   | 0 put |   | 1 deleted |   | 2 absent |   | 3 | number |   | 4 | deleted keys |   | 5 | option: found |
 //!          | 6 page | content, one byte | list of: key, found | count | option: next key |
 //! found    | value | create revision | mod revision | version |
 //! ```
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::packing::{Pack, Unpacker};
 use crate::base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
-use crate::base::{ActionResult, Found, Revision, ScanContent, ScanPage, SessionId, TransactionResult, Unmet, Written};
+use crate::base::{
+    ActionResult, Found, LeaseId, LeaseResult, Revision, ScanContent, ScanPage, SessionId, TransactionResult, Unmet,
+    Written, whole_ms,
+};
 
 /// The result of one command. `revision` is the state's revision after the command. The result of a write does not contain
 /// the changed records: without them, writes are 1.05 to 1.06 times as fast.
@@ -39,6 +46,10 @@ pub enum CommandResult {
         revision: Revision,
         id: SessionId,
     },
+    Lease {
+        revision: Revision,
+        result: LeaseResult,
+    },
     /// The command has changed no key.
     Refused(Box<TransactionError>),
     /// The command's session did not let it run.
@@ -49,7 +60,7 @@ pub enum CommandResult {
     },
 }
 
-/// Why a transaction failed.
+/// Why a transaction or the command of a lease failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionError {
     NotANumber { key: Bytes, value_start: Bytes },
@@ -57,6 +68,8 @@ pub enum TransactionError {
     TooManyKeys,
     ReadsTooMuch,
     ReplacesTooMuch,
+    LeaseExpired(LeaseId),
+    TooManyLeases,
 }
 
 /// Why a session does not let a write run.
@@ -91,7 +104,10 @@ impl CommandResult {
                 TransactionError::TooManyKeys => out.tag(6),
                 TransactionError::ReadsTooMuch => out.tag(7),
                 TransactionError::ReplacesTooMuch => out.tag(8),
+                TransactionError::LeaseExpired(id) => out.tag(9).number(id.0),
+                TransactionError::TooManyLeases => out.tag(10),
             },
+            CommandResult::Lease { revision, result } => pack_lease(out.tag(11).number(revision.0), *result),
             CommandResult::Session { .. } | CommandResult::Barred { .. } => {
                 unreachable!("a session keeps only the results of writes that have run")
             }
@@ -109,6 +125,7 @@ impl CommandResult {
                 unmet: from.option(unpack_unmet)?,
                 results: from.list(TRANSACTION_KEYS_MAX, unpack_action)?,
             })),
+            11 => CommandResult::Lease { revision: Revision(from.number()?), result: unpack_lease(&mut from)? },
             tag => CommandResult::Refused(Box::new(unpack_refusal(tag, &mut from)?)),
         };
         from.end(result)
@@ -123,8 +140,27 @@ fn unpack_refusal(tag: u8, from: &mut Unpacker<'_>) -> Option<TransactionError> 
         6 => TransactionError::TooManyKeys,
         7 => TransactionError::ReadsTooMuch,
         8 => TransactionError::ReplacesTooMuch,
+        9 => TransactionError::LeaseExpired(LeaseId(from.number()?)),
+        10 => TransactionError::TooManyLeases,
         _ => return None,
     })
+}
+
+fn pack_lease(out: &mut Vec<u8>, result: LeaseResult) -> &mut Vec<u8> {
+    match result {
+        LeaseResult::Granted(id) => out.tag(0).number(id.0),
+        LeaseResult::Kept { ttl } => out.tag(1).number(whole_ms(ttl)),
+        LeaseResult::Ended { keys } => out.tag(2).number(keys),
+    }
+}
+
+fn unpack_lease(from: &mut Unpacker<'_>) -> Option<LeaseResult> {
+    match (from.tag()?, from.number()?) {
+        (0, id) => Some(LeaseResult::Granted(LeaseId(id))),
+        (1, ttl_ms) => Some(LeaseResult::Kept { ttl: Duration::from_millis(ttl_ms) }),
+        (2, keys) => Some(LeaseResult::Ended { keys }),
+        _ => None,
+    }
 }
 
 fn unpack_bytes(from: &mut Unpacker<'_>) -> Option<Bytes> {

@@ -123,10 +123,16 @@ impl Sessions {
 
     /// Opens a session whose id is greater than `after` and than all earlier ids.
     pub fn open(&mut self, after: SessionId) -> SessionId {
-        self.last_id = self.last_id.max(after.0) + 1;
-        self.insert(SessionHead { id: self.last_id, used: self.next_use(), forgotten: 0 });
+        let id = self.next_id(after);
+        self.insert(SessionHead { id, used: self.next_use(), forgotten: 0 });
         self.make_room();
-        SessionId(self.last_id)
+        SessionId(id)
+    }
+
+    /// Takes an id for a session or a lease.
+    pub fn next_id(&mut self, after: SessionId) -> u64 {
+        self.last_id = self.last_id.max(after.0) + 1;
+        self.last_id
     }
 
     /// The answer to a write that must not run. `None`: run it, and call [`Sessions::keep`].

@@ -1,4 +1,4 @@
-//! The store: the current record of each key, the history and the sessions.
+//! The store: the current record of each key, the history, the sessions and the lifetimes.
 //!
 //! Only the consensus thread writes. Other threads read under the lock of `reads::Served`. Keys and values are copied
 //! into memory of their exact size: a slice of a network buffer would keep the whole buffer in memory for one small
@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::annex::{Annex, Counters};
 use super::digest::Digest;
+use super::expiries::Expiries;
 use super::frozen::Frozen;
 use super::history::History;
 use super::result::CommandResult;
@@ -17,6 +18,7 @@ use super::tree::{PREFETCHED_MAX, Tree};
 use super::view::View;
 use crate::base::limits::{KEY_WORK_BYTES, TRANSACTIONS_LEVEL};
 use crate::base::{Action, Command, CommandKind, Operation, Record, RecordMaker, Revision, Written, prefetch};
+use crate::guard::{Guard, holds};
 
 /// The current state. Starts empty, at revision 0.
 #[derive(Debug, Default)]
@@ -33,8 +35,9 @@ pub struct Store {
     /// `None` below [`TRANSACTIONS_LEVEL`], where the digest must equal that of older versions.
     pub(super) history: Option<History>,
     pub(super) sessions: Sessions,
+    pub(super) expiries: Expiries,
     /// The latest cluster time of the applied entries.
-    time_ms: u64,
+    pub(super) time_ms: u64,
     /// See [`Store::hidden_work`].
     pub(super) hidden_work: u64,
     /// Each frozen copy of this state has a clone.
@@ -115,6 +118,14 @@ impl Store {
             CommandKind::OpenSession { after } => {
                 CommandResult::Session { revision: self.revision, id: self.sessions.open(*after) }
             }
+            CommandKind::Lease { command, after } => match self.run_lease(*command, *after) {
+                Ok(result) => CommandResult::Lease { revision: self.revision, result },
+                Err(refusal) => CommandResult::Refused(Box::new(refusal)),
+            },
+            CommandKind::Expire => {
+                self.expire();
+                CommandResult::Written { revision: self.revision, written: Default::default() }
+            }
             CommandKind::Trim { oldest } => {
                 let oldest = self.revision.min(*oldest);
                 self.hidden_work += self.history.as_mut().map_or(0, |history| history.trim(oldest));
@@ -137,12 +148,16 @@ impl Store {
 
     /// The fast form of [`Store::set`] for the only change of a revision. It changes the record in place where possible.
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.expiries.detach(key);
         let Store { records, revision, digest, maker, bytes, history, time_ms, hidden_work, .. } = self;
         *bytes += record_bytes(key.len(), value.len());
         records.upsert(key, |record| {
             let Some(record) = record else {
                 let record = maker.create(key, value, *revision);
                 digest.add(record.parts());
+                if let Some(history) = history {
+                    history.add_creation(&record, *time_ms);
+                }
                 return Some(record);
             };
             let hash = digest.remove(record.parts());
@@ -163,6 +178,7 @@ impl Store {
     /// Gives `key` a record of the current revision, or deletes it. Returns whether the key existed. The calls for one
     /// revision must come in ascending order of their keys, because the history relies on that order.
     pub(super) fn set(&mut self, key: &[u8], new: Option<&Record>) -> bool {
+        self.expiries.detach(key);
         let old = match new {
             Some(new) => {
                 self.digest.add(new.parts());
@@ -171,6 +187,11 @@ impl Store {
             }
             None => self.records.remove(key),
         };
+        if let (Some(history), Some(new)) =
+            (&mut self.history, new.filter(|new| new.create_revision() == self.revision))
+        {
+            history.add_creation(new, self.time_ms);
+        }
         let Some(old) = old else { return false };
         let hash = self.digest.remove(old.parts());
         self.bytes -= record_bytes(key.len(), old.value().len());
@@ -189,7 +210,7 @@ impl Store {
     /// The part of the digest that covers everything except the current records.
     pub(super) fn annex_digest(&self) -> Digest {
         let history = self.history.as_ref().map(History::digest).unwrap_or_default();
-        history.plus(self.sessions.digest()).plus(self.counters().digest())
+        history.plus(self.sessions.digest()).plus(self.counters().digest()).plus(self.expiries.digest())
     }
 
     /// A copy of the current state that never changes. It costs next to nothing now; each later write copies the tree
@@ -197,12 +218,17 @@ impl Store {
     pub fn freeze(&self) -> Frozen {
         let versions = self.history.as_ref().map(History::freeze).unwrap_or_default();
         let (counters, sessions, digest) = (self.counters(), self.sessions.freeze(), self.annex_digest());
-        Frozen::new(self, Annex { counters, versions, sessions, digest }, Arc::clone(&self.copies))
+        let expiries = self.expiries.freeze();
+        Frozen::new(self, Annex { counters, versions, sessions, expiries, digest }, Arc::clone(&self.copies))
     }
 
     /// Like [`Store::freeze`], without the history and the sessions. A backup has neither.
     pub fn freeze_records(&self) -> Frozen {
-        Frozen::new(self, Annex::default(), Arc::clone(&self.copies))
+        let mut annex = Annex::default();
+        if holds(Guard::ExpiryInBackup) {
+            (annex.expiries, annex.digest) = (self.expiries.freeze(), self.expiries.digest());
+        }
+        Frozen::new(self, annex, Arc::clone(&self.copies))
     }
 
     /// Whether a frozen copy exists. Then every write needs memory, because the copy keeps the old record.

@@ -1,5 +1,7 @@
 //! Tests of a store with transactions, history and sessions.
 
+mod changes;
+mod expiry;
 mod limits;
 mod model;
 mod sessions;
@@ -55,12 +57,14 @@ fn items(store: &Store) -> Vec<Vec<u8>> {
 /// The store after its way through a snapshot.
 fn reloaded(store: &Store) -> Store {
     let (view, mut digest) = (store.view(), Digest::default());
-    let mut builder = StoreBuilder::new(view.revision()).level_and_time(TRANSACTIONS_LEVEL, 0);
+    let mut builder = StoreBuilder::new(view.revision()).level_and_time(TRANSACTIONS_LEVEL, store.time_ms);
     for record in store.freeze().records_after(None) {
         digest.add(record.parts());
         builder.push(record.parts()).unwrap();
     }
-    assert_eq!(digest.at(view.revision()), store.freeze_records().digest());
+    let mut of_backup = digest;
+    store.freeze_records().annex_items(&mut AnnexCursor::default(), |item| of_backup.add_backup_item(item).is_ok());
+    assert_eq!(of_backup.at(view.revision()), store.freeze_records().digest());
     for item in items(store) {
         assert!(item.len() + 4 <= SNAPSHOT_CHUNK_BYTES_MAX);
         digest.add_item(&item).unwrap();
@@ -81,6 +85,8 @@ fn every_damaged_item_is_refused_or_changes_the_digest() {
     for (sequence, command) in (1..).zip([put("k", "1"), put("k", "x"), doing([Action::add("k", 1)]), doing(all)]) {
         store.apply(&Command { session, sequence, ..command });
     }
+    expiry::lease_with_keys(&mut store, 1000, "l", 1);
+    store.apply(&doing([expiry::put_for("t", 1000)]));
     let digest = |items: &[Vec<u8>]| {
         let mut builder = StoreBuilder::new(store.view().revision()).level_and_time(TRANSACTIONS_LEVEL, 0);
         items.iter().try_for_each(|item| builder.push_item(item)).map(|()| builder.finish().view().digest())

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::expiries::{Expiries, KeyEnd};
 use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
 use super::store::Store;
@@ -73,10 +74,11 @@ impl Store {
         let named_keys = conditions + keys().count();
         let mut draft = Draft { touched_keys: named_keys, ..self.draft() };
         let results: Result<Vec<_>, _> = actions.iter().map(|action| draft.run(action)).collect();
-        let Draft { changes, touched_keys, .. } = draft;
+        let Draft { changes, ends, touched_keys, .. } = draft;
         self.hidden_work += (touched_keys - named_keys) as u64;
         if results.is_ok() && !changes.is_empty() {
             self.commit(&changes);
+            ends.iter().for_each(|(key, end)| self.expiries.attach(key, *end));
         }
         results
     }
@@ -101,7 +103,10 @@ impl Store {
             records: &self.records,
             maker: &mut self.maker,
             revision: self.revision.next(),
+            expiries: &self.expiries,
+            time_ms: self.time_ms,
             changes: Changes::new(),
+            ends: BTreeMap::new(),
             touched_keys: 0,
             replaced_bytes: 0,
             read_bytes: 0,
@@ -121,7 +126,11 @@ struct Draft<'a> {
     maker: &'a mut RecordMaker,
     /// The revision that the changes will get.
     revision: Revision,
+    expiries: &'a Expiries,
+    time_ms: u64,
     changes: Changes,
+    /// The changed keys that will expire.
+    ends: BTreeMap<Bytes, KeyEnd>,
     touched_keys: usize,
     replaced_bytes: usize,
     read_bytes: usize,
@@ -132,6 +141,11 @@ impl Draft<'_> {
         let result = match action {
             Action::Put { key, value } => {
                 self.put(key, value);
+                ActionResult::Put
+            }
+            Action::PutExpiring { key, value, lifetime } => {
+                self.put(key, value);
+                self.ends.insert(key.clone(), self.expiries.end_for(*lifetime, self.time_ms)?);
                 ActionResult::Put
             }
             Action::Delete { key } => ActionResult::Deleted { existed: self.delete(key) },
@@ -165,6 +179,7 @@ impl Draft<'_> {
             None => self.maker.create(key, value, self.revision),
         };
         self.changes.insert(key.clone(), Some(record));
+        self.ends.remove(key);
     }
 
     /// Returns whether the key existed.
@@ -172,6 +187,7 @@ impl Draft<'_> {
         let Some(record) = self.get(key) else { return false };
         self.replaced_bytes += record.value().len();
         self.changes.insert(key.clone(), None);
+        self.ends.remove(key);
         true
     }
 
@@ -186,7 +202,9 @@ impl Draft<'_> {
         };
         let sum =
             number.checked_add(amount).ok_or_else(|| TransactionError::Overflow { key: own_key(), number, amount })?;
+        let end = if self.changes.contains_key(key) { self.ends.get(key).copied() } else { self.expiries.end_of(key) };
         self.put(key, sum.to_string().as_bytes());
+        self.ends.extend(end.map(|end| (key.clone(), end)));
         Ok(sum)
     }
 

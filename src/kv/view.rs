@@ -31,6 +31,11 @@ pub enum RevisionError {
     Future { asked: Revision, current: Revision },
     #[error("the state at revision {asked} is no longer available; the oldest revision left is {oldest}")]
     Compacted { asked: Revision, oldest: Revision },
+    #[error(
+        "the changes from revision {asked} on are no longer complete; read the keys again; a watch can resume from \
+         revision {first}"
+    )]
+    ChangesCompacted { asked: Revision, first: Revision },
 }
 
 /// The state at one revision.
@@ -75,9 +80,10 @@ impl<'a> View<'a> {
         self.store.records.is_empty()
     }
 
-    /// An estimate of the memory that all keys and values take, in bytes: the sum of [`record_bytes`](super::record_bytes).
+    /// An estimate of the memory that all keys and values take, in bytes: the sum of [`record_bytes`](super::record_bytes),
+    /// and the lifetimes and leases.
     pub fn bytes(self) -> u64 {
-        self.store.bytes
+        self.store.bytes + self.store.expiries.bytes()
     }
 
     pub fn get(self, key: &[u8]) -> Option<&'a Record> {

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 
 use super::peers::dial::Resolved;
-use crate::api::{Action, ActionResult, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult};
+use crate::api::{
+    Action, ActionResult, Change, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult,
+};
 use crate::base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Operation, Term};
 use crate::raft::Message;
 use crate::threads::InboxSender;
@@ -125,6 +127,10 @@ pub enum FromNet {
         if_not_leading: IfNotLeading,
         handed_on: Moment,
     },
+    /// The waiting poll of this connection needs its answer now: the client has left, or has sent a further request.
+    EndWait {
+        connection: ConnectionId,
+    },
     Raft {
         message: Message,
     },
@@ -209,7 +215,11 @@ pub fn request_cost_bytes(request: &Request) -> usize {
         Request::Writes(operations) => {
             operations.iter().map(|operation| operation.cost_bytes() + size_of::<Operation>()).sum()
         }
-        Request::Write(Operation::Delete { key }) | Request::Get { key, .. } | Request::GetAt { key, .. } => key.len(),
+        Request::Write(Operation::Delete { key })
+        | Request::Get { key, .. }
+        | Request::GetAt { key, .. }
+        | Request::KeyTimeLeft(key) => key.len(),
+        Request::Changes(poll) => poll.watch.range.bytes() + poll.from_key.len() + size_of_val(&**poll),
         Request::Scan { scan, .. } => scan.range.bytes() + size_of_val(&**scan),
         Request::Transaction(transaction) => transaction.cost_bytes() + transaction.parts() * size_of::<Action>(),
         Request::Once { write, .. } => request_cost_bytes(write),
@@ -217,6 +227,8 @@ pub fn request_cost_bytes(request: &Request) -> usize {
         Request::Image { prefix } => prefix.len(),
         Request::Status
         | Request::OpenSession
+        | Request::Lease(_)
+        | Request::LeaseTimeLeft(_)
         | Request::Scrub
         | Request::Latency
         | Request::Snapshot { .. }
@@ -236,6 +248,9 @@ pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
         Ok(Outcome::Value { found: Some(found), .. }) => found.value.held_bytes(),
         Ok(Outcome::Keys { keys, .. }) => keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum(),
         Ok(Outcome::Scanned { page, .. }) => page_held_bytes(page),
+        Ok(Outcome::Changes { page, .. }) => {
+            page.changes.iter().map(Change::cost_bytes).sum::<usize>() + size_of_val(&page.changes[..])
+        }
         Ok(Outcome::Transaction(result)) => result_held_bytes(result),
         Ok(Outcome::Latency(latency)) => size_of_val(&latency.stages[..]),
         Ok(Outcome::Writes { written, .. }) => size_of_val(&written[..]),

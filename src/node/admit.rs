@@ -70,6 +70,7 @@ fn command_of(request: Request) -> Command {
         Request::Transaction(transaction) => CommandKind::Transaction(transaction).into(),
         // `Replica::prepare_commands` sets the id.
         Request::OpenSession => CommandKind::OpenSession { after: SessionId(0) }.into(),
+        Request::Lease(command) => CommandKind::Lease { command, after: SessionId(0) }.into(),
         Request::Once { id, write } => {
             Command { session: id.session.0, sequence: id.number, confirmed: id.confirmed, ..command_of(*write) }
         }
@@ -84,7 +85,8 @@ fn request_of(Command { session, sequence, confirmed, kind, mut operations, .. }
         CommandKind::List => Request::Writes(operations.into_vec()),
         CommandKind::Transaction(transaction) => Request::Transaction(transaction),
         CommandKind::OpenSession { .. } => Request::OpenSession,
-        CommandKind::Trim { .. } => unreachable!("no request trims"),
+        CommandKind::Lease { command, .. } => Request::Lease(command),
+        CommandKind::Trim { .. } | CommandKind::Expire => unreachable!("only the leader proposes these"),
     };
     request.numbered((session != 0).then_some(WriteId { session: SessionId(session), number: sequence, confirmed }))
 }

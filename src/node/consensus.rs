@@ -190,7 +190,10 @@ impl Consensus {
     /// `Break`: the thread must end at once.
     fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
         match event {
-            ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
+            // The end of a wait must not overtake its poll.
+            ConsensusEvent::FromNet(request @ (FromNet::Request { .. } | FromNet::EndWait { .. })) => {
+                self.requests.push_back(request)
+            }
             ConsensusEvent::FromNet(event) => self.on_peer(now, event),
             ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
             ConsensusEvent::Persisted { seq, at } => {
@@ -238,7 +241,7 @@ impl Consensus {
             self.end_turn(now);
         }
         self.measure(now);
-        if self.replica.has_more_to_apply() || self.replica.has_more_to_release() {
+        if self.replica.has_more_to_apply() || self.replica.has_more_to_release() || self.replica.has_more_to_answer() {
             self.tick_at = now;
         } else if let Some(at) = self.replica.wakes_at(now) {
             self.tick_at = self.tick_at.min(at);
@@ -401,7 +404,8 @@ fn commands_in(request: &Request) -> usize {
         Request::Writes(operations) => operations.len(),
         Request::Transaction(transaction) => transaction.parts().max(1),
         Request::Once { write, .. } => commands_in(write),
-        read if read.scans() => TURN_REQUESTS_MAX / TURN_SCANS_MAX,
+        // `Polls` bounds the work for waiting polls.
+        read if read.scans() && read.wait().is_none() => TURN_REQUESTS_MAX / TURN_SCANS_MAX,
         _ => 1,
     }
 }

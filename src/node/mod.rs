@@ -29,6 +29,7 @@
 //! | `member_change`, `joining` | the members after a change; how a new node asks a cluster to take it in |
 //! | `admit`, `waiting` | decides about a request; keeps the requests that wait for their answers |
 //! | `held` | keeps the requests that wait for a leader |
+//! | `polls`, `watch_index` | keeps the polls of watches that wait for a change; finds those of a changed key |
 //! | `apply`, `reply` | applies an entry; builds the answers |
 //! | `journal`, `link_lines` | the log lines for the operator |
 //! | `settings`, `checks` | the settings, and the rules for them |
@@ -86,12 +87,14 @@ mod joining;
 mod journal;
 mod link_lines;
 mod member_change;
+mod polls;
 mod reply;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod waiting;
+mod watch_index;
 
 pub use crate::disk::{Disk, MemoryDisk};
 pub use crate::net::NetLimits;

@@ -11,8 +11,10 @@
 //! |---|---|
 //! | `requests` | where each request goes |
 //! | `writes` | a write's way into the log, and its answer |
-//! | `commands` | when transactions and sessions may enter the log |
+//! | `commands` | when transactions, sessions and leases may enter the log |
 //! | `trimming` | how much history stays |
+//! | `expiring` | when keys and leases end |
+//! | `watches` | the polls of watches |
 //! | `holding` | requests across a change of the leader |
 //! | `handover` | how this node hands over the lead |
 //! | `reads` | a read's confirmation, and its answer |
@@ -30,6 +32,7 @@
 mod budget;
 mod cluster_clock;
 mod commands;
+mod expiring;
 mod freeze;
 mod handover;
 mod holding;
@@ -43,6 +46,7 @@ mod requests;
 mod snapshots;
 mod status;
 mod trimming;
+mod watches;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -65,12 +69,14 @@ use super::admit::Admitted;
 use super::apply::ApplyError;
 use super::background::NodeRequest;
 use super::held::Held;
+use super::polls::Polls;
 use super::reply;
 use super::snapshotting::FrozenState;
 use super::waiting::{Expired, Waiter, Waiting};
 use budget::Budget;
 pub use budget::MemoryUse;
 use cluster_clock::ClusterClock;
+use expiring::Expiring;
 use handover::{PendingTransfer, Stopping};
 use levels::Levels;
 use members::PendingChange;
@@ -167,6 +173,8 @@ pub struct Replica {
     level_awaited_since: Option<Moment>,
     budget: Budget,
     trimming: Trimming,
+    expiring: Expiring,
+    polls: Polls,
     /// The node ids under which two processes run, each with the time and text of the last report. The net thread
     /// repeats a report while both processes are alive.
     rivals: BTreeMap<NodeId, (Moment, String)>,
@@ -221,6 +229,8 @@ impl Replica {
             level_awaited_since: None,
             budget: Budget::default(),
             trimming: Trimming::default(),
+            expiring: Expiring::default(),
+            polls: Polls::default(),
             rivals: BTreeMap::new(),
             own_address: own,
             scrub: ScrubStatus::default(),
@@ -254,12 +264,14 @@ impl Replica {
         self.hold_stale(now, effects);
         self.maybe_release(now, effects);
         self.retry_trim(now, effects);
+        self.retry_expiry(now, effects);
         self.propose_writes(now, effects);
         self.ask_majority_for_reads(now, effects);
         self.ask_leader_for_reads(now, effects);
         effects.net.extend(effects.raft.send.drain(..).map(|message| ToNet::Send { message }));
         self.apply_committed(now, effects);
         self.answer_reads(now, effects);
+        self.answer_polls(now, effects);
         self.replace_state(effects);
         self.pass_on_snapshot_requests(effects);
         let durable = self.raft.view().durable;
@@ -307,6 +319,7 @@ impl Replica {
         let Admitted { writes, reads, reads_here } = &self.admitted;
         self.waiting.is_empty()
             && self.held.is_empty()
+            && self.polls.is_empty()
             && self.changes.is_empty()
             && self.transfers.is_empty()
             && !self.awaits_successor()
@@ -332,6 +345,10 @@ impl Replica {
         }
         Self::give_up_transfers(std::mem::take(&mut self.transfers), "this node is stopping", effects);
         self.give_up_changes(effects);
+        self.polls.end_all_waits();
+        while self.polls.has_due() {
+            self.answer_polls(now, effects);
+        }
         let why = format!("node {} is stopping; ask another one", self.id);
         self.refuse_snapshots(ErrorCode::ShuttingDown, &why, effects);
         self.refuse_node_requests(ErrorCode::ShuttingDown, &why, |_| true, effects);
@@ -410,6 +427,7 @@ impl Replica {
             FromNet::Request { origin, request, if_not_leading, .. } => {
                 self.on_request(now, origin, request, if_not_leading, effects)
             }
+            FromNet::EndWait { connection } => self.polls.end_wait(connection),
             FromNet::Raft { message } => self.raft.step(now, Input::Message(message), &mut effects.raft),
             FromNet::Forwarded { from, id, term, request } => {
                 self.on_forwarded(now, Waiter::Peer { from, id }, term, request, effects);
@@ -436,8 +454,10 @@ impl Replica {
         self.tend_members(now, effects);
         self.update_budget(now);
         self.maybe_trim(now, effects);
+        self.maybe_expire(now, effects);
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
         self.tend_held(now, effects);
+        self.tend_polls(now);
         self.tend_transfers(now, effects);
         let expired = self.waiting.take_expired(now);
         self.answer_expired(now, expired, "it did not answer in time", effects);

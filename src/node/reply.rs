@@ -4,7 +4,7 @@
 
 use crate::api::{Error, ErrorCode, Leader, Outcome, Reply, Written};
 use crate::base::limits::{
-    NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
+    LEASES_MAX, NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
 };
 use crate::base::{Moment, NodeId, Revision, SessionId, Shortage, Space, Step, mebibytes};
 use crate::guard::{Guard, holds};
@@ -46,6 +46,7 @@ fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::List { revision, written } => Ok(Outcome::Writes { revision, written }),
         CommandResult::Transaction(result) => Ok(Outcome::Transaction(result)),
         CommandResult::Session { revision, id } => Ok(Outcome::Session { revision, id }),
+        CommandResult::Lease { revision, result } => Ok(Outcome::Lease { revision, result }),
         CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
         CommandResult::Barred { session, number, why } => Err(of_barred(session, number, why)),
     }
@@ -79,6 +80,13 @@ fn of_refusal(refusal: &TransactionError) -> Error {
             let limit = mebibytes(TRANSACTION_REPLACED_BYTES_MAX as u64);
             let what = format!("the command would replace or delete more than {limit} of values, which is the limit");
             (ErrorCode::TransactionTooLarge, what, "change fewer keys at once")
+        }
+        TransactionError::LeaseExpired(id) => {
+            (ErrorCode::LeaseExpired, format!("lease {id} has ended, or never existed"), "ask for a new lease")
+        }
+        TransactionError::TooManyLeases => {
+            let what = format!("the cluster has {LEASES_MAX} leases, which is the limit");
+            (ErrorCode::TooManyLeases, what, "let keys share a lease, or give each key a time to live")
         }
     };
     Error::new(code, format!("{what}; nothing was changed; {way_out}"))

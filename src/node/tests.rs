@@ -1,5 +1,6 @@
 //! Which answers clients get from a replica, and when.
 
+mod expiry;
 mod images;
 mod installing;
 mod members;
@@ -7,13 +8,14 @@ mod problems;
 mod snapshot_requests;
 mod snapshots;
 mod transactions;
+mod watches;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::replica::Effects;
-use super::testing::{CLIENT, Rig, entry, get, instance, link_up, members, node, noop, put};
+use super::testing::{CLIENT, Rig, entry, get, instance, link_up, link_up_with, members, node, noop, put};
 use crate::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request, Written};
 use crate::base::limits;
 use crate::base::{ClusterId, EntryKind, LogIndex, Moment, Operation, Revision, Space, Term};
@@ -26,6 +28,25 @@ fn replies(effects: &Effects) -> Vec<(u64, &Reply)> {
         _ => None,
     };
     effects.net.iter().filter_map(reply).collect()
+}
+
+/// A leader whose last peer knows only `level`.
+fn leader_at(level: u32) -> Rig {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    for peer in 2..=5 {
+        rig.on_net(link_up_with(peer, if peer == 5 { level } else { limits::PEER_PROTOCOL_LEVEL }, 0));
+    }
+    rig.tick();
+    commit(&mut rig);
+    rig
+}
+
+/// Commits the whole log. Returns the effects of that turn.
+fn commit(rig: &mut Rig) -> Effects {
+    let matched = rig.replica.view().last;
+    rig.receive(2, 2, Body::AppendAccepted { matched, round: 0 });
+    rig.receive(3, 2, Body::AppendAccepted { matched, round: 0 })
 }
 
 fn forwarded(effects: &Effects) -> u64 {

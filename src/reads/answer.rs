@@ -1,7 +1,7 @@
 //! Builds the answer to a read from the state at one revision. Pure. Consensus calls it, and so do the threads that
 //! read by lease.
 
-use crate::api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan};
+use crate::api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan, WatchPoll};
 use crate::base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, SHORT_READ_KEYS_MAX};
 use crate::base::{Record, Revision};
 use crate::kv;
@@ -42,8 +42,15 @@ fn read(view: kv::View<'_>, request: &Request) -> Result<Outcome, Error> {
                 list_past(view, &Scan::keys(range).limit(*limit as u64), at)
             }
         },
+        Request::Changes(poll) => changes(view, poll, &mut 0),
         _ => unreachable!("writes go through the log, and the other requests read no key"),
     }
+}
+
+/// The answer to a poll from this state. Adds its work to `visits`.
+pub fn changes(view: kv::View<'_>, poll: &WatchPoll, visits: &mut usize) -> Result<Outcome, Error> {
+    let page = view.changes(poll, visits).map_err(revision_error)?;
+    Ok(Outcome::Changes { revision: view.revision(), page: Box::new(page) })
 }
 
 fn get(view: kv::View<'_>, key: &[u8], at: Option<Revision>) -> Result<Outcome, Error> {
@@ -75,7 +82,9 @@ fn list_past(view: kv::View<'_>, scan: &Scan, revision: Revision) -> Result<Outc
 
 fn revision_error(error: kv::RevisionError) -> Error {
     let code = match error {
-        kv::RevisionError::Compacted { .. } => ErrorCode::RevisionCompacted,
+        kv::RevisionError::Compacted { .. } | kv::RevisionError::ChangesCompacted { .. } => {
+            ErrorCode::RevisionCompacted
+        }
         kv::RevisionError::Future { .. } => ErrorCode::RevisionFuture,
     };
     Error::new(code, error.to_string())

@@ -4,5 +4,5 @@
 mod answer;
 mod served;
 
-pub use answer::{answer, is_short};
+pub use answer::{answer, changes, is_short};
 pub use served::{AppliedState, Served, Unconfirmed};

@@ -10,7 +10,7 @@ use super::protobuf::{self, Field, Value};
 use super::targets::{self, EDIT_BYTES, MAGIC};
 
 /// The generator of values for the unit tests of the codecs. A new kind of message there also becomes an input here.
-#[path = "../../src/wire/testing.rs"]
+#[path = "../../src/wire/testing/mod.rs"]
 #[allow(dead_code, reason = "the unit tests of the codecs use the rest")]
 mod testing;
 
@@ -100,7 +100,7 @@ pub fn line(random: &mut Random) -> Vec<u8> {
         out
     };
     let (a, b) = (key(), key());
-    let words: &[&[u8]] = match random.below(18) {
+    let words: &[&[u8]] = match random.below(22) {
         0..3 => &[b"PUT", &a, &b],
         3 | 4 => &[b"get", &a],
         5 | 6 => &[b"Delete", &a],
@@ -114,6 +114,10 @@ pub fn line(random: &mut Random) -> Vec<u8> {
         14 => &[b"SCAN", &a, b"LIMIT", b"2", b"AFTER", &b],
         15 => &[b"ADD", &a, b"-5"],
         16 => &[b"@9:7", b"IF", b"ABSENT", b"PUT", &a, &b],
+        17 => &[b"TTL", b"30s", b"PUT", &a, &b],
+        18 => &[b"LEASE", b"7", b"PUT", &a, &b],
+        19 => &[b"lease", b"grant", b"500ms"],
+        20 => &[b"PREVIOUS", b"WATCH", &a, b"FROM", b"12"],
         _ => &[b"PING"],
     };
     words.join(&b' ')

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{env, fs};
 
-// `src/wire/testing.rs`, which `corpus` includes, expects these modules at the root of the crate.
+// `src/wire/testing/mod.rs`, which `corpus` includes, expects these modules at the root of the crate.
 use raftkv::base::Random;
 use raftkv::{api, base, raft};
 

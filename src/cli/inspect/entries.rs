@@ -100,6 +100,8 @@ fn write_command(command: &Command, out: &mut BytesMut) {
             wire::describe_transaction(transaction).for_each(|line| write_line(&format!("  {line}")));
             write_line("COMMIT");
         }
+        CommandKind::Lease { command, .. } => write_line(&wire::describe_lease(*command)),
+        CommandKind::Expire => write_line("(end the keys and leases whose time is over)"),
         CommandKind::OpenSession { .. } => write_line("SESSION"),
         CommandKind::Trim { oldest } => write_line(&format!("(trim the history before revision {oldest})")),
     }
@@ -115,6 +117,8 @@ fn command_json(command: &Command) -> Vec<Value> {
         CommandKind::Transaction(transaction) => {
             vec![json!({ "transaction": wire::describe_transaction(transaction).collect::<Value>() })]
         }
+        CommandKind::Lease { command, .. } => vec![json!({ "lease": wire::describe_lease(*command) })],
+        CommandKind::Expire => vec![json!({ "expire": true })],
         CommandKind::OpenSession { .. } => vec![json!({ "open_session": true })],
         CommandKind::Trim { oldest } => vec![json!({ "trim": oldest.0 })],
     };

@@ -73,7 +73,10 @@ impl<R: Read> ImageReader<R> {
         let damaged = |at, what: &str| Err(ImageError::Damaged { at, what: what.to_string() });
         match content {
             ChunkContent::Records => return Ok(true),
-            ChunkContent::Annex(_) => return damaged(at, "it has a chunk that only snapshots have"),
+            ChunkContent::Annex(items) => {
+                let added = items.try_for_each(|item| digest.add_backup_item(item));
+                return added.map_or_else(|error| damaged(at, &error.to_string()), |()| Ok(true));
+            }
             ChunkContent::About(_) => return damaged(at, "it describes the state twice"),
             ChunkContent::End { records } if records != about.records => {
                 return damaged(at, "it has not as many records as its description says");

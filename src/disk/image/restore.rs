@@ -11,6 +11,7 @@
 //! | members | the new node alone, with the id of its new directory |
 //! | revision | that of the image, plus [`RESTORE_REVISION_GAP`], plus [`RESTORE_REVISIONS_PER_MS`] for each ms since then |
 //! | first readable revision | the new revision |
+//! | leases, lifetimes of keys | as in the image, with the time that they had left |
 //! | history, sessions | none, as in the image. New session ids follow from the new cluster id |
 //!
 //! The old cluster went on after the image was taken. So it has used some revisions after that of the image for writes

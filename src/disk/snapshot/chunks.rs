@@ -57,7 +57,7 @@ impl ChunkMaker {
         chunk.resize(CHUNK_HEADER_BYTES, 0);
         let kind = if self.put_records(&mut chunk) {
             ChunkKind::Records
-        } else if self.put_items(&mut chunk) {
+        } else if self.prefix.is_empty() && self.put_items(&mut chunk) {
             ChunkKind::Annex
         } else {
             chunk.extend_from_slice(&self.records.to_be_bytes());

@@ -24,7 +24,7 @@
 //!   | digest u64 | records u64 | index of the members u64 | members, as in a Members entry |
 //! kind 2, records in ascending order of their keys:
 //!   | key length u16 | value length u32 | create revision u64 | mod revision u64 | version u64 | key | value | ...
-//! kind 4, after the records, from format 4 on: the history and the sessions (`kv/annex.rs`). An image has none:
+//! kind 4, after the records, from format 4 on: the annex (`kv/annex.rs`). An image has only its leases and lifetimes:
 //!   | length u32 | item | ...
 //! kind 3, the last chunk: | records u64 |
 //! ```
@@ -214,7 +214,10 @@ pub enum ChunkContent {
 pub struct AnnexItems(Vec<u8>);
 
 impl AnnexItems {
-    pub(super) fn try_for_each(&self, mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>) -> Result<(), BadRecord> {
+    pub(in crate::disk) fn try_for_each(
+        &self,
+        mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>,
+    ) -> Result<(), BadRecord> {
         let mut rest = &self.0[..];
         while !rest.is_empty() {
             let length = rest.split_off(..ITEM_HEADER_BYTES).map(|header| be_u32(header, 0) as usize);

@@ -44,7 +44,7 @@ fn scanned(state: &State, scan: &Scan) -> ScanPage {
 /// `None`: the action fails.
 fn act(state: &mut State, action: &Action, revision: Revision) -> Option<ActionResult> {
     Some(match action.clone() {
-        Action::Put { key, value } => {
+        Action::Put { key, value } | Action::PutExpiring { key, value, .. } => {
             let (create_revision, version) =
                 state.get(&key).map_or((revision, 1), |old| (old.create_revision, old.version + 1));
             state.insert(key, Found { value: value.into(), create_revision, mod_revision: revision, version });

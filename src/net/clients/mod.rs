@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
 
-use crate::api::{Reply, Request};
+use crate::api::{ErrorCode, Reply, Request};
 use crate::base::limits::{COUNTED_AT_ONCE_BYTES, TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX};
 use crate::base::{CloseReason, Moment, Step};
 use crate::guard::{Guard, holds};
@@ -148,6 +148,7 @@ impl Net {
             connection.must_be_peer_by = None;
         }
         let answered = self.answer_or_deliver(id);
+        self.maybe_end_wait(id);
         match turn {
             Ok(OtherSide::Client) => return answered,
             Ok(OtherSide::Peer(hello)) => self.on_hello(id, &hello),
@@ -179,7 +180,7 @@ impl Net {
                 if let Some(reply) = self.served.confirm(value, now) {
                     self.admission.give_back(1);
                     self.spent_bytes += match request {
-                        Request::Scan { .. } => TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX,
+                        _ if request.scans() => TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX,
                         _ => TURN_READ_COST_BYTES,
                     };
                     session.on_reply(sequence, reply, &self.admission);
@@ -188,10 +189,43 @@ impl Net {
                 }
             }
             may_answer = false;
+            let is_first_poll = matches!(request, Request::Changes(_)) && connection.waiting_poll.is_none();
+            if (is_first_poll || request.wait().is_some()) && connection.waiting_poll.replace(sequence).is_none() {
+                self.waiting_polls += 1;
+            }
             let (origin, handed_on) = (Origin { connection: id, sequence }, self.stopwatch.hand_on(self.now));
             self.to_consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on });
         }
         answered
+    }
+
+    fn maybe_end_wait(&mut self, id: ConnectionId) {
+        if let Some(OpenConnection { waiting_poll: Some(sequence), role: ConnectionRole::Client(session), .. }) =
+            self.connections.get(id)
+            && !session.may_wait(*sequence)
+        {
+            self.end_wait(id);
+        }
+    }
+
+    /// Asks consensus for the answer to this connection's waiting poll, if there is one.
+    pub(in crate::net) fn end_wait(&mut self, id: ConnectionId) {
+        if self.connections.get_mut(id).and_then(|connection| connection.waiting_poll.take()).is_some() {
+            self.waiting_polls -= 1;
+            self.to_consensus.deliver(FromNet::EndWait { connection: id });
+        }
+    }
+
+    /// Answers a poll after consensus has ended, so that a watcher on a line learns where to resume.
+    fn refuse_poll(&mut self, id: ConnectionId) {
+        if let Some(sequence) = self.connections.get(id).and_then(|connection| connection.waiting_poll) {
+            let why = format!("node {} is stopping; ask another one", self.me.id);
+            self.on_reply(
+                Origin { connection: id, sequence },
+                Reply::refused(ErrorCode::ShuttingDown, why, None),
+                Moment::ZERO,
+            );
+        }
     }
 
     /// Refuses a client for which no connection is left. Consensus has none of its requests.
@@ -210,6 +244,9 @@ impl Net {
         // Consensus has finished the request, even if the connection is closed.
         self.admission.give_back(1);
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };
+        if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
+            self.waiting_polls -= 1;
+        }
         let ConnectionRole::Client(session) = &mut connection.role else { return };
         let is_counted_at_once = reply_cost_bytes(&reply) >= COUNTED_AT_ONCE_BYTES;
         session.on_reply(origin.sequence, reply, &self.admission);
@@ -227,6 +264,9 @@ impl Net {
         };
         if session.requests().has_work(&self.admission) {
             while self.advance(id) && self.spent_bytes < self.limits.turn_client_bytes_max {}
+        }
+        if self.stopping.is_some() {
+            self.refuse_poll(id);
         }
         let Some(connection) = self.connections.get_mut(id) else { return };
         match connection.flush(self.limits.turn_connection_bytes_max) {
@@ -248,6 +288,10 @@ impl Net {
                 return self.close(id, reason);
             }
             return self.linger(id, BytesMut::new(), reason);
+        }
+        // netcat may end its output and go on reading. Until the next write, that looks like a watcher that has left.
+        if session.input_ended() && session.is_watching() && self.clients_open > self.limits.connections_max / 2 {
+            return self.close(id, CloseReason::Finished);
         }
         if session.requests().unread_bytes() > 2 * self.limits.connection_buffered_bytes_max {
             return self.close(id, CloseReason::TooMuchUnread);

@@ -113,6 +113,11 @@ impl RequestQueue {
         self.slots.len() >= self.limits.connection_requests_max
     }
 
+    /// Whether no request follows the one with this `sequence`.
+    pub fn is_last(&self, sequence: u64) -> bool {
+        sequence + 1 == self.first_sequence + self.slots.len() as u64
+    }
+
     /// Everything is answered and written.
     pub fn is_drained(&self) -> bool {
         self.slots.is_empty() && self.output.is_empty()

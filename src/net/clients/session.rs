@@ -116,6 +116,16 @@ impl Session {
         self.protocol.is_client()
     }
 
+    /// See [`Protocol::is_watching`].
+    pub fn is_watching(&self) -> bool {
+        self.protocol.is_watching()
+    }
+
+    /// Whether the poll with this `sequence` may go on waiting. It must delay neither a later answer nor the end.
+    pub fn may_wait(&self, sequence: u64) -> bool {
+        self.requests.is_last(sequence) && (self.ending.is_none() || self.is_watching())
+    }
+
     pub fn requests(&mut self) -> &mut RequestQueue {
         &mut self.requests
     }

@@ -42,6 +42,8 @@ pub struct OpenConnection {
     /// closes it at this time if no peer's handshake has come. A client gets `busy` here, unless another client has
     /// left meanwhile.
     pub must_be_peer_by: Option<Instant>,
+    /// The sequence of the poll that may wait in consensus.
+    pub waiting_poll: Option<u64>,
     /// The number of the incomplete frame or line, and the time at which the loop first saw it.
     unit: Option<(u64, Instant)>,
     backlog: Backlog,
@@ -100,6 +102,7 @@ impl OpenConnection {
             counted_bytes: 0,
             armed: None,
             must_be_peer_by: None,
+            waiting_poll: None,
             unit: None,
             backlog: Backlog::default(),
             unwritten: Unwritten::default(),
@@ -192,6 +195,8 @@ impl OpenConnection {
     /// calls this once in each turn that touched the connection, after reading and writing.
     pub fn watch(&mut self, now: Instant, limits: &NetLimits) {
         let (unit, output_bytes) = match &mut self.role {
+            // A slow watcher holds one page. It must stay connected to learn where to resume.
+            ConnectionRole::Client(session) if session.is_watching() => (session.unit_begun(), 0),
             ConnectionRole::Client(session) => (session.unit_begun(), session.requests().output().len()),
             ConnectionRole::Peer(peer) => (None, peer.output.len()),
             ConnectionRole::Lingering { output, .. } => (None, output.len()),

@@ -104,6 +104,8 @@ pub struct Net {
     pub(in crate::net) memory: MemoryBudget,
     deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
     pub(in crate::net) admission: Admission,
+    /// The requests in `admission` that only wait for a change, and so are no load.
+    pub(in crate::net) waiting_polls: usize,
     /// Number of accepted connections that have not identified themselves as peers.
     pub(in crate::net) clients_open: usize,
     pub(in crate::net) counters: Arc<NetCounters>,
@@ -168,6 +170,7 @@ impl Net {
             memory: MemoryBudget::new(peer_credit),
             deadlines: BinaryHeap::new(),
             admission: Admission::new(limits.requests_max),
+            waiting_polls: 0,
             clients_open: 0,
             counters: Arc::default(),
             stopwatch: NetMeter::new(config.stages),
@@ -259,7 +262,7 @@ impl Net {
     /// Under heavy load, the thread sleeps at once, so that events gather and one turn handles them together. It also
     /// sleeps at once if the last turn had no events, only a deadline.
     fn spin(&mut self) -> io::Result<bool> {
-        let is_light = self.admission.requests() <= SPIN_EVENTS_MAX
+        let is_light = self.admission.requests() <= SPIN_EVENTS_MAX + self.waiting_polls
             && self.letters_taken <= SPIN_EVENTS_MAX
             && self.from_peers_bytes <= SPIN_PEER_BYTES_MAX;
         let was_mere_time = self.events.is_empty() && self.letters_taken == 0;
@@ -294,6 +297,10 @@ impl Net {
     /// Does nothing if the connection has closed, even if another connection uses its slot.
     fn note_event(&mut self, id: ConnectionId, event: &Event) {
         let Some(connection) = self.connections.get_mut(id) else { return };
+        // After the end of its input, a quiet watcher is neither read nor written. So only this event shows the error.
+        if event.is_error() && matches!(&connection.role, ConnectionRole::Client(session) if session.is_watching()) {
+            return self.close(id, CloseReason::Broken);
+        }
         let has_ended = event.is_read_closed() || event.is_error();
         connection.input_ended |= has_ended;
         connection.readable |= event.is_readable() || has_ended;
@@ -321,6 +328,7 @@ impl Net {
 
     /// Closes a connection at once. To close the connection of a link, call `lose_link`, which also updates the link.
     pub(in crate::net) fn close(&mut self, id: ConnectionId, reason: CloseReason) {
+        self.end_wait(id);
         let Some(connection) = self.connections.remove(id) else { return };
         log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
         self.counters.count_closed(reason);

@@ -22,8 +22,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::base::limits::{
-    LINK_FLAPS_MAX, LINK_STEADY_AFTER, MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
-    WRITE_LISTS_LEVEL,
+    LINK_FLAPS_MAX, LINK_STEADY_AFTER, MEMBER_CHANGES_LEVEL, READ_QUESTIONS_LEVEL, SNAPSHOTS_LEVEL,
 };
 use crate::base::{ClusterId, Member};
 use crate::guard::{Guard, holds};
@@ -161,18 +160,9 @@ impl Link {
         }
     }
 
-    /// Whether the peer's version knows lists of writes.
-    fn knows_lists(&self) -> bool {
-        self.up().is_some_and(|up| up.level >= WRITE_LISTS_LEVEL)
-    }
-
-    /// Whether the peer's version knows requests about the members.
-    fn knows_changes(&self) -> bool {
-        self.up().is_some_and(|up| up.level >= MEMBER_CHANGES_LEVEL)
-    }
-
-    fn knows_transactions(&self) -> bool {
-        self.up().is_some_and(|up| up.level >= TRANSACTIONS_LEVEL)
+    /// Whether the link is up, and the peer's version knows this feature level.
+    fn has_level(&self, level: u32) -> bool {
+        self.up().is_some_and(|up| up.level >= level)
     }
 
     /// Whether messages wait and the link is up.

@@ -59,6 +59,8 @@ impl Talk {
             Request::Writes(operations) => format!("{} writes", operations.len()),
             Request::Scan { .. } => "scan".into(),
             Request::Transaction(_) => "transaction".into(),
+            Request::Lease(_) | Request::LeaseTimeLeft(_) | Request::KeyTimeLeft(_) => "expiry".into(),
+            Request::Changes(_) => "poll".into(),
             Request::OpenSession | Request::Once { .. } => "session".into(),
             Request::Get { key, .. } | Request::GetAt { key, .. } => format!("get {}", text(key)),
             Request::List { after, limit, .. } => {

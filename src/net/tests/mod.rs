@@ -80,6 +80,10 @@ impl Store {
             | Request::Scan { .. }
             | Request::Transaction(_)
             | Request::OpenSession
+            | Request::Lease(_)
+            | Request::LeaseTimeLeft(_)
+            | Request::KeyTimeLeft(_)
+            | Request::Changes(_)
             | Request::Once { .. }
             | Request::Scrub
             | Request::Latency

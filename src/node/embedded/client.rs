@@ -140,9 +140,9 @@ impl EmbeddedClient {
         if let Some(reply) = self.read_here(&request)? {
             return reply.result;
         }
-        let is_write = request.is_write();
+        let (is_write, wait) = (request.is_write(), request.wait().unwrap_or_default());
         let sequence = self.send(request, forward)?;
-        let deadline = deadline_in(self.timeout);
+        let deadline = deadline_in(self.timeout.saturating_add(wait));
         loop {
             match self.receive(deadline.saturating_duration_since(Instant::now())) {
                 Some((answered, reply)) if answered == sequence => return reply.result,

@@ -21,6 +21,8 @@ pub struct EmbeddedConnection {
     id: ConnectionId,
     answers: Inbox<(u64, Reply)>,
     sequence: u64,
+    /// Whether the last request may wait in the node for a change.
+    has_poll: bool,
 }
 
 /// The effect of a kill of the node on its connections.
@@ -39,7 +41,16 @@ impl EmbeddedConnection {
         let closes_with = (after_kill == AfterKill::Closes).then_some(node);
         let slot = routes.clients.write().add(Answers { entrance, closes_with });
         let id = ConnectionId { slot, generation: 0 };
-        EmbeddedConnection { node, routes, served: None, served_as_of: u64::MAX, id, answers, sequence: 0 }
+        EmbeddedConnection {
+            node,
+            routes,
+            served: None,
+            served_as_of: u64::MAX,
+            id,
+            answers,
+            sequence: 0,
+            has_poll: false,
+        }
     }
 
     /// The node's applied state, if the node runs.
@@ -66,12 +77,22 @@ impl EmbeddedConnection {
     /// Sends a request without waiting for the answer. Returns the number that the answer will have, or `None` if the
     /// node is down.
     pub fn send(&mut self, request: Request, if_not_leading: IfNotLeading) -> Option<u64> {
+        self.end_wait();
+        self.has_poll = request.wait().is_some();
         self.sequence += 1;
         let origin = Origin { connection: self.id, sequence: self.sequence };
         let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
         let nodes = self.routes.nodes.read();
         let is_sent = nodes.get(&self.node).is_some_and(|node| node.put(request));
         is_sent.then_some(self.sequence)
+    }
+
+    fn end_wait(&self) {
+        if self.has_poll
+            && let Some(node) = self.routes.nodes.read().get(&self.node)
+        {
+            node.put(FromNet::EndWait { connection: self.id });
+        }
     }
 
     /// Returns the next answer with the number of its request, or `None` after `timeout`.
@@ -87,6 +108,7 @@ impl EmbeddedConnection {
 
 impl Drop for EmbeddedConnection {
     fn drop(&mut self) {
+        self.end_wait();
         self.routes.clients.write().answers.remove(&self.id.slot);
     }
 }

@@ -1,11 +1,19 @@
 //! The clock for the time stamps in log entries. Its callers pass in the local time.
+//!
+//! No lease may end early. So between any two stamps in the log, cluster time must not advance more than the clocks of the
+//! nodes did. Three rules keep this true across changes of the leader:
+//!
+//! 1. A follower sets its clock to each stamp that it applies. The stamp is older than that moment, so the clock lags.
+//! 2. A new leader stamps nothing before it has applied all entries of earlier terms. Until then, its entries carry 0.
+//! 3. A leader's clock then runs on by itself.
 
 use std::time::Duration;
 
-use crate::base::Moment;
+use super::Replica;
+use crate::base::{Moment, Role, Term};
+use crate::guard::{Guard, holds};
 
-/// Cluster time is the latest time stamp in the log plus the local time since then. It never goes back, and never uses
-/// the wall clock.
+/// Cluster time is the last applied stamp plus the local time since then. It never uses the wall clock.
 #[derive(Debug, Default)]
 pub(super) struct ClusterClock {
     stamp_ms: u64,
@@ -31,7 +39,7 @@ impl ClusterClock {
     }
 
     pub fn learn(&mut self, stamp_ms: u64, now: Moment) {
-        if stamp_ms > self.stamp_ms {
+        if stamp_ms > self.stamp_ms || holds(Guard::TimeFromLastStamp) {
             self.stamp_ms = stamp_ms;
             self.at = Some(now);
         }
@@ -42,12 +50,33 @@ impl ClusterClock {
     }
 }
 
+impl Replica {
+    /// Whether this node leads, and may stamp entries.
+    pub(super) fn knows_time(&self) -> bool {
+        self.has_applied_own_entry() || (!holds(Guard::StampAfterOwnEntry) && self.raft.view().role == Role::Leader)
+    }
+
+    /// The stamp for an entry that this leader proposes now.
+    pub(super) fn stamp_ms(&mut self, now: Moment) -> u64 {
+        self.clock.advance(now);
+        if self.knows_time() { self.clock.now_ms().max(1) } else { 0 }
+    }
+
+    /// This node has applied an entry of `term` with this stamp.
+    pub(super) fn on_stamp(&mut self, now: Moment, term: Term, stamp_ms: u64) {
+        self.applied_time_ms = self.applied_time_ms.max(stamp_ms);
+        if stamp_ms > 0 && self.raft.term_and_leader() != (term, Some(self.id)) {
+            self.clock.learn(self.applied_time_ms, now);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn cluster_time_never_goes_back_and_never_leaps() {
+    fn cluster_time_follows_the_last_stamp_and_never_leaps() {
         let mut clock = ClusterClock::default();
         let start = Moment(1_000_000_000_000);
         clock.advance(start);
@@ -55,9 +84,9 @@ mod tests {
         clock.advance(start + Duration::from_millis(20));
         assert_eq!(clock.now_ms(), 520);
         clock.learn(510, start + Duration::from_millis(20));
-        assert_eq!(clock.now_ms(), 520);
+        assert_eq!(clock.now_ms(), 510);
         clock.advance(start + Duration::from_secs(3600));
-        assert_eq!(clock.now_ms(), 1520);
+        assert_eq!(clock.now_ms(), 1510);
     }
 
     #[test]

@@ -1,11 +1,14 @@
-//! Prepares transactions and sessions for the log, which older versions can't apply.
+//! Prepares transactions, sessions and leases for the log, which older versions can't apply.
 //!
-//! | the entry that announces [`TRANSACTIONS_LEVEL`] | a transaction or a command of a session |
+//! | the entry that announces [`Command::level`] | the command |
 //! |---|---|
 //! | is applied, or this leader has appended it | is proposed |
 //! | may be among the entries that a new leader has not applied yet | waits with all other writes; `busy` after a second |
 //! | has no room on the disks | gets `no_space` |
 //! | can't be appended, because a member is older | gets `upgrade_needed` |
+//!
+//! A command with a lifetime or a lease waits in the same way until a new leader knows the cluster time. The first plain
+//! writes of a new cluster wait for the level too, but are never refused. Without the wait, watches would lack these writes.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,33 +16,33 @@ use std::sync::Arc;
 use super::super::reply;
 use super::{Effects, Replica};
 use crate::api::{ErrorCode, Reply};
-use crate::base::limits::{ENVELOPE_VERSION, LEADER_AWAITED_MAX, SESSION_BASE_MAX, TRANSACTIONS_LEVEL};
-use crate::base::{Command, CommandKind, Moment, SessionId, Space};
+use crate::base::limits::{EXPIRY_LEVEL, LEADER_AWAITED_MAX, SESSION_BASE_MAX, TRANSACTIONS_LEVEL};
+use crate::base::{Command, CommandKind, LeaseCommand, Moment, SessionId, Space};
 use crate::guard::{Guard, holds};
-
-fn needs_level(command: &Command) -> bool {
-    command.version() > ENVELOPE_VERSION
-}
 
 impl Replica {
     /// Completes or refuses the admitted commands that need the level. `Break`: all writes must wait for a later turn, so
     /// that they keep their order.
     pub(super) fn prepare_commands(&mut self, now: Moment, effects: &mut Effects) -> ControlFlow<()> {
         let waits_since = self.level_awaited_since.take().unwrap_or(now);
-        if !self.admitted.commands().any(needs_level) {
+        let begins_history = self.level() < TRANSACTIONS_LEVEL && self.all_know(TRANSACTIONS_LEVEL);
+        let least = if begins_history { TRANSACTIONS_LEVEL } else { 0 };
+        let Some(needed @ 1..) = self.admitted.commands().map(|command| command.level().max(least)).max() else {
             return ControlFlow::Continue(());
-        }
-        if self.level() < TRANSACTIONS_LEVEL {
+        };
+        if self.level() < needed {
             self.maybe_raise_level(now, effects);
         }
-        if self.level_in_log() >= TRANSACTIONS_LEVEL || !holds(Guard::CommandsAfterLevel) {
-            self.complete_commands();
+        let usable = if self.knows_time() { self.level_in_log() } else { self.level_in_log().min(EXPIRY_LEVEL - 1) };
+        self.complete_commands();
+        if usable >= needed || !holds(Guard::CommandsAfterLevel) {
             return ControlFlow::Continue(());
         }
         let refusal = if self.raft.room(now) == Space::Exhausted {
             self.no_space(now)
-        } else if let Some(why) = self.why_below(TRANSACTIONS_LEVEL).filter(|_| self.has_applied_own_entry()) {
-            let message = format!("conditions, transactions and sessions need this version on all members: {why}");
+        } else if let Some(why) = self.why_below(needed).filter(|_| self.has_applied_own_entry()) {
+            let message =
+                format!("conditions, transactions, sessions and expiry need this version on all members: {why}");
             Reply::refused(ErrorCode::UpgradeNeeded, message, self.leader())
         } else if now.since(waits_since) >= LEADER_AWAITED_MAX {
             reply::busy("the new leader has not applied its log yet", self.leader())
@@ -47,18 +50,21 @@ impl Replica {
             self.level_awaited_since = Some(waits_since);
             return ControlFlow::Break(());
         };
-        for waiter in self.admitted.take_if(|commands| commands.iter().any(needs_level)) {
+        for waiter in self.admitted.take_if(|commands| commands.iter().any(|command| command.level() > usable)) {
             reply::answer(waiter, refusal.clone(), &mut effects.net);
         }
         ControlFlow::Continue(())
     }
 
-    /// Session ids begin at a number from the random id of the cluster. A restored cluster, or a new one at the same
-    /// address, must not take the session of an old client for one of its own.
+    /// The ids of sessions and leases begin at a number from the random id of the cluster. A restored cluster, or a new
+    /// one at the same address, must not take the session of an old client for one of its own.
     fn complete_commands(&mut self) {
         for command in self.admitted.writes.iter_mut().flat_map(|(.., writes)| writes.commands_mut()) {
             match &mut command.kind {
-                CommandKind::OpenSession { after } if holds(Guard::SessionIdsOfCluster) => {
+                CommandKind::OpenSession { after }
+                | CommandKind::Lease { command: LeaseCommand::Grant { .. }, after }
+                    if holds(Guard::SessionIdsOfCluster) =>
+                {
                     *after = SessionId(self.raft.view().members.cluster.0 as u64 & SESSION_BASE_MAX);
                 }
                 CommandKind::Transaction(transaction)

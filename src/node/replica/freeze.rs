@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::limits::SNAPSHOTS_LEVEL;
-use crate::base::{EntryId, LogIndex, Moment, NodeId};
+use crate::base::{EntryId, LogIndex, Moment, NodeId, Revision};
 use crate::disk::{LoadedState, SnapshotAbout};
 use crate::guard::{Guard, holds};
 use crate::kv::{Frozen, Store};
@@ -41,6 +41,7 @@ impl Replica {
             let old = std::mem::take(&mut self.served.write().store);
             // A read that is confirmed now must wait for the new state.
             self.applied = LogIndex::ZERO;
+            self.polls.on_replaced(Revision::ZERO);
             effects.replaced = Some(old.freeze());
         }
     }
@@ -89,6 +90,7 @@ impl Replica {
         if holds(Guard::LevelRestored) {
             self.levels.applied = about.level;
         }
+        self.polls.on_replaced(store.view().revision());
         self.served.write().store = store;
     }
 }

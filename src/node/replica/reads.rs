@@ -1,8 +1,9 @@
 //! Reads: gets each read confirmed, and answers it when the state is new enough.
 
-use crate::api::Request;
+use crate::api::{Leader, Outcome, Reply, Request};
 use crate::base::Moment;
 use crate::guard::{Guard, holds};
+use crate::kv::View;
 use crate::raft::{Input, Outputs};
 use crate::reads;
 
@@ -75,6 +76,19 @@ impl Replica {
         }
     }
 
+    /// Answers a confirmed read. Some reads need more than the store, so no other thread answers them.
+    fn read(&self, view: View<'_>, request: &Request, leader: Option<Leader>) -> Reply {
+        let left = match request {
+            Request::KeyTimeLeft(key) => view.key_time_left(key, self.clock.now_ms()),
+            Request::LeaseTimeLeft(id) => view.lease_time_left(*id, self.clock.now_ms()),
+            Request::Changes(_) => {
+                return self.why_no_history().unwrap_or_else(|| reads::answer(view, request, leader));
+            }
+            _ => return reads::answer(view, request, leader),
+        };
+        Reply { result: Ok(Outcome::TimeLeft { revision: view.revision(), left }), leader }
+    }
+
     pub(super) fn answer_reads(&mut self, now: Moment, effects: &mut Effects) {
         for ready in effects.raft.reads_ready.drain(..) {
             self.waiting.confirm_reads(ready.id, ready.index);
@@ -100,7 +114,7 @@ impl Replica {
                     images.push((waiter, prefix));
                     continue;
                 }
-                request => reads::answer(store.view(), &request, leader.clone()),
+                request => self.read(store.view(), &request, leader.clone()),
             };
             reply::answer(waiter, reply, &mut effects.net);
         }

@@ -42,7 +42,12 @@ impl Replica {
                 return self.begin_image(now, waiter, prefix.clone(), effects);
             }
         }
-        self.admit(now, waiter, request, now + self.request_timeout, effects);
+        match request {
+            Request::Changes(poll) if poll.waits() || !holds(Guard::WatchNowConfirmed) => {
+                self.on_waiting_poll(now, origin, poll, effects);
+            }
+            request => self.admit(now, waiter, request, now + self.request_timeout, effects),
+        }
     }
 
     /// Takes a request for the data of the cluster, forwards it, holds it, or refuses it.

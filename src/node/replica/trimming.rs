@@ -7,7 +7,7 @@
 use super::super::settings::HistoryBudget;
 use super::{Effects, Replica};
 use crate::base::limits::{HISTORY_DATA_PERCENT, TICK_TRIMS_MAX};
-use crate::base::{Command, CommandKind, Envelope, Moment, Revision, Term};
+use crate::base::{CommandKind, Moment, Revision, Term};
 use crate::guard::{Guard, holds};
 
 #[derive(Debug, Default)]
@@ -40,14 +40,11 @@ impl Replica {
         let (term, _) = self.raft.term_and_leader();
         for _ in 0..TICK_TRIMS_MAX {
             let Some(oldest) = self.next_trim(term) else { return };
-            let command = Command::from(CommandKind::Trim { oldest });
             if !holds(Guard::TrimByEntry) {
-                self.served.write().store.apply(&command);
+                self.served.write().store.apply(&CommandKind::Trim { oldest }.into());
                 return;
             }
-            let (version, cluster_time_ms) = (command.version(), self.clock.now_ms());
-            let envelope = Envelope { version, cluster_time_ms, commands: vec![command] };
-            if self.propose(now, &envelope, &mut effects.raft).is_err() {
+            if self.propose_own(now, CommandKind::Trim { oldest }, effects).is_err() {
                 self.trimming.was_refused = true;
                 return;
             }

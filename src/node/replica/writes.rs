@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::api::Reply;
 use crate::base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
-use crate::base::{Entry, EntryKind, Envelope, LogIndex, Moment, NodeId, Space, Term};
+use crate::base::{Command, CommandKind, Entry, EntryKind, Envelope, LogIndex, Moment, NodeId, Space, Term};
 use crate::guard::{Guard, holds};
 use crate::raft::{Input, Outputs, ProposeRefused, Proposed, StateDigest};
 use crate::reads::{self, Served};
@@ -39,9 +39,9 @@ impl Replica {
         }
         let growth = self.refuse_growth(now, effects);
         let mut last = None;
-        self.clock.advance(now);
+        let stamp_ms = self.stamp_ms(now);
         let deadline = now + self.request_timeout;
-        for (waiters, envelope) in self.admitted.take_entries(self.clock.now_ms()) {
+        for (waiters, envelope) in self.admitted.take_entries(stamp_ms) {
             match self.propose(now, &envelope, &mut effects.raft) {
                 Ok(Proposed { index, term }) => {
                     last = Some(index);
@@ -69,12 +69,20 @@ impl Replica {
         }
     }
 
-    pub(super) fn propose(
+    /// Proposes a command that no client waits for.
+    pub(super) fn propose_own(
         &mut self,
         now: Moment,
-        envelope: &Envelope,
-        out: &mut Outputs,
+        kind: CommandKind,
+        effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
+        let command = Command::from(kind);
+        let envelope =
+            Envelope { version: command.version(), cluster_time_ms: self.stamp_ms(now), commands: vec![command] };
+        self.propose(now, &envelope, &mut effects.raft)
+    }
+
+    fn propose(&mut self, now: Moment, envelope: &Envelope, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {
         self.raft.may_propose(now)?;
         let data = wire::encode_envelope(envelope);
         self.raft.step(now, Input::Propose { kind: EntryKind::Commands, data }, out);
@@ -128,9 +136,9 @@ impl Replica {
                 self.applied = entry.index;
                 self.raft.note_applied(StateDigest { index: entry.index, digest: state.store.view().digest() });
                 if let Some(stamp_ms) = applied.cluster_time_ms {
-                    self.applied_time_ms = self.applied_time_ms.max(stamp_ms);
-                    self.clock.learn(stamp_ms, now);
+                    self.on_stamp(now, entry.term, stamp_ms);
                 }
+                self.polls.on_applied(state.store.view());
                 if let Some(members) = applied.members {
                     self.take_cluster(entry.index, &members);
                     self.note_directories(&members);

@@ -2,29 +2,9 @@
 
 use super::super::replica::MemoryUse;
 use super::super::settings::HistoryBudget;
-use super::super::testing::link_up_with;
 use super::*;
 use crate::api::{Action, Expected, KeyRange};
 use crate::base::limits::{TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, WRITES_MAX};
-
-/// A leader whose last peer knows only `level`.
-fn leader(level: u32) -> Rig {
-    let mut rig = Rig::start(0);
-    rig.lead();
-    for peer in 2..=5 {
-        rig.on_net(link_up_with(peer, if peer == 5 { level } else { TRANSACTIONS_LEVEL }, 0));
-    }
-    rig.tick();
-    commit(&mut rig);
-    rig
-}
-
-/// Commits the whole log. Returns the effects of that turn.
-fn commit(rig: &mut Rig) -> Effects {
-    let matched = rig.replica.view().last;
-    rig.receive(2, 2, Body::AppendAccepted { matched, round: 0 });
-    rig.receive(3, 2, Body::AppendAccepted { matched, round: 0 })
-}
 
 fn create() -> Request {
     Action::put("k", "v").into_request(vec![Expected::Absent])
@@ -41,7 +21,7 @@ fn are_committed(effects: &Effects) -> Vec<bool> {
 
 #[test]
 fn a_condition_sees_the_writes_that_were_not_applied_when_it_arrived() {
-    let mut rig = leader(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
     rig.ask(create());
     rig.ask(create());
     assert_eq!(are_committed(&commit(&mut rig)), [true, false]);
@@ -49,7 +29,7 @@ fn a_condition_sees_the_writes_that_were_not_applied_when_it_arrived() {
 
 #[test]
 fn a_cluster_with_an_older_member_takes_only_plain_writes() {
-    let mut rig = leader(TRANSACTIONS_LEVEL - 1);
+    let mut rig = leader_at(TRANSACTIONS_LEVEL - 1);
     for request in [create(), Request::OpenSession] {
         let effects = rig.ask(request);
         let error = replies(&effects)[0].1.result.clone().unwrap_err();
@@ -76,7 +56,7 @@ fn writes_wait_in_their_order_until_a_new_leader_knows_the_level() {
 
 #[test]
 fn the_history_shrinks_only_when_the_leaders_entry_is_applied() {
-    let mut rig = leader(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
     rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
     (0..3).for_each(|_| drop(rig.ask(put())));
     commit(&mut rig);
@@ -89,7 +69,7 @@ fn the_history_shrinks_only_when_the_leaders_entry_is_applied() {
 
 #[test]
 fn many_committed_ranges_are_applied_in_several_turns() {
-    let mut rig = leader(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
     let put = |at| Operation::Put { key: format!("{}/{at}", at % 5).into(), value: "".into() };
     for list in (0..5 * TRANSACTION_KEYS_MAX).map(put).collect::<Vec<_>>().chunks(WRITES_MAX) {
         rig.ask(Request::Writes(list.to_vec()));
@@ -117,7 +97,7 @@ fn a_leader_that_does_not_learn_the_level_ends_the_wait() {
 
 #[test]
 fn the_history_gives_way_to_the_data_and_transactions_keep_the_budget() {
-    let mut rig = leader(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
     rig.replica = rig.replica.limited(Some(100_000));
     rig.ask(Request::Writes(vec![Operation::Put { key: "k".into(), value: "v".into() }; 1000]));
     commit(&mut rig);
@@ -135,7 +115,7 @@ fn the_history_gives_way_to_the_data_and_transactions_keep_the_budget() {
 
 #[test]
 fn a_trim_that_found_the_log_full_comes_before_the_next_write() {
-    let mut rig = leader(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
     rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
     (0..2).for_each(|_| drop(rig.ask(put())));
     commit(&mut rig);

@@ -6,8 +6,8 @@ use bytes::{BufMut, BytesMut};
 
 use super::quote::{sentence, write_key, write_value};
 use crate::api::{
-    ActionResult, Found, Latency, Outcome, Percentiles, Reply, ScanContent, ScanPage, ScrubStatus, Status,
-    TransactionResult, Written,
+    ActionResult, Change, Found, Latency, LeaseResult, Outcome, Percentiles, Reply, ScanContent, ScanPage, ScrubStatus,
+    Status, TimeLeft, TransactionResult, Written,
 };
 use crate::base::{brief, counted};
 
@@ -65,6 +65,10 @@ pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
         Ok(Outcome::Transaction(result)) if result.is_committed() => write_results(result, out),
         Ok(Outcome::Transaction(_)) => out.put_slice(b"(unmet)\n"),
         Ok(Outcome::Session { id, .. }) => write_line(out, "", &id.to_string()),
+        Ok(Outcome::Lease { result: LeaseResult::Granted(id), .. }) => write_line(out, "", &id.to_string()),
+        Ok(Outcome::Lease { .. }) => out.put_slice(b"OK\n"),
+        Ok(Outcome::TimeLeft { left, .. }) => write_line(out, "", &left.map_or("(nil)".to_string(), time_left_text)),
+        Ok(Outcome::Changes { page, .. }) => page.changes.iter().for_each(|change| write_change(change, out)),
         Ok(Outcome::Status(status)) => write_status(status, out),
         Ok(Outcome::Latency(latency)) => write_latency(latency, out),
         Ok(Outcome::Snapshot { revision, index, bytes, keys }) => {
@@ -79,6 +83,28 @@ pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
             write_line(out, "ERR ", &error.to_string());
         }
     }
+}
+
+fn time_left_text(TimeLeft { time, lease, keys }: TimeLeft) -> String {
+    let lease = lease.map_or(String::new(), |id| format!(" lease {id} keys {keys}"));
+    format!("{}ms{lease}", time.as_millis())
+}
+
+/// Appends `13 PUT key value` or `14 DELETE key`. A previous value comes first, as `13 WAS key value`.
+pub fn write_change(Change { revision, key, current, previous }: &Change, out: &mut BytesMut) {
+    let mut line = |verb: &str, found: &Option<Found>| {
+        write!(out, "{revision} {verb} ").expect("the buffer grows");
+        write_key(key, out);
+        if let Some(found) = found {
+            out.put_u8(b' ');
+            write_value(&found.value, out);
+        }
+        out.put_u8(b'\n');
+    };
+    if previous.is_some() {
+        line("WAS", previous);
+    }
+    line(if current.is_some() { "PUT" } else { "DELETE" }, current);
 }
 
 /// Appends one line for each key, or the count.
@@ -317,6 +343,9 @@ mod tests {
                 Ok(Outcome::Scanned { page, .. }) if page.content != ScanContent::Count => page.pairs.len(),
                 Ok(Outcome::Transaction(result)) if result.is_committed() => result.results.len(),
                 Ok(Outcome::Status(_)) => 18,
+                Ok(Outcome::Changes { page, .. }) => {
+                    page.changes.iter().map(|change| 1 + change.previous.iter().len()).sum()
+                }
                 Ok(Outcome::Latency(latency)) => 2 + 2 * latency.stages.len(),
                 _ => 1,
             };

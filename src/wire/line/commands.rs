@@ -9,12 +9,12 @@ use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};
 use super::foreign::{Instead, instead_of};
 use super::front::Front;
+use super::leases::parse_lease;
 use super::quote::{bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
-use super::ranges::{parse_extent, parse_listing};
+use super::ranges::{parse_extent, parse_listing, parse_watch};
 use super::visible::Purpose;
 use super::words::{parsed, shown, take_verb};
-use crate::api::{Action, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, WriteId};
-use crate::base::Operation;
+use crate::api::{Action, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId};
 
 /// The answer to HELP.
 pub const HELP: &str = "\
@@ -31,7 +31,14 @@ PREFIX DELETE prefix, RANGE DELETE first end
 TXN                 begins a transaction: conditions (IF VALUE \"old\" key), operations, ELSE, other operations, and
                     COMMIT or ABORT. Only the last line is answered: committed or unmet, the results, then END
 SESSION             answers an id for writes that are safe to send again
+LEASE GRANT 30s     answers the id of a lease. LEASE KEEP id renews it; LEASE END id ends it and deletes its keys
+EXPIRY key, LEASE SHOW id
+                    answers the time that is left, or (nil)
+WATCH [prefix] [FROM revision]
+                    answers a line for each change, until the next command. Also KEY WATCH key, RANGE WATCH first end
 Words in front of a command, which can be combined:
+TTL 30s, LEASE id   before PUT: the key is deleted after this time, or with this lease
+PREVIOUS            before WATCH: a line with WAS and the old value comes before each change
 IF ABSENT, IF EXISTS, IF VALUE \"old\", IF REVISION n, IF VERSION n, IF CREATED n
                     before PUT, DELETE or ADD: answers (unmet) unless the key is in this state
 @id:number          before a write or TXN: applies it once, however often it is sent
@@ -69,6 +76,7 @@ pub enum LineCommand {
         scan: PagedScan,
         read_by: ReadBy,
     },
+    Watch(Watch),
     /// `TXN`. It gets no answer.
     Begin {
         id: Option<WriteId>,
@@ -127,7 +135,9 @@ pub fn parse_line(line: &[u8]) -> Result<LineCommand, Error> {
 /// Takes from `front` the words that apply to the command.
 fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
     match verb.to_ascii_uppercase().as_slice() {
-        b"PUT" => put_or_delete(parse_put(rest)?, front),
+        b"PUT" => {
+            parse_put(rest).and_then(|(key, value)| act(Action::put_for(key, value, front.lifetime.take()), front))
+        }
         b"GET" => parse_get("GET", LineForm::Plain, rest, front),
         b"STAT" => parse_get("STAT", LineForm::Stat, rest, front),
         b"DELETE" => parse_delete(rest, front),
@@ -135,6 +145,9 @@ fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineComm
         b"LIST" => parse_listing(ScanContent::Keys, rest, front),
         b"SCAN" => parse_listing(ScanContent::Pairs, rest, front),
         b"COUNT" => parse_listing(ScanContent::Count, rest, front),
+        b"WATCH" => parse_watch(rest, front).map(LineCommand::Watch),
+        b"LEASE" => write(parse_lease(rest)?, front),
+        b"EXPIRY" => checked(Request::KeyTimeLeft(only_key("EXPIRY", rest)?), ReadBy::Leader, LineForm::Plain),
         b"TXN" => alone("TXN", rest, LineCommand::Begin { id: front.take_id() }),
         b"ELSE" | b"COMMIT" | b"ABORT" => {
             Err(bad_arguments(format!("{} belongs to a transaction, and none is open; begin with TXN", shown(verb))))
@@ -196,13 +209,14 @@ fn parse_status(mut rest: &[u8]) -> Result<LineCommand, Error> {
     }
 }
 
-fn parse_put(mut rest: &[u8]) -> Result<Operation, Error> {
+/// Returns the key and the value.
+fn parse_put(mut rest: &[u8]) -> Result<(Bytes, Bytes), Error> {
     let Some(key) = take_word(&mut rest)? else {
         return Err(bad_arguments("PUT requires a key and a value: PUT key value"));
     };
     // One space ends the key. Further spaces belong to the value.
     match rest.split_first() {
-        Some((_, value)) if !value.is_empty() => Ok(Operation::Put { key: key.bytes, value: read_value(value)? }),
+        Some((_, value)) if !value.is_empty() => Ok((key.bytes, read_value(value)?)),
         // The message shows the key, because a no-break space in it may have been meant to end it.
         _ => {
             let key = shown(&key.bytes);
@@ -249,16 +263,13 @@ fn parse_get(verb: &str, form: LineForm, rest: &[u8], front: &mut Front) -> Resu
 fn parse_delete(rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
     match front.extent.take() {
         Some(extent) => write(Action::DeleteRange(parse_extent(extent, rest)?).into_request(Vec::new()), front),
-        None => put_or_delete(Operation::Delete { key: only_key("DELETE", rest)? }, front),
+        None => act(Action::Delete { key: only_key("DELETE", rest)? }, front),
     }
 }
 
 /// With conditions, the write is a transaction.
-fn put_or_delete(operation: Operation, front: &mut Front) -> Result<LineCommand, Error> {
-    match front.expected.is_empty() {
-        true => write(Request::Write(operation), front),
-        false => write(Action::from(operation).into_request(take(&mut front.expected)), front),
-    }
+fn act(action: Action, front: &mut Front) -> Result<LineCommand, Error> {
+    write(action.into_request(take(&mut front.expected)), front)
 }
 
 fn write(request: Request, front: &mut Front) -> Result<LineCommand, Error> {

@@ -4,8 +4,11 @@ use bytes::BytesMut;
 
 use super::quote::{Quotes, key_text, write_value};
 use super::ranges::verb_of;
-use crate::api::{Action, Comparison, Condition, Expected, Found, KeyRange, Order, Transaction, Unmet};
+use crate::api::{
+    Action, Comparison, Condition, Expected, Found, KeyRange, LeaseCommand, Lifetime, Order, Transaction, Unmet,
+};
 use crate::base::limits::UNMET_VALUE_BYTES_MAX;
+use crate::base::time_text;
 
 /// The sentence for a condition that did not hold. It names the state of the key.
 pub fn describe_unmet(transaction: &Transaction, unmet: &Unmet) -> String {
@@ -28,6 +31,14 @@ pub fn describe_transaction(transaction: &Transaction) -> impl Iterator<Item = S
     let conditions = conditions.iter().map(|condition| condition_text(condition, usize::MAX));
     let between = (!otherwise.is_empty()).then(|| "ELSE".to_string());
     conditions.chain(then.iter().map(action_text)).chain(between).chain(otherwise.iter().map(action_text))
+}
+
+pub fn describe_lease(command: LeaseCommand) -> String {
+    match command {
+        LeaseCommand::Grant { ttl } => format!("LEASE GRANT {}", time_text(ttl)),
+        LeaseCommand::Keep(id) => format!("LEASE KEEP {id}"),
+        LeaseCommand::End(id) => format!("LEASE END {id}"),
+    }
 }
 
 /// The beginning of a value of `bytes` bytes.
@@ -63,6 +74,13 @@ fn action_text(action: &Action) -> String {
             let mut text = BytesMut::new();
             write_value(value, &mut text);
             format!("PUT {} {}", word(key), String::from_utf8_lossy(&text))
+        }
+        Action::PutExpiring { key, value, lifetime } => {
+            let put = action_text(&Action::Put { key: key.clone(), value: value.clone() });
+            match lifetime {
+                Lifetime::Ttl(ttl) => format!("TTL {} {put}", time_text(*ttl)),
+                Lifetime::Lease(id) => format!("LEASE {id} {put}"),
+            }
         }
         Action::Delete { key } => format!("DELETE {}", word(key)),
         Action::Add { key, amount } => format!("ADD {} {amount}", word(key)),

@@ -11,8 +11,8 @@ pub enum Instead {
 
 use Instead::{Nothing, Use};
 
-const FOREIGN: [(&[&str], Instead); 21] = [
-    (&["SET", "STORE", "WRITE", "INSERT", "UPDATE", "MSET", "SETEX", "GETSET"], Use("PUT key value")),
+const FOREIGN: [(&[&str], Instead); 24] = [
+    (&["SET", "STORE", "WRITE", "INSERT", "UPDATE", "MSET", "GETSET"], Use("PUT key value")),
     (&["READ", "FETCH", "MGET", "SHOW", "CAT"], Use("GET key")),
     (&["EXISTS", "HAS"], Use("GET key, which answers (nil) if there is none")),
     (&["DEL", "REMOVE", "RM", "UNLINK", "ERASE", "UNSET"], Use("DELETE key")),
@@ -25,14 +25,17 @@ const FOREIGN: [(&[&str], Instead); 21] = [
     (&["RAFTKV"], Nothing("leave raftkv out: a line begins with the command itself")),
     (&["AUTH", "LOGIN", "ACL", "USER"], Nothing("there are no users and passwords yet")),
     (&["SELECT", "USE", "CREATE"], Nothing("there is one set of keys; give the keys of each program their own prefix")),
-    (&["EXPIRE", "TTL", "PERSIST", "LEASE"], Nothing("keys don't expire yet")),
+    (&["EXPIRE", "PEXPIRE", "SETEX", "PSETEX"], Use("TTL 30s PUT key value")),
+    (&["PTTL"], Use("EXPIRY key")),
+    (&["PERSIST", "PUBLISH"], Use("PUT key value")),
+    (&["LOCK", "ELECT"], Nothing("run raftkv lock in a shell")),
     (&["MULTI", "EXEC", "BEGIN"], Use("TXN, then the operations, then COMMIT; without TXN, each line runs alone")),
     (&["ROLLBACK", "DISCARD"], Use("ABORT")),
     (&["SETNX"], Use("PUT with a condition: IF ABSENT PUT key value")),
     (&["CAS"], Use("PUT with a condition: IF VALUE \"old\" PUT key new")),
     (&["INCR", "DECR", "INCRBY", "DECRBY"], Use("ADD key number")),
     (&["APPEND"], Nothing("a value is only replaced as a whole, by PUT")),
-    (&["WATCH", "SUBSCRIBE", "PUBLISH", "MONITOR"], Nothing("changes can't be watched yet")),
+    (&["SUBSCRIBE", "PSUBSCRIBE", "MONITOR"], Use("WATCH prefix")),
 ];
 
 pub fn instead_of(command: &[u8]) -> Option<Instead> {

@@ -5,9 +5,10 @@
 
 use std::mem::{replace, take};
 
+use super::leases::{begins_with_id, take_lease_id, take_time};
 use super::quote::{bad_arguments, take_word};
 use super::words::{parsed, shown, take_verb};
-use crate::api::{self, Comparison, Error, Expected, ReadBy, WriteId};
+use crate::api::{self, Comparison, Error, Expected, Lifetime, ReadBy, WriteId};
 use crate::base::Revision;
 
 #[derive(Debug, Default)]
@@ -18,13 +19,16 @@ pub struct Front {
     /// One for each `IF`.
     pub expected: Vec<Expected>,
     pub extent: Option<Extent>,
+    pub lifetime: Option<Lifetime>,
+    pub with_previous: bool,
     id: Option<WriteId>,
     confirmed: Option<u64>,
 }
 
-/// How a `DELETE` names many keys.
+/// How a `DELETE` or a `WATCH` names its keys.
 #[derive(Clone, Copy, Debug)]
 pub enum Extent {
+    Key,
     Prefix,
     Range,
 }
@@ -43,6 +47,15 @@ impl Front {
                 _ if is("CONFIRM") => front.confirmed.replace(take_number("CONFIRM", &mut after)?).is_some(),
                 _ if is("PREFIX") => front.extent.replace(Extent::Prefix).is_some(),
                 _ if is("RANGE") => front.extent.replace(Extent::Range).is_some(),
+                _ if is("KEY") => front.extent.replace(Extent::Key).is_some(),
+                _ if is("PREVIOUS") => replace(&mut front.with_previous, true),
+                _ if (is("TTL") || is("LEASE")) && front.lifetime.is_some() => {
+                    return Err(bad_arguments("a key has either one TTL or one LEASE"));
+                }
+                _ if is("TTL") => front.lifetime.replace(Lifetime::Ttl(take_time("TTL", &mut after)?)).is_some(),
+                _ if is("LEASE") && begins_with_id(after) => {
+                    front.lifetime.replace(Lifetime::Lease(take_lease_id(&mut after)?)).is_some()
+                }
                 _ if is("IF") => {
                     front.expected.push(take_expected(&mut after)?);
                     api::check_size(front.expected.len(), 0)?;
@@ -60,7 +73,8 @@ impl Front {
 
     /// Whether [`Front::take`] takes `word`, with or without an error.
     pub fn has_word(mut word: &[u8]) -> bool {
-        Front::take(&mut word).is_err() || word.is_empty()
+        // "key" is too common as the name of a key.
+        !word.eq_ignore_ascii_case(b"KEY") && (Front::take(&mut word).is_err() || word.is_empty())
     }
 
     pub fn take_read_by(&mut self) -> ReadBy {
@@ -81,8 +95,13 @@ impl Front {
                 !self.expected.is_empty(),
                 "IF stands before a PUT, DELETE or ADD of one key, or on its own line after TXN",
             ),
-            (self.extent.is_some(), "PREFIX and RANGE stand before DELETE; SCAN reads a range"),
-            (self.id.is_some(), "@id:number stands before PUT, DELETE, ADD or TXN; a read is always safe to repeat"),
+            (self.extent.is_some(), "KEY, PREFIX and RANGE stand before DELETE or WATCH; SCAN reads a range"),
+            (self.lifetime.is_some(), "TTL and LEASE id stand before PUT: TTL 30s PUT key value"),
+            (self.with_previous, "PREVIOUS stands before WATCH"),
+            (
+                self.id.is_some(),
+                "@id:number stands before PUT, DELETE, ADD, LEASE or TXN; a read is always safe to repeat",
+            ),
             (self.confirmed.is_some(), "CONFIRM goes with a write of a session: @id:7 CONFIRM 6 PUT key value"),
         ];
         left.iter().find(|(is_left, _)| *is_left).map_or(Ok(()), |(_, message)| Err(bad_arguments(*message)))

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `commands.rs` | reads a line as a command, and writes the line of a `PUT` |
 //! | `front.rs`, `ranges.rs`, `words.rs` | the words before a verb; the arguments for many keys; single words |
+//! | `leases.rs` | times to live, and the commands of leases |
 //! | `reader.rs` | collects the lines of a transaction |
 //! | `answers.rs` | writes an answer |
 //! | `describe.rs` | conditions and transactions as text for people |
@@ -22,6 +23,7 @@ mod describe;
 mod encoding;
 mod foreign;
 mod front;
+mod leases;
 mod quote;
 mod ranges;
 mod reader;
@@ -30,12 +32,12 @@ mod unicode;
 mod visible;
 mod words;
 
-pub use answers::{LineForm, write_reply, write_reply_as};
+pub use answers::{LineForm, write_change, write_reply, write_reply_as};
 pub use commands::{HELP, LineCommand, looks_like_http, parse_line, write_put};
-pub use describe::{describe_transaction, describe_unmet};
+pub use describe::{describe_lease, describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
 pub use foreign::{Instead, instead_of};
 pub use quote::{Quotes, Word, key_text, sentence, take_word, write_key, write_value};
-pub use ranges::{Selection, prefix_to_delete, range_to_delete};
+pub use ranges::{Selection, prefix_to_delete, range_between};
 pub use reader::LineReader;
 pub use visible::{Purpose, characters};

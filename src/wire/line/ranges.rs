@@ -1,4 +1,4 @@
-//! The arguments of commands on many keys: `LIST`, `SCAN`, `COUNT`, and the delete of a prefix or range. Pure.
+//! The arguments of commands on many keys: `LIST`, `SCAN`, `COUNT`, `WATCH`, and the delete of a prefix or range. Pure.
 
 use std::mem::take;
 
@@ -8,7 +8,8 @@ use super::commands::LineCommand;
 use super::front::{Extent, Front};
 use super::quote::{Word, bad_arguments, take_word};
 use super::words::{parsed, shown};
-use crate::api::{self, Error, KeyRange, Order, PagedScan, Scan, ScanContent};
+use crate::api::{self, Error, KeyRange, Order, PagedScan, Scan, ScanContent, Watch};
+use crate::base::Revision;
 
 /// A prefix, and four keywords with an argument each.
 const WORDS_MAX: usize = 9;
@@ -35,8 +36,12 @@ impl Selection {
     }
 
     /// Whether `Request::List` can express the selection. Nodes of all versions know that request.
-    pub fn is_plain(&self) -> bool {
-        self.from.is_none() && self.before.is_none() && self.order == Order::Ascending
+    pub fn is_plain(&self, content: ScanContent, revision: Option<Revision>) -> bool {
+        content == ScanContent::Keys
+            && revision.is_none()
+            && self.from.is_none()
+            && self.before.is_none()
+            && self.order == Order::Ascending
     }
 }
 
@@ -44,7 +49,7 @@ pub(super) fn parse_listing(content: ScanContent, rest: &[u8], front: &mut Front
     let (revision, read_by) = (front.at.take(), front.take_read_by());
     let order = if take(&mut front.is_reverse) { Order::Descending } else { Order::Ascending };
     let selection = Selection { order, ..parse_selection(verb_of(content), rest)? };
-    if content == ScanContent::Keys && revision.is_none() && selection.is_plain() {
+    if selection.is_plain(content, revision) {
         let Selection { prefix, after, limit, .. } = selection;
         return Ok(LineCommand::ListAll { prefix, after, limit, read_by });
     }
@@ -60,8 +65,7 @@ pub(super) fn verb_of(content: ScanContent) -> &'static str {
 }
 
 fn parse_selection(verb: &str, mut rest: &[u8]) -> Result<Selection, Error> {
-    let words = std::iter::from_fn(|| take_word(&mut rest).transpose()).take(WORDS_MAX + 1);
-    let mut words = words.collect::<Result<Vec<Word>, Error>>()?.into_iter().peekable();
+    let mut words = take_words(&mut rest)?.into_iter().peekable();
     // Keywords come in pairs with their arguments. So `LIST from` lists the keys that start with "from".
     let is_paired = words.len().is_multiple_of(2);
     let is_keyword =
@@ -103,10 +107,45 @@ fn parse_limit(word: &[u8]) -> Result<usize, Error> {
 pub(super) fn parse_extent(extent: Extent, mut rest: &[u8]) -> Result<KeyRange, Error> {
     match (extent, take_word(&mut rest)?, take_word(&mut rest)?, take_word(&mut rest)?) {
         (Extent::Prefix, Some(prefix), None, _) => prefix_to_delete(&prefix.bytes),
-        (Extent::Range, Some(first), Some(end), None) => range_to_delete(&first.bytes, &end.bytes),
+        (Extent::Range, Some(first), Some(end), None) => range_between(&first.bytes, &end.bytes),
+        (Extent::Key, ..) => Err(bad_arguments("DELETE alone deletes one key; leave KEY out")),
         (Extent::Prefix, ..) => Err(bad_arguments("PREFIX DELETE takes one prefix; write spaces in double quotes")),
         (Extent::Range, ..) => Err(bad_arguments("RANGE DELETE takes the first key, and the key before which it ends")),
     }
+}
+
+/// Reads the arguments of `WATCH`. Every node answers a watch itself, so `ANY` changes nothing.
+pub(super) fn parse_watch(mut rest: &[u8], front: &mut Front) -> Result<Watch, Error> {
+    const FORMS: &str = "write WATCH [prefix] [FROM 12], KEY WATCH key [FROM 12] or RANGE WATCH first end [FROM 12]";
+    front.take_read_by();
+    let words = take_words(&mut rest)?;
+    let (keys, from) = words.split_at(words.iter().position(|word| word.is("FROM")).unwrap_or(words.len()));
+    let from = match from {
+        [] => None,
+        [_, revision] => Some(parse_revision(&revision.bytes)?),
+        _ => {
+            return Err(bad_arguments(format!("FROM and one revision end the line; {FORMS}; a key FROM needs quotes")));
+        }
+    };
+    keys.iter().try_for_each(|key| api::check_length("key or prefix", &key.bytes))?;
+    let range = match (front.extent.take().unwrap_or(Extent::Prefix), keys) {
+        (Extent::Prefix, []) => KeyRange::default(),
+        (Extent::Prefix, [prefix]) => KeyRange::prefix(&prefix.bytes),
+        (Extent::Key, [key]) => api::check_key(&key.bytes).map(|()| KeyRange::key(&key.bytes))?,
+        (Extent::Range, [first, end]) => range_between(&first.bytes, &end.bytes)?,
+        _ => return Err(bad_arguments(format!("WATCH has the wrong number of words; {FORMS}"))),
+    };
+    Ok(Watch { range, from, with_previous: take(&mut front.with_previous) })
+}
+
+fn parse_revision(word: &[u8]) -> Result<Revision, Error> {
+    let wrong = || bad_arguments(format!("FROM needs a revision, which is a whole number, not {}", shown(word)));
+    parsed(word).map(Revision).ok_or_else(wrong)
+}
+
+/// Takes one word more than any command has, so that the caller notices the excess.
+fn take_words(rest: &mut &[u8]) -> Result<Vec<Word>, Error> {
+    std::iter::from_fn(|| take_word(rest).transpose()).take(WORDS_MAX + 1).collect()
 }
 
 /// Refuses the empty prefix, which usually comes from an unset variable in a script.
@@ -117,8 +156,8 @@ pub fn prefix_to_delete(prefix: &[u8]) -> Result<KeyRange, Error> {
     Ok(KeyRange::prefix(prefix))
 }
 
-/// Refuses swapped bounds, which would silently delete nothing.
-pub fn range_to_delete(first: &[u8], end: &[u8]) -> Result<KeyRange, Error> {
+/// Refuses swapped bounds, which would silently select nothing.
+pub fn range_between(first: &[u8], end: &[u8]) -> Result<KeyRange, Error> {
     if end < first {
         let (first, end) = (shown(first), shown(end));
         return Err(bad_arguments(format!(

@@ -118,11 +118,11 @@ impl LineReader {
 
 /// Whether a faulty line is a `TXN` with wrong words around it. The lines after it must not run without their conditions.
 fn means_to_begin(line: &[u8]) -> bool {
-    const WITH_KEYS: [&str; 8] = ["PUT", "GET", "STAT", "DELETE", "ADD", "LIST", "SCAN", "COUNT"];
+    const WITH_KEYS: [&str; 9] = ["PUT", "GET", "STAT", "DELETE", "ADD", "LIST", "SCAN", "COUNT", "WATCH"];
     let is = |word: &[u8], verb: &str| word.eq_ignore_ascii_case(verb.as_bytes());
     let words = line.split(|byte| byte.is_ascii_whitespace() || !byte.is_ascii() || b":;{(".contains(byte));
     let mut words = words.filter(|word| !word.is_empty()).peekable();
-    let may_begin = words.peek().is_some_and(|first| is(first, "TXN") || Front::has_word(first));
+    let may_begin = words.peek().is_some_and(|first| is(first, "TXN") || is(first, "LEASE") || Front::has_word(first));
     may_begin
         && words
             .take_while(|word| !WITH_KEYS.iter().any(|verb| is(word, verb)))

@@ -13,8 +13,8 @@ use super::{convert, fast, legacy};
 use crate::api::{Error, ErrorCode, IfNotLeading, Leader, Reply, Request};
 use crate::base::NodeId;
 use crate::base::limits::{
-    FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX, RESULT_KEYS_MAX, SCAN_VISITS_MAX, STATUS_PEERS_MAX,
-    TRANSACTION_KEYS_MAX, WRITES_MAX,
+    CHANGE_PAGE_CHANGES_MAX, FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX, RESULT_KEYS_MAX, SCAN_VISITS_MAX,
+    STATUS_PEERS_MAX, TRANSACTION_KEYS_MAX, WRITES_MAX,
 };
 
 // Field numbers that the decoders look for before prost decodes.
@@ -181,6 +181,7 @@ pub(super) fn check_response_counts(frame: &[u8], parents: &[u32]) -> Result<(),
         Bound { path: &[30, 1], elements: "facts", max: REPORT_LINES_MAX },
         Bound { path: &[30, 2], elements: "lines of a log", max: REPORT_LINES_MAX },
         Bound { path: &[32, 2], elements: "pairs", max: SCAN_VISITS_MAX },
+        Bound { path: &[37, 1], elements: "changes", max: CHANGE_PAGE_CHANGES_MAX },
         Bound { path: &[33, 2], elements: "results", max: TRANSACTION_KEYS_MAX },
         Bound { path: &[33, 2, 6, 2], elements: "pairs", max: TRANSACTION_KEYS_MAX },
     ];
@@ -318,8 +319,8 @@ mod tests {
             decode_request(request_frame(1, &put(long(KEY_BYTES_MAX), long(VALUE_BYTES_MAX)), IfNotLeading::Forward))
                 .is_ok()
         );
-        // The unknown operation 40, then a frame with both `GET k` and a typed put.
-        let frame = Bytes::from_static(b"\x08\x04\x72\x03\xc2\x02\x00");
+        // The unknown operation 1000, then a frame with both `GET k` and a typed put.
+        let frame = Bytes::from_static(b"\x08\x04\x72\x03\xc2\x3e\x00");
         assert_eq!(code(frame), (Style::Typed, ErrorCode::BadFrame));
         let frame = Bytes::from_static(b"\x08\x04\x72\x0d\x0a\x05GET k\x82\x01\x03\x0a\x01k");
         assert_eq!(code(frame), (Style::Typed, ErrorCode::BadArguments));

@@ -5,7 +5,6 @@ use bytes::Bytes;
 
 use super::frame::BadFrame;
 use super::generated as proto;
-use super::members;
 use super::reports::{
     latency_from_proto, latency_to_proto, report_from_proto, report_to_proto, status_from_proto, status_to_proto,
     storage_from_proto, storage_to_proto,
@@ -14,9 +13,10 @@ use super::transactions::{
     found_from_proto, found_to_proto, page_from_proto, page_to_proto, result_from_proto, result_to_proto,
     scan_from_proto, scan_to_proto, transaction_from_proto, transaction_to_proto,
 };
+use super::{leases, members, watches};
 use crate::api::{Error, ErrorCode, IfNotLeading, ImageChunk, Leader, Outcome, Reply, Request, WriteId, Written};
 use crate::base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, WRITES_MAX};
-use crate::base::{LogIndex, NodeId, Operation, Revision, SessionId};
+use crate::base::{LeaseId, LogIndex, NodeId, Operation, Revision, SessionId};
 
 /// Refuses numbers in the upper half of their range, so that later additions can't overflow.
 pub fn counter(what: &str, number: u64) -> Result<u64, BadFrame> {
@@ -62,6 +62,10 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
             revision: revision_number(revision),
             by,
         }),
+        Request::Lease(command) => Op::Lease(leases::command_to_proto(*command)),
+        Request::LeaseTimeLeft(id) => Op::LeaseTimeLeft(id.0),
+        Request::KeyTimeLeft(key) => Op::KeyTimeLeft(key.clone()),
+        Request::Changes(poll) => Op::Changes(watches::poll_to_proto(poll)),
         Request::Status => Op::Status(proto::AskStatus {}),
         Request::Scrub => Op::Scrub(proto::AskScrub {}),
         Request::Latency => Op::Latency(proto::AskLatency {}),
@@ -85,6 +89,7 @@ fn once_to_proto(WriteId { session, number, confirmed }: WriteId, write: &Reques
     let write = match request_to_proto(0, write, IfNotLeading::Forward).operation {
         Some(Op::Put(put)) => Some(Write::Put(put)),
         Some(Op::Delete(delete)) => Some(Write::Delete(delete)),
+        Some(Op::Lease(command)) => Some(Write::Lease(command)),
         Some(Op::Writes(writes)) => Some(Write::Writes(writes)),
         Some(Op::Transaction(transaction)) => Some(Write::Transaction(transaction)),
         _ => None,
@@ -98,6 +103,7 @@ fn once_from_proto(proto::Once { session, number, confirmed, write }: proto::Onc
     let write = request_from_proto(match write? {
         Write::Put(put) => Op::Put(put),
         Write::Delete(delete) => Op::Delete(delete),
+        Write::Lease(command) => Op::Lease(command),
         Write::Writes(writes) => Op::Writes(writes),
         Write::Transaction(transaction) => Op::Transaction(transaction),
     })?;
@@ -130,7 +136,7 @@ pub fn if_not_leading(request: &proto::ClientRequest) -> IfNotLeading {
         Some(
             Op::Get(proto::Get { by, .. }) | Op::List(proto::List { by, .. }) | Op::Scan(proto::AskScan { by, .. }),
         ) if by == proto::ReadBy::Any as i32 => IfNotLeading::Read,
-        Some(Op::Image(_)) => IfNotLeading::Read,
+        Some(Op::Image(_) | Op::Changes(_)) => IfNotLeading::Read,
         _ if request.no_forward => IfNotLeading::Refuse,
         _ => IfNotLeading::Forward,
     }
@@ -162,6 +168,10 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
             limit: usize::try_from(limit).unwrap_or(usize::MAX),
             revision: revision.map(Revision),
         },
+        Op::Lease(command) => Request::Lease(leases::command_from_proto(command)?),
+        Op::LeaseTimeLeft(id) => Request::LeaseTimeLeft(LeaseId(id)),
+        Op::KeyTimeLeft(key) => Request::KeyTimeLeft(key),
+        Op::Changes(poll) => Request::Changes(Box::new(watches::poll_from_proto(poll))),
         Op::Status(proto::AskStatus {}) => Request::Status,
         Op::Scrub(proto::AskScrub {}) => Request::Scrub,
         Op::Latency(proto::AskLatency {}) => Request::Latency,
@@ -220,6 +230,9 @@ fn revision_of(outcome: &Outcome) -> Revision {
         | Outcome::Keys { revision, .. }
         | Outcome::Scanned { revision, .. }
         | Outcome::Session { revision, .. }
+        | Outcome::Lease { revision, .. }
+        | Outcome::TimeLeft { revision, .. }
+        | Outcome::Changes { revision, .. }
         | Outcome::Snapshot { revision, .. } => *revision,
         Outcome::Transaction(result) => result.revision,
         Outcome::Status(status) => status.revision,
@@ -240,6 +253,9 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::Value { found, .. } => Out::Got(proto::GetDone { found: found.as_ref().map(found_to_proto) }),
         Outcome::Scanned { page, .. } => Out::Scanned(page_to_proto(page)),
         Outcome::Transaction(result) => Out::Transaction(result_to_proto(result)),
+        Outcome::Lease { result, .. } => Out::Lease(leases::result_to_proto(*result)),
+        Outcome::TimeLeft { left, .. } => Out::TimeLeft(leases::left_to_proto(*left)),
+        Outcome::Changes { page, .. } => Out::Changes(watches::page_to_proto(page)),
         Outcome::Session { id, .. } => Out::Session(id.0),
         Outcome::Keys { keys, more, .. } => Out::Listed(proto::ListDone { keys: keys.clone(), more: *more }),
         Outcome::Status(status) => Out::Status(Box::new(status_to_proto(status))),
@@ -319,6 +335,11 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Transaction(done) => {
             Outcome::Transaction(Box::new(result_from_proto(revision, done).ok_or_else(unknown_result)?))
         }
+        Out::Lease(done) => {
+            Outcome::Lease { revision, result: leases::result_from_proto(done).ok_or_else(unknown_result)? }
+        }
+        Out::TimeLeft(left) => Outcome::TimeLeft { revision, left: leases::left_from_proto(left) },
+        Out::Changes(page) => Outcome::Changes { revision, page: Box::new(watches::page_from_proto(page)) },
         Out::Session(id) => Outcome::Session { revision, id: SessionId(id) },
         Out::Listed(proto::ListDone { keys, more }) => Outcome::Keys { revision, keys, more },
         Out::Status(status) => Outcome::Status(Box::new(status_from_proto(*status)?)),

@@ -10,7 +10,7 @@ use prost::Message;
 use super::fields::{Bound, check_counts};
 use super::generated as proto;
 use super::generated::command::Kind;
-use super::{convert, fast, transactions};
+use super::{convert, fast, leases, transactions};
 use crate::api;
 use crate::base::limits::{
     COMMAND_OPERATIONS_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, ENVELOPE_VERSION_MAX, KEY_BYTES_MAX,
@@ -66,11 +66,12 @@ fn check_command(command: &Command, version: u32) -> Result<(), String> {
         }
         _ if !command.operations.is_empty() => Err("a command has operations that its kind does not take".to_string()),
         CommandKind::Transaction(transaction) => api::check_transaction(transaction).map_err(|error| error.message),
-        _ if command.session != 0 => Err("a command in a session is no write".to_string()),
-        CommandKind::OpenSession { after } if after.0 > SESSION_BASE_MAX => {
+        CommandKind::OpenSession { after } | CommandKind::Lease { after, .. } if after.0 > SESSION_BASE_MAX => {
             Err(format!("session ids after {after}, the limit is {SESSION_BASE_MAX}"))
         }
-        CommandKind::OpenSession { .. } | CommandKind::Trim { .. } => Ok(()),
+        CommandKind::Lease { command, .. } => api::check_lease(*command).map_err(|error| error.message),
+        _ if command.session != 0 => Err("a command in a session is no write".to_string()),
+        CommandKind::OpenSession { .. } | CommandKind::Trim { .. } | CommandKind::Expire => Ok(()),
     }
 }
 
@@ -101,10 +102,14 @@ fn command_to_proto(command: &Command) -> proto::Command {
         CommandKind::Plain => None,
         CommandKind::List => Some(Kind::List(true)),
         CommandKind::Transaction(transaction) => {
-            Some(Kind::Transaction(transactions::transaction_to_proto(transaction)))
+            Some(Kind::Transaction(Box::new(transactions::transaction_to_proto(transaction))))
         }
         CommandKind::OpenSession { after } => Some(Kind::OpenSession(after.0)),
         CommandKind::Trim { oldest } => Some(Kind::Trim(oldest.0)),
+        CommandKind::Lease { command, after } => {
+            Some(Kind::Lease(proto::LoggedLease { command: Some(leases::command_to_proto(*command)), after: after.0 }))
+        }
+        CommandKind::Expire => Some(Kind::Expire(proto::Expire {})),
     };
     let Command { group, session, sequence, confirmed, auth_revision, .. } = *command;
     let (principal, operations) =
@@ -117,10 +122,15 @@ fn command_from_proto(command: proto::Command) -> Result<Command, String> {
         None | Some(Kind::List(false)) => CommandKind::Plain,
         Some(Kind::List(true)) => CommandKind::List,
         Some(Kind::Transaction(transaction)) => {
-            CommandKind::Transaction(transactions::transaction_from_proto(transaction).ok_or_else(unknown)?.into())
+            CommandKind::Transaction(transactions::transaction_from_proto(*transaction).ok_or_else(unknown)?.into())
         }
         Some(Kind::OpenSession(after)) => CommandKind::OpenSession { after: SessionId(after) },
         Some(Kind::Trim(oldest)) => CommandKind::Trim { oldest: Revision(oldest) },
+        Some(Kind::Lease(proto::LoggedLease { command, after })) => {
+            let command = command.and_then(leases::command_from_proto).ok_or_else(unknown)?;
+            CommandKind::Lease { command, after: SessionId(after) }
+        }
+        Some(Kind::Expire(proto::Expire {})) => CommandKind::Expire,
     };
     Ok(Command {
         kind,
@@ -202,7 +212,7 @@ mod tests {
     fn what_is_not_known_is_an_error_and_never_skipped() {
         let mut later = envelope(vec![delete(1)]);
         later.version = ENVELOPE_VERSION_MAX + 1;
-        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains("version 3"));
+        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains("version 4"));
         assert!(decode_envelope(Bytes::new()).unwrap_err().contains("version 0"));
         // Version 1, with one command. Its only operation has the unknown number 3.
         let unknown = Bytes::from_static(b"\x08\x01\x1a\x04\x32\x02\x1a\x00");

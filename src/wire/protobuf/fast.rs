@@ -400,7 +400,10 @@ pub fn encode_envelope(envelope: &Envelope) -> Option<Bytes> {
     let is_frequent = |command: &Command| match &command.kind {
         CommandKind::Plain | CommandKind::List => true,
         CommandKind::Transaction(transaction) => transactions::is_frequent(transaction),
-        CommandKind::OpenSession { .. } | CommandKind::Trim { .. } => false,
+        CommandKind::OpenSession { .. }
+        | CommandKind::Trim { .. }
+        | CommandKind::Lease { .. }
+        | CommandKind::Expire => false,
     };
     if !envelope.commands.iter().all(is_frequent) {
         return None;

@@ -72,7 +72,7 @@ pub struct ClientRequest {
     pub no_forward: bool,
     #[prost(
         oneof = "client_request::Operation",
-        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36"
+        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40"
     )]
     pub operation: ::core::option::Option<client_request::Operation>,
 }
@@ -138,6 +138,18 @@ pub mod client_request {
         OpenSession(super::OpenSession),
         #[prost(message, tag = "36")]
         Once(super::Once),
+        /// The answer is a LeaseDone. Older nodes refuse this request and the next three in the same way.
+        #[prost(message, tag = "37")]
+        Lease(super::LeaseCommand),
+        /// The id of a lease. The answer is a TimeLeft.
+        #[prost(uint64, tag = "38")]
+        LeaseTimeLeft(u64),
+        /// A key. The answer is a TimeLeft.
+        #[prost(bytes, tag = "39")]
+        KeyTimeLeft(::prost::bytes::Bytes),
+        /// The answer is a ChangePage.
+        #[prost(message, tag = "40")]
+        Changes(super::WatchPoll),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -302,7 +314,7 @@ pub mod condition {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Action {
-    #[prost(oneof = "action::Action", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "action::Action", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub action: ::core::option::Option<action::Action>,
 }
 /// Nested message and enum types in `Action`.
@@ -322,7 +334,69 @@ pub mod action {
         Get(::prost::bytes::Bytes),
         #[prost(message, tag = "6")]
         Scan(super::Scan),
+        #[prost(message, tag = "7")]
+        PutExpiring(super::PutExpiring),
     }
+}
+/// A put whose key the cluster deletes later. A later Put makes the key permanent; an Add does not.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutExpiring {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(oneof = "put_expiring::Lifetime", tags = "3, 4")]
+    pub lifetime: ::core::option::Option<put_expiring::Lifetime>,
+}
+/// Nested message and enum types in `PutExpiring`.
+pub mod put_expiring {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Lifetime {
+        /// 100 ms to 3,650 days.
+        #[prost(uint64, tag = "3")]
+        TtlMs(u64),
+        /// If this lease has ended, the whole transaction fails with the error lease_expired.
+        #[prost(uint64, tag = "4")]
+        Lease(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseCommand {
+    #[prost(oneof = "lease_command::Command", tags = "1, 2, 3")]
+    pub command: ::core::option::Option<lease_command::Command>,
+}
+/// Nested message and enum types in `LeaseCommand`.
+pub mod lease_command {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Command {
+        /// Begins a lease that ends this long after its last keep-alive.
+        #[prost(uint64, tag = "1")]
+        GrantTtlMs(u64),
+        /// A keep-alive for the lease with this id.
+        #[prost(uint64, tag = "2")]
+        Keep(u64),
+        /// Ends the lease with this id, and deletes its keys.
+        #[prost(uint64, tag = "3")]
+        End(u64),
+    }
+}
+/// One request of a watch. Any node answers it. The next poll repeats `next` and `next_key` of the answer in `from` and
+/// `from_key`. If the history no longer has the revision `from`, the answer is the error revision_compacted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchPoll {
+    #[prost(message, optional, tag = "1")]
+    pub range: ::core::option::Option<KeyRange>,
+    /// The first revision to deliver. Absent: the answer comes at once, is empty, and names the next revision.
+    #[prost(uint64, optional, tag = "2")]
+    pub from: ::core::option::Option<u64>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub from_key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub with_previous: bool,
+    /// How long the node may wait for a change; it waits 30 s at most. A further request on the connection ends the wait.
+    /// With 0, the poll is a linearizable read. Otherwise the node answers from its own state, which may lag.
+    #[prost(uint64, tag = "5")]
+    pub wait_ms: u64,
 }
 /// Adds to a decimal number. An absent key counts as 0.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -345,7 +419,7 @@ pub struct Once {
     /// The client will never again send a number up to this one. Less than `number`.
     #[prost(uint64, tag = "3")]
     pub confirmed: u64,
-    #[prost(oneof = "once::Write", tags = "4, 5, 6, 7")]
+    #[prost(oneof = "once::Write", tags = "4, 5, 6, 7, 8")]
     pub write: ::core::option::Option<once::Write>,
 }
 /// Nested message and enum types in `Once`.
@@ -360,6 +434,8 @@ pub mod once {
         Writes(super::Writes),
         #[prost(message, tag = "7")]
         Transaction(super::Transaction),
+        #[prost(message, tag = "8")]
+        Lease(super::LeaseCommand),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -504,7 +580,7 @@ pub struct ClientResponse {
     pub leader_address: ::prost::alloc::string::String,
     #[prost(
         oneof = "client_response::Outcome",
-        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
+        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37"
     )]
     pub outcome: ::core::option::Option<client_response::Outcome>,
 }
@@ -543,7 +619,66 @@ pub mod client_response {
         /// The id of the new session.
         #[prost(uint64, tag = "34")]
         Session(u64),
+        #[prost(message, tag = "35")]
+        Lease(super::LeaseDone),
+        #[prost(message, tag = "36")]
+        TimeLeft(super::TimeLeft),
+        #[prost(message, tag = "37")]
+        Changes(super::ChangePage),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseDone {
+    #[prost(oneof = "lease_done::Done", tags = "1, 2, 3")]
+    pub done: ::core::option::Option<lease_done::Done>,
+}
+/// Nested message and enum types in `LeaseDone`.
+pub mod lease_done {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Done {
+        /// The id of the new lease.
+        #[prost(uint64, tag = "1")]
+        Granted(u64),
+        #[prost(uint64, tag = "2")]
+        KeptTtlMs(u64),
+        /// The number of keys that the lease had.
+        #[prost(uint64, tag = "3")]
+        EndedKeys(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimeLeft {
+    /// Absent: the key is absent or permanent, or the lease has ended.
+    #[prost(uint64, optional, tag = "1")]
+    pub time_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub lease: ::core::option::Option<u64>,
+    /// The number of keys that end together.
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangePage {
+    /// In the order of their revisions, and within a revision in the order of their keys. There may be none.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<Change>,
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
+    /// Usually empty. Otherwise the revision `next` is too large for one page, and the next page continues it.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Change {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// Absent: the key was deleted, or has expired.
+    #[prost(message, optional, tag = "3")]
+    pub current: ::core::option::Option<Found>,
+    #[prost(message, optional, tag = "4")]
+    pub previous: ::core::option::Option<Found>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutDone {}
@@ -1305,7 +1440,7 @@ pub struct Command {
     #[prost(uint64, tag = "7")]
     pub confirmed: u64,
     /// Absent: the operations take effect at one revision.
-    #[prost(oneof = "command::Kind", tags = "8, 9, 10, 11")]
+    #[prost(oneof = "command::Kind", tags = "8, 9, 10, 11, 12, 13")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -1317,15 +1452,31 @@ pub mod command {
         #[prost(bool, tag = "8")]
         List(bool),
         #[prost(message, tag = "9")]
-        Transaction(super::Transaction),
+        Transaction(::prost::alloc::boxed::Box<super::Transaction>),
         /// Opens a session with an id greater than this number.
         #[prost(uint64, tag = "10")]
         OpenSession(u64),
         /// Drops the history before this revision.
         #[prost(uint64, tag = "11")]
         Trim(u64),
+        /// This kind, the next one and PutExpiring need version 3 of the envelope.
+        #[prost(message, tag = "12")]
+        Lease(super::LoggedLease),
+        #[prost(message, tag = "13")]
+        Expire(super::Expire),
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoggedLease {
+    #[prost(message, optional, tag = "1")]
+    pub command: ::core::option::Option<LeaseCommand>,
+    /// A granted lease gets an id greater than this number.
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+}
+/// Ends a bounded number of the keys and leases whose time is over.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Expire {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
     #[prost(oneof = "operation::Operation", tags = "1, 2")]

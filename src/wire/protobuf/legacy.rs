@@ -119,6 +119,9 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         | Outcome::Scanned { .. }
         | Outcome::Transaction(_)
         | Outcome::Session { .. }
+        | Outcome::Lease { .. }
+        | Outcome::TimeLeft { .. }
+        | Outcome::Changes { .. }
         | Outcome::Members(_) => NIL,
     })
 }

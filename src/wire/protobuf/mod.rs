@@ -33,8 +33,8 @@
 //! # How to add a field or a message
 //!
 //! 1. Add it to `proto/raftkv.proto`, and run `RAFTKV_REGENERATE=1 cargo test --test generated_code`.
-//! 2. Convert it in the file that the table names. For requests and answers, this is `convert.rs`, `transactions.rs` or
-//!    `reports.rs`.
+//! 2. Convert it in the file that the table names. For requests and answers, this is `convert.rs`, `transactions.rs`,
+//!    `leases.rs`, `watches.rs` or `reports.rs`.
 //! 3. Limit each repeated field before prost allocates memory for it. The functions that call `check_counts` hold these
 //!    limits, and `tests/decoder_memory.rs` tests them.
 //! 4. Add random values of it to `wire/testing.rs`. The tests of the codec and the fuzz targets use these values.
@@ -61,12 +61,14 @@ mod frame;
 mod generated;
 #[cfg(feature = "node")]
 mod hello;
+mod leases;
 mod legacy;
 mod members;
 #[cfg(feature = "node")]
 mod peer;
 mod reports;
 mod transactions;
+mod watches;
 
 pub use client::{ClientRequest, Style, encode_reply, encode_request, take_reply, take_request};
 pub use envelope::{decode_envelope, encode_envelope};

@@ -2,6 +2,7 @@
 //! entries use it. A function returns `None` for a message with a part that this version does not know.
 
 use super::generated as proto;
+use super::leases::{lifetime_from_proto, lifetime_to_proto};
 use crate::api::{
     Action, ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, Scan, ScanContent, ScanPage,
     Transaction, TransactionResult, Unmet,
@@ -59,6 +60,9 @@ fn action_to_proto(action: &Action) -> proto::Action {
         Action::Delete { key } => Proto::Delete(proto::Delete { key }),
         Action::Add { key, amount } => Proto::Add(proto::Add { key, amount }),
         Action::DeleteRange(KeyRange { start, end }) => Proto::DeleteRange(proto::KeyRange { start, end }),
+        Action::PutExpiring { key, value, lifetime } => {
+            Proto::PutExpiring(proto::PutExpiring { key, value, lifetime: Some(lifetime_to_proto(lifetime)) })
+        }
         Action::Get { key } => Proto::Get(key),
         Action::Scan(scan) => Proto::Scan(scan_to_proto(&scan)),
     };
@@ -72,6 +76,9 @@ fn action_from_proto(action: proto::Action) -> Option<Action> {
         Proto::Delete(proto::Delete { key }) => Action::Delete { key },
         Proto::Add(proto::Add { key, amount }) => Action::Add { key, amount },
         Proto::DeleteRange(proto::KeyRange { start, end }) => Action::DeleteRange(KeyRange { start, end }),
+        Proto::PutExpiring(proto::PutExpiring { key, value, lifetime }) => {
+            Action::PutExpiring { key, value, lifetime: lifetime_from_proto(lifetime?) }
+        }
         Proto::Get(key) => Action::Get { key },
         Proto::Scan(scan) => Action::Scan(scan_from_proto(scan)?),
     })

@@ -3,8 +3,9 @@
 use bytes::{Bytes, BytesMut};
 
 use super::listing::{PagedAnswer, Unlisted};
+use super::watching::WatchAnswer;
 use super::{Length, Next, Open, Protocol, Rest};
-use crate::api::{Error, ErrorCode, Reply};
+use crate::api::{Error, ErrorCode, IfNotLeading, Reply};
 use crate::base::CloseReason;
 use crate::base::limits::LINE_BYTES_MAX;
 use crate::guard::{Guard, holds};
@@ -18,7 +19,7 @@ pub struct Lines {
     is_first: bool,
     reader: LineReader,
     open: Open<OpenAnswer>,
-    /// Memory of the open listings.
+    /// Memory of the open listings and watches.
     listings_bytes: usize,
 }
 
@@ -27,6 +28,7 @@ enum OpenAnswer {
     /// It consists of one reply.
     Whole(LineForm),
     Paged(Box<PagedAnswer>),
+    Watch(Box<WatchAnswer>),
 }
 
 impl Lines {
@@ -44,7 +46,11 @@ impl Lines {
 
     /// `is_ended`: the line ends in LF. Otherwise the client may have died before it wrote the rest.
     fn on_line(&mut self, line: &[u8], is_ended: bool) -> Next {
-        match self.reader.read(line) {
+        let command = self.reader.read(line);
+        if !matches!(command, Ok(LineCommand::Empty)) {
+            self.end_watch();
+        }
+        match command {
             Ok(LineCommand::Request { request, .. }) if request.is_write() && !is_ended => {
                 let message = "the connection ended within this line, so the line may be incomplete; nothing was done: end \
                                each line with LF";
@@ -61,12 +67,25 @@ impl Lines {
             Ok(LineCommand::Scan { scan, read_by }) => {
                 self.begin(PagedAnswer { rest: Unlisted::Scan { scan, counted: 0 }, read_by })
             }
+            Ok(LineCommand::Watch(watch)) => {
+                let watch = Box::new(WatchAnswer::new(watch));
+                let request = watch.next_poll();
+                self.listings_bytes += watch.cursor.held_bytes();
+                self.open.push(OpenAnswer::Watch(watch));
+                Next::Request { request, if_not_leading: IfNotLeading::Read, length: Length::Parts }
+            }
             Ok(LineCommand::Aborted) => Next::Answer(Bytes::from_static(b"aborted\n")),
             Ok(LineCommand::Ping) => Next::Answer(Bytes::from_static(b"PONG\n")),
             Ok(LineCommand::Help) => Next::Answer(wire::HELP.into()),
             Ok(LineCommand::Quit) => self.finish(),
             Ok(LineCommand::Empty | LineCommand::Begin { .. }) => Next::Answer(Bytes::new()),
             Err(refused) => Next::Answer(error(refused)),
+        }
+    }
+
+    fn end_watch(&mut self) {
+        if let Some(OpenAnswer::Watch(watch)) = self.open.newest_mut() {
+            watch.is_ending = true;
         }
     }
 
@@ -88,6 +107,7 @@ impl Protocol for Lines {
         let length = found.unwrap_or(input.len());
         // A line may end in CR LF.
         if length > LINE_BYTES_MAX + 1 {
+            self.end_watch();
             return too_long(length);
         }
         if is_whole && input.is_empty() && self.reader.is_in_transaction() {
@@ -109,6 +129,7 @@ impl Protocol for Lines {
         let line = &line[..length];
         let line = wire::without_mark(line.strip_suffix(b"\r").unwrap_or(line));
         if line.len() > LINE_BYTES_MAX {
+            self.end_watch();
             return too_long(line.len());
         }
         // A web page can send an HTTP request to a port on loopback, and it chooses the lines after the first one.
@@ -122,6 +143,13 @@ impl Protocol for Lines {
         let mut rest = Rest::Nothing;
         match self.open.oldest() {
             OpenAnswer::Whole(form) => wire::write_reply_as(*form, reply, out),
+            OpenAnswer::Watch(watch) => {
+                self.listings_bytes -= watch.cursor.held_bytes();
+                if watch.write_page(reply, out) {
+                    self.listings_bytes += watch.cursor.held_bytes();
+                    rest = Rest::Part { request: watch.next_poll(), if_not_leading: IfNotLeading::Read };
+                }
+            }
             OpenAnswer::Paged(listing) => {
                 self.listings_bytes -= listing.held_bytes();
                 if listing.write_page(reply, out) {
@@ -147,6 +175,10 @@ impl Protocol for Lines {
     fn why_incomplete(&self, input: &[u8]) -> Option<BytesMut> {
         let refused = wire::check_returns(input).err().filter(|_| self.is_first)?;
         Some(BytesMut::from(&error(refused)[..]))
+    }
+
+    fn is_watching(&self) -> bool {
+        matches!(self.open.newest(), Some(OpenAnswer::Watch(watch)) if !watch.is_ending)
     }
 
     fn held_bytes(&self) -> usize {

@@ -20,13 +20,14 @@
 //! part, [`Protocol::answer`] returns the request for the next one. The session sends this request only after the
 //! client has taken most of the output. So a connection holds one part at a time.
 //!
-//! **No endless answers.** A watch would need more than this interface. Answers leave in the order of the requests, and
-//! writes wait for earlier reads. So after an answer without an end, the connection would answer nothing else.
+//! **Watches.** A watch on a line is an answer in parts without an end. Answers leave in the order of the requests, so
+//! the next command ends the watch.
 
 mod detection;
 mod frames;
 mod lines;
 mod listing;
+mod watching;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -84,6 +85,11 @@ pub trait Protocol: fmt::Debug + Send {
 
     /// Whether the unit at the front of `input` may be a peer's hello.
     fn may_be_hello(&self, _input: &[u8]) -> bool {
+        false
+    }
+
+    /// Whether the last open answer goes on for as long as the connection lasts.
+    fn is_watching(&self) -> bool {
         false
     }
 
@@ -149,6 +155,14 @@ impl<T> Open<T> {
 
     fn oldest(&mut self) -> &mut T {
         self.0.front_mut().expect("the session writes one answer for each request")
+    }
+
+    fn newest(&self) -> Option<&T> {
+        self.0.back()
+    }
+
+    fn newest_mut(&mut self) -> Option<&mut T> {
+        self.0.back_mut()
     }
 
     fn close_oldest(&mut self) {

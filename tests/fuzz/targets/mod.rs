@@ -44,11 +44,11 @@ pub use wire::{
 
 /// Runs `decode` on `bytes`, and checks that it holds no more memory than a multiple of their length.
 ///
-/// The most expensive element decides this multiple. It takes two bytes on the wire and up to 192 in memory. It
+/// The most expensive element decides this multiple. It takes two bytes on the wire and about a hundred in memory. It
 /// exists twice during its conversion, in a vector that doubles its capacity. Other limits bound the number of
 /// elements.
 fn within_memory<T>(bytes: &[u8], decode: impl FnOnce() -> T) -> T {
-    const EACH_BYTE: usize = 384;
+    const EACH_BYTE: usize = 256;
     const ANYWAY: usize = 16 * 1024;
     let (decoded, peak) = peak_bytes(decode);
     let most = ANYWAY + EACH_BYTE * bytes.len();

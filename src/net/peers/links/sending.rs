@@ -6,7 +6,7 @@
 
 use super::LinkState;
 use crate::api::{ErrorCode, Outcome, Reply, Request};
-use crate::base::limits::COUNTED_AT_ONCE_BYTES;
+use crate::base::limits::{COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, WRITE_LISTS_LEVEL};
 use crate::base::{CloseReason, NodeId, Term};
 use crate::net::event::{no_link_to_leader, reply_cost_bytes};
 use crate::net::event_loop::Net;
@@ -34,17 +34,18 @@ impl Net {
                 let queued = link.queue.bytes();
                 Some((ErrorCode::Busy, format!("{queued} bytes wait to be sent to node {to}, which leads; try again")))
             }
-            Some(link) if matches!(request, Request::Writes(_)) && !link.knows_lists() => {
+            Some(link) if matches!(request, Request::Writes(_)) && !link.has_level(WRITE_LISTS_LEVEL) => {
                 let message = format!("node {to}, which leads, does not know lists of writes; send them one by one");
                 Some((ErrorCode::BadFrame, message))
             }
-            Some(link) if request.is_about_members() && !link.knows_changes() => {
+            Some(link) if request.is_about_members() && !link.has_level(MEMBER_CHANGES_LEVEL) => {
                 let message =
                     format!("node {to}, which leads, runs an older version, which can't change members; update it");
                 Some((ErrorCode::BadFrame, message))
             }
-            Some(link) if request.needs_transactions() && !link.knows_transactions() => {
-                let message = format!("node {to}, which leads, knows no transactions, scans or sessions; upgrade it");
+            Some(link) if request.level() > 0 && !link.has_level(request.level()) => {
+                let message =
+                    format!("node {to}, which leads, runs a version without this kind of request; upgrade it");
                 Some((ErrorCode::UpgradeNeeded, message))
             }
             Some(_) => None,
@@ -63,9 +64,8 @@ impl Net {
     /// read much gets `outcome_unknown` in that case. The result of any other write is always sent.
     pub(in crate::net) fn on_forward_reply(&mut self, to: NodeId, id: u64, mut reply: Reply) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
-        let bytes = reply_cost_bytes(&reply);
         let refusal = match &reply.result {
-            Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. }) => {
+            Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. } | Outcome::Changes { .. }) => {
                 Some((ErrorCode::Busy, "try again, or ask the leader"))
             }
             Ok(Outcome::Transaction(result)) if result.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
@@ -74,7 +74,7 @@ impl Net {
             _ => None,
         };
         if let Some((code, way_out)) =
-            refusal.filter(|_| queued > 0 && queued + bytes > self.limits.link_queue_bytes_max / 2)
+            refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > self.limits.link_queue_bytes_max / 2)
         {
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
             reply = Reply::refused(code, message, reply.leader);

@@ -1,8 +1,8 @@
 //! Tests of single lines.
 
 use super::*;
-use crate::base::Random;
 use crate::base::limits::{KEY_BYTES_MAX, LINE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::base::{Operation, Random};
 use crate::wire::testing;
 
 fn put(key: &'static [u8], value: &'static [u8]) -> LineCommand {

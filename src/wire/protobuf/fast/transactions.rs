@@ -9,7 +9,7 @@ use crate::base::Revision;
 
 /// Whether this file can write the transaction.
 pub fn is_frequent(transaction: &Transaction) -> bool {
-    transaction.actions().all(|action| action.key().is_some())
+    transaction.actions().all(|action| action.key().is_some()) && !transaction.has_lifetimes()
 }
 
 /// Whether this file can write the result.
@@ -63,7 +63,9 @@ impl Message for Action {
             Action::Delete { key } => out.message(2, &KeyChange { key, value: &[], amount: 0 }),
             Action::Add { key, amount } => out.message(3, &KeyChange { key, value: &[], amount: *amount }),
             Action::Get { key } => out.present_bytes(5, key),
-            Action::DeleteRange(_) | Action::Scan(_) => unreachable!("prost writes ranges"),
+            Action::DeleteRange(_) | Action::Scan(_) | Action::PutExpiring { .. } => {
+                unreachable!("prost writes ranges and lifetimes")
+            }
         }
     }
 }

@@ -1,10 +1,13 @@
 //! Random values of every message, for the tests here and in `tests/fuzz`. The fuzz tests include this file by its
 //! path.
 
+mod data;
+
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+pub use self::data::*;
 use super::{Hello, HelloReply, Identity, PeerFrame};
 use crate::api::{
     Action, ActionResult, Comparison, Condition, Error, ErrorCode, Expected, Found, IfNotLeading, ImageChunk, KeyRange,
@@ -13,8 +16,8 @@ use crate::api::{
     Transaction, TransactionResult, Unmet, WriteId, Written,
 };
 use crate::base::{
-    ClusterId, Command, CommandKind, Entry, EntryKind, Envelope, InstanceId, LogIndex, NodeId, Operation, Random,
-    Revision, Role, SessionId, Space, Stage, Term,
+    ClusterId, Command, CommandKind, Entry, EntryKind, Envelope, InstanceId, LeaseId, LogIndex, NodeId, Operation,
+    Random, Revision, Role, SessionId, Space, Stage, Term,
 };
 use crate::raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
 
@@ -93,7 +96,11 @@ pub fn operation(random: &mut Random) -> Operation {
 }
 
 pub fn request(random: &mut Random) -> Request {
-    match random.below(21) {
+    match random.below(25) {
+        21 => Request::Lease(lease_command(random)),
+        22 => Request::LeaseTimeLeft(LeaseId(number(random))),
+        23 => Request::KeyTimeLeft(bytes(random, 1)),
+        24 => Request::Changes(Box::new(poll(random))),
         16 => Request::GetAt { key: bytes(random, 1), revision: revision(random) },
         17 => Request::Scan { scan: Box::new(scan(random)), revision: maybe(random, revision) },
         18 => transaction(random).into(),
@@ -125,7 +132,7 @@ pub fn request(random: &mut Random) -> Request {
 /// A value that is valid for `request`.
 pub fn if_not_leading(random: &mut Random, request: &Request) -> IfNotLeading {
     match random.below(3) {
-        _ if matches!(request, Request::Image { .. }) => IfNotLeading::Read,
+        _ if matches!(request, Request::Image { .. } | Request::Changes(_)) => IfNotLeading::Read,
         0 => IfNotLeading::Refuse,
         1 => IfNotLeading::Forward,
         _ => ReadBy::Any.if_not_leading(request),
@@ -149,7 +156,10 @@ pub fn reply(random: &mut Random) -> Reply {
 
 fn outcome(random: &mut Random) -> Outcome {
     let at = revision(random);
-    match random.below(15) {
+    match random.below(18) {
+        15 => Outcome::Lease { revision: at, result: lease_result(random) },
+        16 => Outcome::TimeLeft { revision: at, left: maybe(random, time_left) },
+        17 => Outcome::Changes { revision: at, page: Box::new(change_page(random)) },
         0 => Outcome::Put { revision: at },
         8 => Outcome::ImageChunk(Box::new(image_chunk(random))),
         9 => Outcome::Storage(Box::new(storage(random))),
@@ -431,6 +441,11 @@ fn command(random: &mut Random) -> Command {
         0 => return CommandKind::OpenSession { after: SessionId(random.next() >> 2) }.into(),
         1 => return CommandKind::Trim { oldest: revision(random) }.into(),
         2..5 => (CommandKind::Transaction(transaction(random).into()), Default::default()),
+        6 => (
+            CommandKind::Lease { command: lease_command(random), after: SessionId(random.next() >> 2) },
+            Default::default(),
+        ),
+        7 => return CommandKind::Expire.into(),
         5 => (CommandKind::List, operations),
         _ => (CommandKind::Plain, operations),
     };
@@ -440,76 +455,3 @@ fn command(random: &mut Random) -> Command {
 }
 
 // ---- transactions and scans --------------------------------------------------------------------------------
-
-fn range(random: &mut Random) -> KeyRange {
-    KeyRange { start: bytes(random, 0), end: maybe(random, |random| bytes(random, 0)) }
-}
-
-fn scan(random: &mut Random) -> Scan {
-    let scan = [Scan::pairs, Scan::keys, Scan::count][random.below(3) as usize](range(random)).limit(number(random));
-    if flag(random) { scan.descending() } else { scan }
-}
-
-pub fn transaction(random: &mut Random) -> Transaction {
-    let condition = |random: &mut Random| {
-        let how =
-            [Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater][random.below(4) as usize];
-        let expected = match random.below(6) {
-            0 => Expected::Exists,
-            1 => Expected::Absent,
-            2 => Expected::Value(how, bytes(random, 0)),
-            3 => Expected::Version(how, number(random)),
-            4 => Expected::Revision(how, revision(random)),
-            _ => Expected::Created(how, revision(random)),
-        };
-        Condition::new(bytes(random, 1), expected)
-    };
-    let action = |random: &mut Random| match random.below(8) {
-        0 => Action::add(bytes(random, 1), random.next().cast_signed() >> random.below(64)),
-        1 => Action::DeleteRange(range(random)),
-        2 => Action::get(bytes(random, 1)),
-        3 => Action::Scan(scan(random)),
-        _ => operation(random).into(),
-    };
-    let mut made = Transaction::new();
-    (made.conditions, made.then, made.otherwise) =
-        (several(random, condition), several(random, action), several(random, action));
-    made
-}
-
-fn once(random: &mut Random) -> Request {
-    let write = match random.below(3) {
-        0 => Request::Write(operation(random)),
-        1 => Request::Writes(vec![operation(random), operation(random)]),
-        _ => transaction(random).into(),
-    };
-    let (session, number) = (SessionId(number(random).max(1)), number(random).max(1));
-    Request::Once { id: WriteId { session, number, confirmed: random.below(number) }, write: Box::new(write) }
-}
-
-fn found(random: &mut Random) -> Found {
-    let (create_revision, mod_revision) = (revision(random), revision(random));
-    Found { value: bytes(random, 0).into(), create_revision, mod_revision, version: number(random) }
-}
-
-fn page(random: &mut Random) -> ScanPage {
-    let pairs = several(random, |random| (bytes(random, 1), found(random)));
-    let next = maybe(random, |random| bytes(random, 1));
-    ScanPage { content: scan(random).content, pairs, count: number(random), next }
-}
-
-fn transaction_result(random: &mut Random) -> TransactionResult {
-    let unmet = |random: &mut Random| {
-        let [condition, value_bytes] = [(); 2].map(|()| random.below(5000) as usize);
-        Unmet { condition, found: maybe(random, found), value_bytes }
-    };
-    let result = |random: &mut Random| match random.below(6) {
-        0 => ActionResult::Put,
-        1 => ActionResult::Deleted { existed: flag(random) },
-        2 => ActionResult::Number(random.next().cast_signed()),
-        3 => ActionResult::DeletedRange { count: number(random) },
-        4 => ActionResult::Value(maybe(random, found)),
-        _ => ActionResult::Scanned(page(random)),
-    };
-    TransactionResult { revision: revision(random), unmet: maybe(random, unmet), results: several(random, result) }
-}

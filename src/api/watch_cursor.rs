@@ -1,0 +1,50 @@
+//! A watch as a series of polls. The line protocol and the client share it.
+//!
+//! | last poll | its page | next poll |
+//! |---|---|---|
+//! | none | | a linearizable read |
+//! | waited | is empty, and reaches the node's revision | a linearizable read |
+//! | any | any other | waits |
+//!
+//! A node that has stopped applying the log would answer waiting polls with empty pages for ever. The read exposes it.
+
+use std::time::Duration;
+
+use super::{ChangePage, Request, Watch, WatchPoll};
+use crate::base::Revision;
+use crate::guard::{Guard, holds};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchCursor {
+    poll: WatchPoll,
+    /// Whether the next poll may wait.
+    pub waits: bool,
+}
+
+impl WatchCursor {
+    pub fn new(watch: Watch) -> WatchCursor {
+        WatchCursor { poll: WatchPoll { watch, ..WatchPoll::default() }, waits: false }
+    }
+
+    /// The next poll, which waits for `wait` at most.
+    pub fn request(&self, wait: Duration) -> Request {
+        let wait = if self.waits { wait } else { Duration::ZERO };
+        Request::Changes(Box::new(WatchPoll { wait, ..self.poll.clone() }))
+    }
+
+    /// Moves past `page`, which a node has read at `revision`.
+    pub fn advance(&mut self, revision: Revision, page: &ChangePage) {
+        self.waits = !self.waits || !page.changes.is_empty() || page.next <= revision;
+        self.poll.watch.from = Some(if holds(Guard::WatchResumesAfterLast) { page.next } else { page.next.prev() });
+        self.poll.from_key = page.next_key.clone();
+    }
+
+    /// The first revision that is not complete yet. `None`: a watch from now has not begun.
+    pub fn next_revision(&self) -> Option<Revision> {
+        self.poll.watch.from
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        size_of::<WatchCursor>() + self.poll.watch.range.bytes() + self.poll.from_key.len()
+    }
+}

@@ -1,0 +1,92 @@
+//! Watches, and the changes that they deliver.
+//!
+//! A watch is a series of *polls*. Each poll asks for the changes from a place in the history, and its answer names the next
+//! place. So only the watcher knows how far it has come, and any node can answer the next poll.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::limits::FOUND_OVERHEAD_BYTES;
+use super::{Found, KeyRange, Revision};
+
+/// Selects the changes that a watcher gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Watch {
+    pub range: KeyRange,
+    /// The first revision to deliver. `None`: the next revision, as the leader confirms it.
+    pub from: Option<Revision>,
+    /// Whether each change comes with [`Change::previous`].
+    pub with_previous: bool,
+}
+
+impl Watch {
+    pub fn key(key: impl AsRef<[u8]>) -> Watch {
+        Watch::range(KeyRange::key(key))
+    }
+
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Watch {
+        Watch::range(KeyRange::prefix(prefix))
+    }
+
+    pub fn range(range: KeyRange) -> Watch {
+        Watch { range, ..Watch::default() }
+    }
+
+    /// Begins with the changes of `revision`.
+    pub fn from_revision(self, revision: Revision) -> Watch {
+        Watch { from: Some(revision), ..self }
+    }
+
+    pub fn with_previous(self) -> Watch {
+        Watch { with_previous: true, ..self }
+    }
+}
+
+/// The change of one key by one revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub revision: Revision,
+    pub key: Bytes,
+    /// `None`: the key was deleted, or has expired.
+    pub current: Option<Found>,
+    /// `None`: the key was absent before, or the watch does not ask for previous values.
+    pub previous: Option<Found>,
+}
+
+impl Change {
+    /// The most bytes that the change takes in an answer.
+    pub(crate) fn cost_bytes(&self) -> usize {
+        let values: usize = self.current.iter().chain(&self.previous).map(Found::cost_bytes).sum();
+        self.key.len() + values + FOUND_OVERHEAD_BYTES
+    }
+}
+
+/// One request of a watch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WatchPoll {
+    pub watch: Watch,
+    /// Leaves out the lesser keys of the first revision: see [`ChangePage::next_key`].
+    pub from_key: Bytes,
+    /// How long the node may wait for a change. A further request on the connection ends the wait.
+    pub wait: Duration,
+}
+
+impl WatchPoll {
+    /// Whether the node answers from its own state, and waits for a change. Any other poll is a linearizable read.
+    pub fn waits(&self) -> bool {
+        self.watch.from.is_some() && !self.wait.is_zero()
+    }
+}
+
+/// The answer to a poll. It may be empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangePage {
+    /// In the order of their revisions, and within a revision in the order of their keys.
+    pub changes: Vec<Change>,
+    /// The next poll begins with this revision.
+    pub next: Revision,
+    /// Usually empty. Otherwise the revision `next` is too large for one page, and continues with this key.
+    pub next_key: Bytes,
+}

@@ -1,0 +1,155 @@
+//! `raftkv lock`: runs a command while this process holds a lock. `watchdog` ends the command in time.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, ExitCode, ExitStatus};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use clap::Args;
+use rustix::process::Signal;
+
+use super::common::{TransferArgs, time_within};
+use super::interrupt::Interrupt;
+use super::oneshot::failed;
+use super::output::{Format, complain};
+use super::watchdog::{Deadlines, Watchdog};
+use super::{Exit, user_command};
+use crate::base::limits::TTL_MAX;
+use crate::base::time_text;
+use crate::client::{Candidate, Lock, LockQueue};
+use crate::threads::clock;
+
+/// A shorter lease would not outlast an election.
+const LOCK_TTL_MIN: Duration = Duration::from_secs(1);
+/// The command gets SIGTERM this fraction of the time to live before SIGKILL, and SIGKILL half of that before the lease ends.
+const GRACES_PER_TTL: u32 = 10;
+const GRACE_MAX: Duration = Duration::from_secs(30);
+/// How often this process passes the lease's deadline and its own signals on.
+const RENEW_EVERY: Duration = Duration::from_millis(40);
+
+/// Waits for a lock, runs a command while it holds the lock, and releases it
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv lock migration -- ./migrate.sh
+  raftkv lock --wait 0s nightly -- make report      exits with status 6 if another process has the lock
+  raftkv lock disk -- sh -c 'echo $RAFTKV_FENCING'  each holder gets a higher number than all before it
+
+If the lock can't be kept, the command gets SIGTERM and then SIGKILL before another process can have the lock.
+Exit status: that of the command, 6 not acquired in time, 7 lock lost, 126 and 127 the command can't start.")]
+pub struct LockArgs {
+    #[command(flatten)]
+    server: TransferArgs,
+    /// If this process dies, the lock is free after this time. The command survives an outage of half of it
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(LOCK_TTL_MIN..=TTL_MAX))]
+    #[arg(allow_hyphen_values = true)]
+    ttl: Duration,
+    /// Give up if another process still has the lock after this time [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = time_within(Duration::ZERO..=TTL_MAX), allow_hyphen_values = true)]
+    wait: Option<Duration>,
+    /// The name of the lock: any bytes, at most 1 KiB
+    name: OsString,
+    /// A program and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+pub fn run(args: &LockArgs) -> ExitCode {
+    lock_and_run(args).map_or_else(ExitCode::from, user_command::exit_code)
+}
+
+fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
+    let interrupt = Interrupt::watch()?;
+    let mut watchdog = Watchdog::start().map_err(|error| broken(&error))?;
+    let lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
+    let status = run_command(args, &lock, &mut watchdog, &interrupt);
+    // No process of the command may outlive the lock.
+    let is_lost = watchdog.finish();
+    if is_lost {
+        let ttl = time_text(args.ttl);
+        complain(&format!(
+            "the lock is lost, and the command was ended: the lease of {ttl} got no keep-alive in time, or somebody has ended it; \
+             a longer --ttl survives longer outages"
+        ));
+    }
+    if let Err(error) = lock.unlock() {
+        complain(&format!("the lock becomes free only when its lease expires: {}", error.why()));
+    }
+    if is_lost { Err(Exit::LockLost) } else { status }
+}
+
+fn broken(error: &io::Error) -> Exit {
+    complain(&format!("the command can't be supervised: {error}"));
+    Exit::Refused
+}
+
+fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
+    let own = format!("process {} on {}", std::process::id(), rustix::system::uname().nodename().to_string_lossy());
+    let (wait, mut holder) = (args.wait.unwrap_or(Duration::MAX), None);
+    let mut on_held = |Candidate { value, lease, .. }: &Candidate| {
+        let name = if value.is_empty() { "a program".into() } else { String::from_utf8_lossy(value) };
+        let held = format!("{name} has the lock, with lease {lease}");
+        if holder.is_none() && !wait.is_zero() && io::stderr().is_terminal() {
+            complain(&format!("waiting: {held}"));
+        }
+        holder = Some(held);
+    };
+    let client = &mut args.server.client(interrupt);
+    let queue = LockQueue::of_lock(args.name.as_bytes());
+    match queue.and_then(|queue| queue.acquire_within(client, &own.into(), args.ttl, wait, &mut on_held)) {
+        _ if interrupt.is_set() => Err(Exit::Refused),
+        Ok(Some(lock)) => Ok(lock),
+        Ok(None) => {
+            complain(&format!("the command has not run: {}", holder.unwrap_or_default()));
+            Err(Exit::Unmet)
+        }
+        Err(error) => {
+            let exit = failed(&error, Format::Text);
+            complain("the command has not run");
+            // A lease or key with an unknown outcome expires by itself.
+            Err(exit.min(Exit::Unreachable))
+        }
+    }
+}
+
+fn run_command(
+    args: &LockArgs,
+    lock: &Lock,
+    watchdog: &mut Watchdog,
+    interrupt: &Interrupt,
+) -> Result<ExitStatus, Exit> {
+    let grace = (args.ttl / GRACES_PER_TTL).min(GRACE_MAX);
+    let deadlines = || {
+        // The clock comes first, so a stall between the two readings only shortens the time.
+        let kill_at = clock::now() + lock.lease().time_left() - grace / 2;
+        Deadlines { term_at: kill_at - grace, kill_at }
+    };
+    watchdog.renew(deadlines());
+    if watchdog.is_overdue() {
+        return Err(Exit::LockLost);
+    }
+    watchdog.lend_terminal();
+    let mut command = user_command::of(&args.command);
+    command.env("RAFTKV_FENCING", lock.fencing().to_string()).env("RAFTKV_LEASE", lock.lease().id().to_string());
+    let child = user_command::start(command.process_group(watchdog.group().as_raw_pid()))?;
+    watchdog.adopt(&child);
+    let ended = await_in_thread(child).map_err(|error| broken(&error))?;
+    loop {
+        if let Ok(status) = ended.recv_timeout(RENEW_EVERY) {
+            return status.map_err(|error| broken(&error));
+        }
+        watchdog.renew(deadlines());
+        if let Some(signal) = interrupt.take_signal().and_then(Signal::from_named_raw) {
+            watchdog.signal_command(signal);
+        }
+    }
+}
+
+fn await_in_thread(mut child: Child) -> io::Result<mpsc::Receiver<io::Result<ExitStatus>>> {
+    let (sender, ended) = mpsc::channel();
+    std::thread::Builder::new().name("command".into()).spawn(move || sender.send(child.wait()))?;
+    Ok(ended)
+}

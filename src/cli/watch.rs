@@ -1,0 +1,155 @@
+//! `raftkv watch`: prints each change, or runs a command for it. The prompt shares its handling of outages.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, IsTerminal, Write};
+use std::ops::ControlFlow;
+use std::os::unix::ffi::OsStrExt;
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use clap::Args;
+
+use super::common::{ReadArgs, ServerArgs, number_within};
+use super::oneshot::{bytes, failed, format};
+use super::output::{Format, complain, emit_part};
+use super::{Exit, hex, results, user_command};
+use crate::api::{self, Change, KeyRange, Watch};
+use crate::base::Revision;
+use crate::client::{Error, Watcher};
+use crate::wire;
+
+/// With a very short timeout, the client itself makes no pause between two attempts.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Prints each change of the keys with a prefix, or runs a command for it, until Ctrl-C
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv watch services/                      prints lines like 13 PUT services/a up, and 14 DELETE services/a
+  raftkv watch services/ --from 13 --json
+  raftkv watch --key config -- sh -c 'cat > app.conf && systemctl reload app'
+
+The command runs once for each change, in order. It gets the value on its standard input, and RAFTKV_REVISION, \
+RAFTKV_EVENT (PUT or DELETE) and RAFTKV_KEY in its environment. If it fails, the watch ends with its exit status.
+--timeout-ms limits only the start. Afterwards, the watch waits for the end of an outage.")]
+pub struct WatchArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    read: ReadArgs,
+    /// Only keys that start with this prefix [default: all]
+    #[arg(default_value = "", hide_default_value = true, allow_negative_numbers = true)]
+    prefix: OsString,
+    /// PREFIX is a whole key
+    #[arg(long, conflicts_with = "before")]
+    key: bool,
+    /// Watch the keys from PREFIX up to, but without, this key [default: the end of the prefix]
+    #[arg(long, value_name = "END", allow_negative_numbers = true)]
+    before: Option<OsString>,
+    /// Begin with the changes of this revision [default: the next revision]
+    #[arg(long, value_name = "REVISION", value_parser = number_within(0..=u64::MAX / 2), allow_negative_numbers = true)]
+    from: Option<u64>,
+    /// Also print the value that each change has replaced
+    #[arg(long)]
+    previous: bool,
+    /// End after this many revisions with changes [default: never]
+    #[arg(long, value_name = "COUNT", value_parser = number_within(1..=u64::MAX), allow_negative_numbers = true)]
+    limit: Option<u64>,
+    /// A program and its arguments. With --json, it gets the object of the change in place of the value
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+impl WatchArgs {
+    fn watch(&self) -> Result<Watch, api::Error> {
+        let first = bytes(self.prefix.clone());
+        let range = match &self.before {
+            Some(end) => wire::range_between(&first, end.as_bytes())?,
+            None if self.key => api::check_key(&first).map(|()| KeyRange::key(&first))?,
+            None => KeyRange::prefix(&first),
+        };
+        Ok(Watch { range, from: self.from.map(Revision), with_previous: self.previous })
+    }
+}
+
+pub fn run(args: &WatchArgs) -> ExitCode {
+    follow(args).unwrap_or_else(|error| failed(&error, format(&args.server)).into())
+}
+
+fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
+    let mut watcher = args.server.reader(args.read).watch(args.watch().map_err(Error::Refused)?)?;
+    if io::stderr().is_terminal() {
+        announce(&watcher);
+    }
+    let mut left = args.limit.unwrap_or(u64::MAX);
+    while left > 0 {
+        let Some(changes) = next_despite_outage(&mut watcher, Duration::MAX)? else { continue };
+        let delivered = match args.command.is_empty() {
+            true => emit_part(&results::changes(&changes, format(&args.server))).map_break(ExitCode::from),
+            false => {
+                (1..).zip(&changes).try_for_each(|(count, change)| run_command(args, change, changes.len() - count))
+            }
+        };
+        if let ControlFlow::Break(code) = delivered {
+            return Ok(code);
+        }
+        left -= 1;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub fn announce(watcher: &Watcher) {
+    complain(&format!("watching from revision {}; Ctrl-C ends the watch", watcher.next_revision()));
+}
+
+/// Like [`Watcher::next_within`], but reports an outage of the cluster and waits for its end.
+pub fn next_despite_outage(watcher: &mut Watcher, wait: Duration) -> Result<Option<Vec<Change>>, Error> {
+    match watcher.next_within(wait) {
+        Err(error) if is_outage(&error) => {
+            complain(&format!("{}; the watch waits at revision {}", error.message(), watcher.next_revision()))
+        }
+        other => return other,
+    }
+    loop {
+        std::thread::sleep(RETRY_PAUSE);
+        match watcher.next_within(Duration::ZERO) {
+            Err(error) if is_outage(&error) => {}
+            other => return other.inspect(|_| complain("the watch goes on, without a gap")),
+        }
+    }
+}
+
+fn is_outage(error: &Error) -> bool {
+    match error {
+        Error::Refused(refusal) => refusal.code.worth_a_retry(),
+        other => matches!(other, Error::Unreachable { .. } | Error::Timeout { .. }),
+    }
+}
+
+fn run_command(args: &WatchArgs, change: &Change, following: usize) -> ControlFlow<ExitCode> {
+    let Change { revision, key, current, .. } = change;
+    let mut command = user_command::of(&args.command);
+    command.stdin(Stdio::piped()).env("RAFTKV_REVISION", revision.to_string());
+    command.env("RAFTKV_EVENT", results::event_of(change)).env("RAFTKV_KEY_HEX", hex::encode(key));
+    // The environment can't hold a zero byte.
+    match key.contains(&0) {
+        true => command.env_remove("RAFTKV_KEY"),
+        false => command.env("RAFTKV_KEY", OsStr::from_bytes(key)),
+    };
+    let mut input = BytesMut::new();
+    match args.server.answers.json {
+        true => results::write_change(change, following, Format::Json, &mut input),
+        false => input.extend_from_slice(current.as_ref().map_or(&[], |found| &found.value)),
+    }
+    let status = user_command::start(&mut command).and_then(|mut child| {
+        // The command need not read its input.
+        let _ = child.stdin.take().expect("it is piped").write_all(&input);
+        child.wait().map_err(|_| Exit::Refused)
+    });
+    if status.is_ok_and(|status| status.success()) {
+        return ControlFlow::Continue(());
+    }
+    complain(&format!("the command has failed for a change of revision {revision}; --from {revision} resumes there"));
+    ControlFlow::Break(status.map_or_else(ExitCode::from, user_command::exit_code))
+}

@@ -1,0 +1,63 @@
+//! The client's single calls for keys that expire, and for leases.
+
+use std::time::Duration;
+
+use super::{Client, Error};
+use crate::api::{Action, IntoBytes, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, TimeLeft, Transaction};
+use crate::base::{LeaseId, Revision};
+
+impl Client {
+    /// Stores a value that the cluster deletes at the end of its `lifetime`. Returns the revision of this write.
+    pub fn put_expiring(
+        &mut self,
+        key: impl IntoBytes,
+        value: impl IntoBytes,
+        lifetime: Lifetime,
+    ) -> Result<Revision, Error> {
+        Ok(self.transact(Transaction::new().then(Action::put_expiring(key, value, lifetime)))?.revision)
+    }
+
+    /// Begins a lease that the caller keeps alive. [`Client::hold_lease`] does that in a thread.
+    pub fn grant_lease(&mut self, ttl: Duration) -> Result<LeaseId, Error> {
+        let request = Request::Lease(LeaseCommand::Grant { ttl });
+        match self.call(&request)? {
+            Outcome::Lease { result: LeaseResult::Granted(id), .. } => Ok(id),
+            other => Err(self.unexpected(&request, &other)),
+        }
+    }
+
+    /// Begins the lease's time to live again, and returns that time.
+    pub fn keep_lease(&mut self, id: LeaseId) -> Result<Duration, Error> {
+        let request = Request::Lease(LeaseCommand::Keep(id));
+        match self.call(&request)? {
+            Outcome::Lease { result: LeaseResult::Kept { ttl }, .. } => Ok(ttl),
+            other => Err(self.unexpected(&request, &other)),
+        }
+    }
+
+    /// Ends a lease, and deletes its keys. Returns their number.
+    pub fn end_lease(&mut self, id: LeaseId) -> Result<u64, Error> {
+        let request = Request::Lease(LeaseCommand::End(id));
+        match self.call(&request)? {
+            Outcome::Lease { result: LeaseResult::Ended { keys }, .. } => Ok(keys),
+            other => Err(self.unexpected(&request, &other)),
+        }
+    }
+
+    /// The remaining life of a key. `None`: the key is absent or permanent.
+    pub fn key_time_left(&mut self, key: impl IntoBytes) -> Result<Option<TimeLeft>, Error> {
+        self.time_left(&Request::KeyTimeLeft(key.into_bytes()))
+    }
+
+    /// The remaining life of a lease. `None`: the lease has ended.
+    pub fn lease_time_left(&mut self, id: LeaseId) -> Result<Option<TimeLeft>, Error> {
+        self.time_left(&Request::LeaseTimeLeft(id))
+    }
+
+    fn time_left(&mut self, request: &Request) -> Result<Option<TimeLeft>, Error> {
+        match self.call(request)? {
+            Outcome::TimeLeft { left, .. } => Ok(left),
+            other => Err(self.unexpected(request, &other)),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Reads the history as a series of changes, for watches. Pure.
+
+use bytes::Bytes;
+
+use super::history::KeyChange;
+use super::view::{RevisionError, View};
+use crate::base::limits::{CHANGE_PAGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
+use crate::base::{Change, ChangePage, Record, Revision, WatchPoll};
+use crate::guard::{Guard, holds};
+
+impl<'a> View<'a> {
+    /// The keys that the revisions after `revision` have changed. `None`: the history does not reach back that far.
+    pub fn keys_changed_after(self, revision: Revision) -> Option<impl Iterator<Item = &'a [u8]>> {
+        let history = self.history().filter(|history| history.oldest() <= revision)?;
+        Some(history.changes_from(revision.next(), &[]).map(|change| change.key))
+    }
+
+    /// The next page of a watch. Adds its work to `visits`.
+    pub fn changes(self, poll: &WatchPoll, visits: &mut usize) -> Result<ChangePage, RevisionError> {
+        let WatchPoll { watch, from_key, .. } = poll;
+        let from = watch.from.unwrap_or(self.revision().next()).max(Revision(1));
+        if from > self.revision() {
+            return Ok(ChangePage { changes: Vec::new(), next: from, next_key: from_key.clone() });
+        }
+        let history = self.history().filter(|history| history.oldest() < from || !holds(Guard::WatchGapReported));
+        let history =
+            history.ok_or(RevisionError::ChangesCompacted { asked: from, first: self.oldest_revision().next() })?;
+        let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + SCAN_VISITS_MAX);
+        for KeyChange { revision, key, previous } in history.changes_from(from, from_key) {
+            if revision > last && (bytes >= SCAN_PAGE_BYTES_MAX || *visits >= visits_max) {
+                return Ok(ChangePage { changes, next: revision, next_key: Bytes::new() });
+            }
+            (last, *visits) = (revision, *visits + 1);
+            if !watch.range.contains(key) {
+                continue;
+            }
+            let key = Bytes::copy_from_slice(key);
+            if bytes >= CHANGE_PAGE_BYTES_MAX {
+                return Ok(ChangePage { changes, next: revision, next_key: key });
+            }
+            let current = history.record_at(&key, self.get(&key), revision, visits).map(Record::found);
+            let previous = previous.filter(|_| watch.with_previous).map(Record::found);
+            let change = Change { revision, key, current, previous };
+            bytes += change.cost_bytes();
+            changes.push(change);
+        }
+        Ok(ChangePage { changes, next: self.revision().next(), next_key: Bytes::new() })
+    }
+}

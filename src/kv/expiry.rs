@@ -1,0 +1,162 @@
+//! The rules of leases and expiry. Pure. The only clock is the cluster time in the applied entries.
+//!
+//! | lease | command | next state |
+//! |---|---|---|
+//! | unknown | grant | live |
+//! | live | keep-alive | live, with a later deadline |
+//! | live | any with a stamp after the deadline | over |
+//! | live | end | over; loses a piece of its keys |
+//! | over | expire | loses a piece of its keys; unknown after the last key |
+//! | over, unknown | keep-alive, end, put | the command is refused |
+//!
+//! A *piece* is a bounded number of keys that one revision deletes. A lease that fits into one piece is never split.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::expiries::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
+use super::result::TransactionError;
+use super::store::Store;
+use super::view::View;
+use crate::base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX, TRANSACTION_REPLACED_BYTES_MAX};
+use crate::base::{LeaseCommand, LeaseId, LeaseResult, Lifetime, SessionId, TimeLeft, whole_ms};
+use crate::guard::{Guard, holds};
+
+#[derive(Default)]
+struct Piece {
+    keys: Vec<Arc<ExpiringKey>>,
+    leases: usize,
+    values_bytes: usize,
+}
+
+impl Piece {
+    fn has_room_for(&self, keys: usize) -> bool {
+        let fits = self.keys.len() + self.leases + keys <= EXPIRED_KEYS_MAX;
+        (fits && self.values_bytes < TRANSACTION_REPLACED_BYTES_MAX) || !holds(Guard::ExpiredKeysBounded)
+    }
+}
+
+impl Expiries {
+    fn live_lease(&self, id: LeaseId, time_ms: u64) -> Result<&StoredLease, TransactionError> {
+        let is_live = |lease: &&StoredLease| time_ms < lease.head.deadline_ms || !holds(Guard::EndedLeaseStaysEnded);
+        self.lease(id).filter(is_live).ok_or(TransactionError::LeaseExpired(id))
+    }
+
+    /// The end of a key that gets `lifetime` at the cluster time `time_ms`.
+    pub(super) fn end_for(&self, lifetime: Lifetime, time_ms: u64) -> Result<KeyEnd, TransactionError> {
+        match lifetime {
+            Lifetime::Ttl(ttl) => Ok(KeyEnd::DeadlineMs(deadline_ms(time_ms, whole_ms(ttl)))),
+            Lifetime::Lease(id) => self.live_lease(id, time_ms).map(|_| KeyEnd::Lease(id)),
+        }
+    }
+}
+
+/// Stamps are rounded down. Without the further millisecond, a lifetime could end that much too early.
+fn deadline_ms(time_ms: u64, ttl_ms: u64) -> u64 {
+    time_ms.saturating_add(ttl_ms).saturating_add(1)
+}
+
+impl Store {
+    pub(super) fn run_lease(
+        &mut self,
+        command: LeaseCommand,
+        after: SessionId,
+    ) -> Result<LeaseResult, TransactionError> {
+        match command {
+            LeaseCommand::Grant { ttl } => self.grant(whole_ms(ttl), after).map(LeaseResult::Granted),
+            LeaseCommand::Keep(id) => {
+                let head = self.expiries.live_lease(id, self.time_ms)?.head;
+                self.expiries.set_lease(LeaseHead { deadline_ms: deadline_ms(self.time_ms, head.ttl_ms), ..head });
+                Ok(LeaseResult::Kept { ttl: Duration::from_millis(head.ttl_ms) })
+            }
+            LeaseCommand::End(id) => {
+                let StoredLease { head, keys, .. } = *self.expiries.live_lease(id, self.time_ms)?;
+                self.expiries.set_lease(LeaseHead { deadline_ms: 0, ..head });
+                let mut piece = Piece::default();
+                self.fill(&mut piece, KeyEnd::Lease(id));
+                self.delete_piece(piece);
+                Ok(LeaseResult::Ended { keys })
+            }
+        }
+    }
+
+    fn grant(&mut self, ttl_ms: u64, after: SessionId) -> Result<LeaseId, TransactionError> {
+        if self.expiries.lease_count() >= LEASES_MAX {
+            return Err(TransactionError::TooManyLeases);
+        }
+        // The leases of a restored backup have ids of another series.
+        let mut ids = std::iter::repeat_with(|| LeaseId(self.sessions.next_id(after)));
+        let id = ids.find(|id| self.expiries.lease(*id).is_none()).expect("the series has no end");
+        self.expiries.set_lease(LeaseHead { id, ttl_ms, deadline_ms: deadline_ms(self.time_ms, ttl_ms) });
+        Ok(id)
+    }
+
+    /// Ends one piece of the keys and leases whose time is over, the earliest first.
+    pub(super) fn expire(&mut self) {
+        let mut piece = Piece::default();
+        while let Some((_, end)) = self.expiries.next_end().filter(|(deadline_ms, _)| *deadline_ms <= self.time_ms) {
+            let keys = self.view().time_left(end, 0).map_or(0, |left| left.keys as usize);
+            let is_first = piece.keys.is_empty() && piece.leases == 0;
+            if !is_first && !piece.has_room_for(keys.max(1)) {
+                break;
+            }
+            self.fill(&mut piece, end);
+        }
+        self.delete_piece(piece);
+    }
+
+    /// Moves the keys with this `end` into `piece`, while it has room. Forgets a lease after its last key.
+    fn fill(&mut self, piece: &mut Piece, end: KeyEnd) {
+        while let Some(expiring) = self.expiries.first_key(end) {
+            if !piece.has_room_for(1) {
+                return;
+            }
+            self.expiries.detach(&expiring.key);
+            piece.values_bytes += self.records.get(&expiring.key).map_or(0, |record| record.value().len());
+            piece.keys.push(expiring);
+        }
+        if let KeyEnd::Lease(id) = end {
+            self.expiries.remove_lease(id);
+            piece.leases += 1;
+        }
+    }
+
+    fn delete_piece(&mut self, Piece { mut keys, leases, .. }: Piece) {
+        self.hidden_work += (keys.len() + leases) as u64;
+        if !keys.is_empty() {
+            self.revision = self.revision.next();
+        }
+        keys.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        for expiring in keys {
+            self.set(&expiring.key, None);
+        }
+    }
+}
+
+impl View<'_> {
+    /// The cluster time from which a key or a lease is due to expire.
+    pub fn next_deadline_ms(self) -> Option<u64> {
+        self.store.expiries.next_end().map(|(deadline_ms, _)| deadline_ms)
+    }
+
+    /// The remaining life of `key` at the cluster time `now_ms`. `None`: the key is absent or permanent.
+    pub fn key_time_left(self, key: &[u8], now_ms: u64) -> Option<TimeLeft> {
+        self.time_left(self.store.expiries.end_of(key)?, now_ms)
+    }
+
+    /// The same for a lease. `None`: no keep-alive can succeed any more.
+    pub fn lease_time_left(self, id: LeaseId, now_ms: u64) -> Option<TimeLeft> {
+        self.store.expiries.live_lease(id, self.store.time_ms).ok()?;
+        self.time_left(KeyEnd::Lease(id), now_ms)
+    }
+
+    fn time_left(self, end: KeyEnd, now_ms: u64) -> Option<TimeLeft> {
+        let (end_ms, lease, keys) = match end {
+            KeyEnd::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
+            KeyEnd::Lease(id) => {
+                self.store.expiries.lease(id).map(|lease| (lease.head.deadline_ms, Some(id), lease.keys))?
+            }
+        };
+        Some(TimeLeft { time: Duration::from_millis(end_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys })
+    }
+}

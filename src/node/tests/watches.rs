@@ -1,0 +1,68 @@
+//! When the polls of watches get their answers.
+
+use super::super::polls::{PendingPoll, Polls};
+use super::super::settings::HistoryBudget;
+use super::*;
+use crate::api::{Watch, WatchCursor, WatchPoll};
+use crate::base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX};
+use crate::kv::Store;
+
+fn waiting_poll() -> Box<WatchPoll> {
+    Box::new(WatchPoll {
+        watch: Watch::key("k").from_revision(Revision(1)),
+        wait: POLL_WAIT_MAX,
+        ..WatchPoll::default()
+    })
+}
+
+/// The revisions of the changes in each answer to a poll.
+fn pages(effects: &Effects) -> Vec<Vec<u64>> {
+    let page = |(_, reply): (u64, &Reply)| match reply.result.as_ref().unwrap() {
+        Outcome::Changes { page, .. } => Some(page.changes.iter().map(|change| change.revision.0).collect()),
+        _ => None,
+    };
+    replies(effects).into_iter().filter_map(page).collect()
+}
+
+#[test]
+fn a_waiting_poll_outlasts_the_trim_of_other_keys() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
+    rig.ask(Request::Changes(waiting_poll()));
+    rig.ask(Request::Write(Operation::Put { key: "other".into(), value: "v".into() }));
+    assert!([commit(&mut rig), rig.tick(), commit(&mut rig), rig.ask(put())].iter().all(|turn| pages(turn).is_empty()));
+    assert_eq!(rig.replica.store().view().oldest_revision(), Revision(1));
+    assert_eq!(pages(&commit(&mut rig)), [[2]]);
+}
+
+#[test]
+fn the_poll_of_a_closed_connection_leaves_nothing_behind() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && !rig.replica.is_idle());
+    assert_eq!(pages(&rig.on_net(FromNet::EndWait { connection: CLIENT })).len(), 1);
+    assert!(rig.replica.is_idle());
+}
+
+#[test]
+fn a_follower_asks_the_leader_where_now_is() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    let effects = rig.ask_with(WatchCursor::new(Watch::key("k")).request(POLL_WAIT_MAX), IfNotLeading::Read);
+    assert!(replies(&effects).is_empty() && !rig.replica.is_idle());
+}
+
+#[test]
+fn a_waiting_poll_gets_the_changes_in_an_installed_state() {
+    let (mut polls, mut store, mut answers) = (Polls::default(), Store::new(), Vec::new());
+    polls.add(PendingPoll {
+        origin: Origin { connection: CLIENT, sequence: 1 },
+        poll: waiting_poll(),
+        until: Moment(1),
+    });
+    polls.serve_due(Moment::ZERO, store.view(), |_, answer| answers.push(answer));
+    store.on_level(EXPIRY_LEVEL);
+    store.apply(&Operation::Put { key: "k".into(), value: "v".into() }.into());
+    polls.on_replaced(store.view().revision());
+    polls.serve_due(Moment::ZERO, store.view(), |_, answer| answers.push(answer));
+    assert!(matches!(&answers[..], [Ok(Outcome::Changes { page, .. })] if page.changes.len() == 1), "{answers:?}");
+}

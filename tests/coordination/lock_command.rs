@@ -1,0 +1,102 @@
+//! `raftkv lock` with holders that are killed, frozen or cut off.
+
+use rustix::process::{Pid, Signal, getpgid, kill_process_group};
+
+use crate::common::terminal::Terminal;
+use crate::common::{Processes, RAFTKV, has, signal, skip};
+use crate::talk::Running;
+
+#[test]
+fn the_exit_status_tells_what_became_of_the_command() {
+    let cluster = Processes::start(1);
+    let mut holder = Running::start(&cluster, "lock --ttl 1m taken", "trap 'exit 42' TERM; echo held; read line");
+    holder.talk.hear("held");
+    for (words, script, status, said) in [
+        ("lock a", "sleep 600 & exit 9", 9, ""),
+        ("lock --wait 0s a", "kill -KILL $$", 137, ""),
+        ("lock --wait 0s a -- /nowhere", "", 127, "can't start"),
+        ("lock --wait 0s a -- /", "", 126, "can't start"),
+        ("lock --wait 10ms taken", "exit 0", 6, &format!("process {} on", holder.process.id())),
+        ("lock a true", "", 2, "write -- before"),
+        ("lock ", "exit 0", 1, "0 bytes"),
+    ] {
+        let (code, output) = Running::start(&cluster, words, script).end();
+        assert!(code == Some(status) && output.contains(said), "{words}: {code:?} {output}");
+    }
+    signal(&holder.process, Signal::TERM);
+    assert_eq!(holder.end().0, Some(42));
+    assert_eq!(Running::start(&cluster, "list", "").talk.line(), "(empty)");
+}
+
+#[test]
+fn a_holder_without_a_cluster_kills_a_command_that_ignores_sigterm() {
+    let cluster = Processes::start(1);
+    let mut holder =
+        Running::start(&cluster, "lock --ttl 4s a", "exec timeout 600 sh -c \"trap '' TERM; echo held; sleep 600\"");
+    holder.talk.hear("held");
+    cluster.signal(1, Signal::STOP);
+    let (status, output) = holder.end();
+    assert!(status == Some(7) && output.contains("the lock is lost"), "{status:?} {output}");
+}
+
+/// Each holder appends its fencing number to a file until it is ended. A lower number after a higher one shows two holders.
+#[test]
+fn a_lock_changes_hands_while_leaders_are_killed_and_holders_are_frozen() {
+    const SCRIPT: &str = "trap '' TERM; write() { echo $RAFTKV_FENCING >> fence; }; write; echo $$
+                          for turn in $(seq 6000); do write; sleep 0.01; done";
+    let mut cluster = Processes::start(3);
+    let start = |cluster: &Processes| Running::start(cluster, "lock --ttl 4s a", SCRIPT);
+    let mut holder = start(&cluster);
+    holder.talk.line();
+    for fault in [Signal::STOP, Signal::KILL, Signal::STOP, Signal::KILL] {
+        let (mut next, leader) = (start(&cluster), cluster.leader());
+        signal(&holder.process, fault);
+        cluster.kill(leader);
+        next.talk.line().parse::<i32>().expect("the next command runs");
+        cluster.spawn(leader);
+        signal(&holder.process, Signal::CONT);
+        assert_eq!(holder.end().0, (fault == Signal::STOP).then_some(7));
+        holder = next;
+    }
+    let written = std::fs::read_to_string(cluster.directory.path().join("fence")).unwrap();
+    let mut numbers: Vec<u64> = written.lines().map(|line| line.parse().unwrap()).collect();
+    numbers.dedup();
+    assert!(numbers.is_sorted() && numbers.len() == 5, "{numbers:?}");
+}
+
+/// Nothing can end the command of a frozen machine. Only the file's check of the fencing number keeps its write out.
+#[test]
+fn a_file_refuses_the_write_of_a_holder_whose_machine_was_frozen() {
+    const SCRIPT: &str = "echo $$; while read line; do
+        if [ $RAFTKV_FENCING -ge $(cat fence) ]; then echo $RAFTKV_FENCING > fence; echo written; else echo refused; fi; done";
+    let cluster = Processes::start(1);
+    std::fs::write(cluster.directory.path().join("fence"), "0").unwrap();
+    let mut old = Running::start(&cluster, "lock --ttl 4s a", SCRIPT);
+    let command = Pid::from_raw(old.talk.line().parse().unwrap()).unwrap();
+    old.talk.say("").hear("written");
+    signal(&old.process, Signal::STOP);
+    kill_process_group(getpgid(Some(command)).unwrap(), Signal::STOP).unwrap();
+    let mut new = Running::start(&cluster, "lock a", SCRIPT);
+    new.talk.line();
+    new.talk.say("").hear("written");
+    rustix::process::kill_process(command, Signal::CONT).unwrap();
+    old.talk.say("").hear("refused");
+    signal(&old.process, Signal::CONT);
+    assert_eq!(old.end().0, Some(7));
+}
+
+#[test]
+fn the_command_reads_the_terminal_and_gives_it_back() {
+    if !has("script", "--version") {
+        return skip("the_command_reads_the_terminal_and_gives_it_back", "script (util-linux) is not installed");
+    }
+    let cluster = Processes::start(1);
+    let ask = "sh -c 'echo name?; read name; echo hello $name'";
+    let line = format!("{RAFTKV} lock --server {} a -- {ask}; {ask}", cluster.address(1));
+    let mut terminal = Terminal::run(&line, cluster.directory.path());
+    for (keys, answer) in [("\x1aada\r", "hello ada"), ("bob\r", "hello bob")] {
+        terminal.expect("name?");
+        terminal.type_in(keys);
+        terminal.expect(answer);
+    }
+}

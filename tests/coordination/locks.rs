@@ -1,0 +1,75 @@
+//! Locks and elections in the library.
+
+use std::time::Duration;
+
+use raftkv::api::{KeyRange, Transaction, Watch};
+use raftkv::client::ClientSettings;
+use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
+
+use crate::common::{PATIENCE, Processes};
+use crate::talk::{back_up, restore};
+
+const LONG: Duration = Duration::from_secs(600);
+
+#[test]
+fn a_lock_has_one_holder_and_similar_names_are_other_locks() {
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    let mut try_lock = |name| client.try_lock(name, LONG, Duration::from_millis(10)).unwrap();
+    let held = ["a/1", "a/", "ab", "a"].map(|name| try_lock(name).expect("it is free"));
+    assert!(try_lock("a").is_none());
+    let fencing = held[3].fencing();
+    drop(held);
+    assert!(try_lock("a").unwrap().fencing() > fencing);
+    assert_eq!(client.count(KeyRange::default(), None), Ok(0));
+}
+
+#[test]
+fn a_lock_outlasts_its_time_to_live_but_not_its_key() {
+    let cluster = Processes::start(1);
+    let (mut client, ttl) = (cluster.client(), Duration::from_secs(6));
+    let lock = client.lock("a", ttl).unwrap();
+    let guarded = || Transaction::new().when(lock.condition());
+    assert!(!lock.lease().wait_lost(ttl + ttl / 10) && client.transact(guarded()).unwrap().is_committed());
+    client.delete_range(KeyRange::prefix("lock/")).unwrap();
+    assert!(!client.transact(guarded()).unwrap().is_committed());
+    assert!(lock.lease().wait_lost(PATIENCE) && !lock.is_held());
+}
+
+#[test]
+fn a_candidate_from_a_backup_gets_a_higher_number_than_all_before() {
+    let mut cluster = Processes::start(1);
+    let (mut client, mut other) = (cluster.client(), cluster.client());
+    let first = client.lock("a", LONG).unwrap();
+    let mut queue = client.watch(Watch::prefix("lock/")).unwrap();
+    let second = std::thread::spawn(move || other.lock("a", LONG).unwrap().fencing());
+    queue.next_changes().unwrap();
+    back_up(&cluster);
+    let lost_number = client.lock("b", LONG).unwrap().fencing();
+    restore(&mut cluster);
+    first.unlock().unwrap();
+    assert!(second.join().unwrap() > lost_number);
+}
+
+#[test]
+fn an_observer_sees_the_candidates_lead_in_the_order_of_their_arrival() {
+    let cluster = EmbeddedCluster::start(EmbeddedSettings::default()).unwrap();
+    let connect = || cluster.connect(ClientSettings { timeout: PATIENCE, ..ClientSettings::default() });
+    let mut observer = connect().observe("e").unwrap();
+    let first = connect().elect("e", "z", LONG).unwrap();
+    let mut queue = connect().watch(Watch::prefix("election/")).unwrap();
+    std::thread::scope(|scope| {
+        for value in ["y", "x"] {
+            let mut client = connect();
+            scope.spawn(move || client.elect("e", value, LONG).unwrap().resign().unwrap());
+            queue.next_changes().unwrap();
+        }
+        assert_eq!(connect().observe("e").unwrap().leader().unwrap().lease, first.lease().id());
+        first.resign().unwrap();
+    });
+    for expected in [Some("z"), Some("y"), Some("x"), None] {
+        assert_eq!(observer.wait_changed(PATIENCE), Ok(true));
+        assert_eq!(observer.leader().map(|leader| &leader.value[..]), expected.map(str::as_bytes));
+    }
+    assert_eq!(observer.wait_changed(Duration::ZERO), Ok(false));
+}
