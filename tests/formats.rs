@@ -159,37 +159,66 @@ fn two_of_three_directories_of_format_3_open_from_either_of_their_snapshots() {
     open_from_either_snapshot(nodes, [41, 44], |cluster| check_contents(cluster, contents));
 }
 
-/// The questions repeat writes of a session, and read past revisions.
-#[test]
-fn directories_of_format_4_open_with_their_sessions_and_their_history() {
-    let nodes = [(1, include_str!("golden/format-4/node1.txt")), (3, include_str!("golden/format-4/node3.txt"))];
-    let without_sentence = |line: &str| {
+/// Compares the answers without their sentences, and the times that are left in whole hours.
+fn check_answers(cluster: &Processes, questions: &str, expected: &str) {
+    let comparable = |line: &str| {
         let mut answer: Value = serde_json::from_str(line).expect("each line is an object");
         for part in ["error", "unmet"] {
             answer.get_mut(part).and_then(Value::as_object_mut).map(|part| part.remove("message"));
         }
+        answer["left_ms"] = answer["left_ms"].as_u64().map(|left_ms| left_ms.div_ceil(3_600_000)).into();
         answer
     };
-    let objects = |lines: &str| lines.lines().map(without_sentence).collect::<Vec<_>>();
-    open_from_either_snapshot(nodes, [79, 89], |cluster| {
-        let answers = run(cluster, &["client", "--json"], include_str!("golden/format-4/questions.txt")).stdout;
-        assert_eq!(objects(text(&answers)), objects(include_str!("golden/format-4/answers.jsonl")));
-    });
+    let objects = |lines: &str| lines.lines().map(comparable).collect::<Vec<_>>();
+    assert_eq!(objects(text(&run(cluster, &["client", "--json"], questions).stdout)), objects(expected));
 }
 
-/// The backup is of the cluster whose directories have format 3.
+/// The questions repeat writes of a session, and read past revisions.
 #[test]
-fn a_backup_of_version_1_is_restored_with_every_key() {
+fn directories_of_format_4_open_with_their_sessions_and_their_history() {
+    let nodes = [(1, include_str!("golden/format-4/node1.txt")), (3, include_str!("golden/format-4/node3.txt"))];
+    let (questions, answers) =
+        (include_str!("golden/format-4/questions.txt"), include_str!("golden/format-4/answers.jsonl"));
+    open_from_either_snapshot(nodes, [79, 89], |cluster| check_answers(cluster, questions, answers));
+}
+
+#[test]
+fn directories_of_format_5_open_with_their_leases_and_lifetimes() {
+    let nodes = [(1, include_str!("golden/format-5/node1.txt")), (3, include_str!("golden/format-5/node3.txt"))];
+    let (questions, answers) =
+        (include_str!("golden/format-5/questions.txt"), include_str!("golden/format-5/answers.jsonl"));
+    open_from_either_snapshot(nodes, [89, 110], |cluster| check_answers(cluster, questions, answers));
+}
+
+/// Starts a cluster from a golden backup. Returns it with its first revision.
+fn restored(backup: &str) -> (Processes, u64) {
     let mut cluster = Processes::prepare(1);
-    expand(include_str!("golden/backup-1.txt"), cluster.directory.path());
+    expand(backup, cluster.directory.path());
     let (backup, data_dir) = (cluster.directory.path().join("golden.backup"), cluster.data_dir(1));
     let mut restore = Command::new(RAFTKV);
     restore.arg("restore").arg(backup).arg("--data-dir").arg(data_dir).args(["--address", &cluster.address(1)]);
     let restored = restore.arg("--json").output().expect("raftkv runs");
     let restored: Value = serde_json::from_slice(&restored.stdout).expect("it prints an object");
     let first = restored["revision"].as_u64().expect("the new cluster begins with a revision");
-    assert!(first >= 1047 + RESTORE_REVISION_GAP, "{restored}");
     cluster.start_all();
+    (cluster, first)
+}
+
+/// The backup is of the cluster whose directories have format 5.
+#[test]
+fn a_backup_is_restored_with_its_leases_and_lifetimes() {
+    let (cluster, _) = restored(include_str!("golden/backup-1-leases.txt"));
+    let mut client = cluster.client();
+    let [timed, leased] = ["timed1", "leased3"].map(|key| client.key_time_left(key).unwrap().expect("it expires"));
+    assert_eq!(timed.time.as_secs().div_ceil(3600), 36);
+    assert_eq!(client.end_lease(leased.lease.unwrap()), Ok(1));
+}
+
+/// The backup is of the cluster whose directories have format 3.
+#[test]
+fn a_backup_of_version_1_is_restored_with_every_key() {
+    let (cluster, first) = restored(include_str!("golden/backup-1.txt"));
+    assert!(first >= 1047 + RESTORE_REVISION_GAP, "{first}");
     let revision = |revision: u64| format!("\"revision\": {revision},");
     let contents = include_str!("golden/format-3/contents.jsonl");
     check_contents(&cluster, &contents.replace(&revision(1047), &revision(first)));
