@@ -76,7 +76,7 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     restart(cluster, last, new(last));
     (1..=3).for_each(|node| cluster.await_log(node, LEVEL, 1));
     assert_links_stay(cluster, progress);
-    assert_eq!(formats(cluster), ["4", "4", "4"]);
+    assert_eq!(formats(cluster), ["5", "5", "5"]);
     assert_eq!(transact(cluster), Ok(()));
 
     // Now the old program refuses the directory, and names the version to use.
