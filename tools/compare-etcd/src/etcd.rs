@@ -1,5 +1,5 @@
-//! The part of etcd's gRPC that the load needs: `Range`, `Put` and `Txn` of `etcdserverpb.KV`, and `Status` of
-//! `etcdserverpb.Maintenance`.
+//! The part of etcd's gRPC that the load needs: `Range`, `Put` and `Txn` of `etcdserverpb.KV`, `Status` of
+//! `etcdserverpb.Maintenance`, and `etcdserverpb.Watch`.
 //!
 //! The messages are written by hand with the field numbers of etcd's rpc.proto, so that the build needs no protoc. They
 //! declare only the fields that are used here. Protobuf skips the others.
@@ -7,8 +7,9 @@
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::tokio_stream::{self, StreamExt};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 #[derive(Clone, PartialEq, Message)]
@@ -28,6 +29,8 @@ struct RangeResponse {
 
 #[derive(Clone, PartialEq, Message)]
 struct KeyValue {
+    #[prost(int64, tag = "3")]
+    mod_revision: i64,
     #[prost(bytes = "vec", tag = "5")]
     value: Vec<u8>,
 }
@@ -41,7 +44,10 @@ struct PutRequest {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct PutResponse {}
+struct PutResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<ResponseHeader>,
+}
 
 /// `Compare.CompareResult.LESS`.
 const RESULT_LESS: i32 = 2;
@@ -119,6 +125,40 @@ struct StatusResponse {
 struct ResponseHeader {
     #[prost(uint64, tag = "2")]
     member_id: u64,
+    #[prost(int64, tag = "3")]
+    revision: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create: Option<WatchCreateRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchCreateRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct WatchResponse {
+    #[prost(bool, tag = "3")]
+    created: bool,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<Event>,
+}
+
+impl WatchResponse {
+    pub fn revisions(self) -> impl Iterator<Item = i64> {
+        self.events.into_iter().filter_map(|event| Some(event.kv?.mod_revision))
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Event {
+    #[prost(message, optional, tag = "2")]
+    kv: Option<KeyValue>,
 }
 
 /// One HTTP/2 connection to one member.
@@ -133,8 +173,25 @@ impl Etcd {
         Ok(Etcd(Grpc::new(channel)))
     }
 
-    pub async fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), Status> {
-        self.call::<_, PutResponse>("/etcdserverpb.KV/Put", PutRequest { key, value }).await.map(|_| ())
+    /// Returns the revision of the write.
+    pub async fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<i64, Status> {
+        let response: PutResponse = self.call("/etcdserverpb.KV/Put", PutRequest { key, value }).await?;
+        Ok(response.header.unwrap_or_default().revision)
+    }
+
+    /// Returns after the watch has begun.
+    pub async fn watch(&mut self, key: Vec<u8>) -> Result<Streaming<WatchResponse>, Status> {
+        // A lagging member would deliver earlier writes. The linearizable read makes the member catch up first.
+        self.get(key.clone(), false).await?;
+        self.0.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let create = WatchRequest { create: Some(WatchCreateRequest { key }) };
+        let requests = Request::new(tokio_stream::once(create).chain(tokio_stream::pending()));
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        let mut responses = self.0.streaming(requests, path, ProstCodec::default()).await?.into_inner();
+        match responses.message().await? {
+            Some(WatchResponse { created: true, .. }) => Ok(responses),
+            _ => Err(Status::unknown("etcd did not create the watch")),
+        }
     }
 
     pub async fn get(&mut self, key: Vec<u8>, serializable: bool) -> Result<Option<Vec<u8>>, Status> {

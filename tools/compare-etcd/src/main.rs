@@ -14,6 +14,7 @@ use serde_json::json;
 
 mod etcd;
 mod report;
+mod watch;
 
 use etcd::{Etcd, TxnRequest};
 use report::Report;
@@ -76,6 +77,15 @@ struct Arguments {
     /// Seed for the choice of keys and operations
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
+    /// Instead of the load, write one key that this many connections watch; print all times as JSON
+    #[arg(long, value_name = "COUNT", requires = "rate")]
+    watchers: Option<usize>,
+    /// The members that serve the watchers
+    #[arg(long, value_enum, default_value_t = watch::Nodes::All, requires = "watchers")]
+    watch_on: watch::Nodes,
+    /// Number of writes to the watched key
+    #[arg(long, value_name = "COUNT", default_value_t = 100, requires = "watchers")]
+    watched_writes: u32,
 }
 
 impl Arguments {
@@ -118,7 +128,11 @@ async fn main() -> ExitCode {
     };
     // etcd's members forward writes to their leader. loadgen connects to raftkv's leader, and this program to etcd's.
     eprintln!("compare-etcd: all clients connect to the leader at {endpoint}");
-    match run(&arguments, &endpoint).await {
+    let done = match arguments.watchers {
+        Some(count) => watch::run(&arguments, count, endpoint).await.map(|()| true).map_err(|why| why.to_string()),
+        None => run(&arguments, &endpoint).await,
+    };
+    match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(why) => {
@@ -250,7 +264,7 @@ async fn write(
     random: &mut Random,
 ) -> Result<(), String> {
     let request = match arguments.write {
-        WriteKind::Put => return client.put(key(first), value.to_vec()).await.map_err(failure_code),
+        WriteKind::Put => return client.put(key(first), value.to_vec()).await.map(drop).map_err(failure_code),
         WriteKind::Conditional => TxnRequest::conditional(vec![key(first)], value),
         WriteKind::Transaction => {
             TxnRequest::conditional(distinct_keys(arguments, first, random), value).otherwise_get()

@@ -142,7 +142,7 @@ fn client_of(cluster: &Running) -> Client {
     Client::new(cluster.addresses.clone(), ClientSettings { timeout: PATIENCE, ..ClientSettings::default() })
 }
 
-fn leader_of(cluster: &Running) -> io::Result<usize> {
+pub fn leader_of(cluster: &Running) -> io::Result<usize> {
     let census = client_of(cluster).census();
     let leader = census.leader().and_then(|seen| seen.id).ok_or_else(|| io::Error::other("no node leads"))?;
     Ok(leader.get() as usize - 1)

@@ -4,6 +4,7 @@
 //!
 //! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `soak` compares the minutes of
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
+//! `watch` measures the delay of events and the cost of watchers.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ mod programs;
 mod soak;
 mod systems;
 mod table;
+mod watch;
 mod workload;
 
 use programs::Programs;
@@ -45,6 +47,7 @@ Examples:
   compare grow --out results               what raftkv costs when keys, connections, nodes, values grow
   compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
   compare leader --times 100               what clients notice when the leader is killed or hands over
+  compare watch --out results              the delay of events, and the cost of idle watchers
 
 Data goes to a new directory in --directory: choose a real disk, never a tmpfs. The table goes to standard output. With
 --out, the table also goes to results.md in that directory, with plots and all figures as JSON."
@@ -67,6 +70,8 @@ enum Command {
     Soak(soak::Arguments),
     /// What clients notice when the leader is killed or hands over
     Leader(leader::Arguments),
+    /// The delay from a write to its events, and the cost of idle watchers
+    Watch(watch::Arguments),
     /// Holds idle connections for `grow`
     #[command(hide = true)]
     Hold { address: std::net::SocketAddr, count: usize },
@@ -150,6 +155,7 @@ fn main() -> ExitCode {
         Some(Command::Grow(grow)) => grow::run(grow),
         Some(Command::Soak(soak)) => soak::run(soak),
         Some(Command::Leader(leader)) => leader::run(leader),
+        Some(Command::Watch(watch)) => watch::run(watch),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
     };
     match done {

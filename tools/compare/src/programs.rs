@@ -19,7 +19,9 @@ impl Programs {
     /// Builds the programs of this repository, and looks for Redis. `with_etcd` adds etcd.
     pub fn find(raftkv_arguments: Vec<String>) -> io::Result<Programs> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        cargo(&root, &["build", "--release", "--locked", "-p", "raftkv", "-p", "limit"])?;
+        // The programs must land beside this program, so they need its profile.
+        let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
+        cargo(&root, &["build", "--profile", profile, "--locked", "-p", "raftkv", "-p", "limit"])?;
         let own = std::env::current_exe()?;
         let beside = |name: &str| own.with_file_name(name);
         Ok(Programs {

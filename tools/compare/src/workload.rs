@@ -17,7 +17,7 @@ use crate::programs::Programs;
 use crate::systems::{Running, System};
 
 const KEYS: u64 = 10_000;
-const VALUE_BYTES: usize = 128;
+pub const VALUE_BYTES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Workload {
