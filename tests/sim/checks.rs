@@ -1,5 +1,6 @@
 //! All checkers of a run, and the data that they share.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -10,8 +11,11 @@ use raftkv::wire;
 
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};
+use super::checkers::early::Early;
+use super::checkers::late::Late;
 use super::checkers::leaders::Leaders;
 use super::checkers::linear::Linear;
+use super::checkers::locks::Locks;
 use super::checkers::matching::Matching;
 use super::checkers::members::Roster;
 use super::checkers::model::Model;
@@ -20,6 +24,7 @@ use super::checkers::replies::Replies;
 use super::checkers::state::States;
 use super::checkers::transactions::{CommitPlace, Transactions};
 use super::checkers::{Verdict, Violation, ensure, levels};
+use super::world::Time;
 
 #[derive(Default)]
 pub struct Checks {
@@ -38,6 +43,11 @@ pub struct Checks {
     pub transactions: Transactions,
     pub past: Past,
     pub linear: Linear,
+    pub early: Early,
+    pub late: Late,
+    pub locks: Locks,
+    /// The cluster time after each committed entry with commands.
+    times_ms: BTreeMap<LogIndex, u64>,
     /// Values of puts that were certainly not applied, according to the answers.
     pub refused: Vec<Bytes>,
 }
@@ -78,7 +88,13 @@ impl Checks {
     }
 
     /// The entry at `place` is now known to be committed, for the first time. Returns its kind. See [`Checks::deciding`].
-    pub fn on_committed(&mut self, place: CommitPlace, deciding: &[Arc<Members>]) -> Result<EntryKind, Violation> {
+    /// `now` comes from the fastest clock.
+    pub fn on_committed(
+        &mut self,
+        now: Time,
+        place: CommitPlace,
+        deciding: &[Arc<Members>],
+    ) -> Result<EntryKind, Violation> {
         let index = place.index;
         let term = self.commit.term(index).expect("it was just committed");
         let Some(entry) = self.matching.entry(index, term) else {
@@ -98,11 +114,24 @@ impl Checks {
             }
             EntryKind::Commands => {
                 let envelope = wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
+                self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
                 envelope.commands.into_iter().try_for_each(|command| self.on_command(command, place))?;
             }
             _ => {}
         }
         Ok(kind)
+    }
+
+    fn on_stamp(&mut self, now: Time, index: LogIndex, term: Term, stamp_ms: u64) -> Verdict {
+        let lifetimes = &mut self.model.lifetimes;
+        lifetimes.time_ms = lifetimes.time_ms.max(stamp_ms);
+        self.times_ms.insert(index, lifetimes.time_ms);
+        self.early.on_time(now, lifetimes)?;
+        self.early.on_stamp(index, term, stamp_ms)
+    }
+
+    pub fn cluster_time_ms(&self, applied: LogIndex) -> u64 {
+        self.times_ms.range(..=applied).next_back().map_or(0, |(_, time_ms)| *time_ms)
     }
 
     fn on_command(&mut self, command: Command, place: CommitPlace) -> Verdict {
@@ -114,6 +143,11 @@ impl Checks {
         })?;
         if let CommandKind::Trim { oldest } = command.kind {
             self.past.on_trim(self.model.revision(), oldest);
+            return Ok(());
+        }
+        if command.kind == CommandKind::Expire {
+            self.late.on_expiry(&self.model.lifetimes);
+            self.model.expire();
             return Ok(());
         }
         self.transactions.on_committed(&mut self.model, &command, place)

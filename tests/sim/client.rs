@@ -17,8 +17,10 @@ use raftkv::base::{LogIndex, Operation, Random, Revision, Role};
 use raftkv::net::ConnectionId;
 use raftkv::wire;
 
+pub use self::extended::is_about_cluster;
 use self::extended::is_extended;
 use self::resends::Resends;
+use super::agents::FIRST_AGENT;
 use super::chance::Chance;
 use super::checkers::model::Answer;
 use super::checkers::order::Order;
@@ -446,6 +448,9 @@ impl World {
 
     pub fn on_parcel_for_client(&mut self, conn: u32, parcel: Parcel) -> Verdict {
         let who = self.conns[conn as usize].client;
+        if let Some(agent) = who.checked_sub(FIRST_AGENT) {
+            return self.on_parcel_for_agent(agent, conn, &parcel);
+        }
         if let Some(asker) = who.checked_sub(self.clients.len()) {
             self.on_parcel_for_asker(asker, conn, &parcel);
             return Ok(());
@@ -574,8 +579,8 @@ impl World {
         self.now + self.plan.network.delay.draw(&mut self.random)
     }
 
-    /// Connects a client to the node in place `at`. The numbers after those of the clients belong to the operator and to new
-    /// nodes.
+    /// Connects a client to the node in place `at`. The numbers after those of the clients belong to the operator, to new
+    /// nodes and to agents.
     pub fn open_connection(&mut self, client: usize, at: usize) -> u32 {
         let conn = self.conns.len() as u32;
         self.conns.push(Conn { client, at, is_open: true, server: None, to_server_due: 0, to_client_due: 0 });

@@ -2,11 +2,12 @@
 
 use raftkv::base::Moment;
 
+use super::nemesis::DRIFT_PPM;
 use super::world::Time;
 
 const MILLION: i64 = 1_000_000;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Clock {
     /// The simulated time of the last jump or change of rate.
     world: Time,
@@ -14,11 +15,13 @@ pub struct Clock {
     shown: Time,
     /// How much the clock gains on the simulated time, in parts per million. It is negative if the clock loses time.
     drift_ppm: i64,
+    /// The sum of all jumps.
+    jumped: Time,
 }
 
 impl Clock {
     pub fn new(shown: Time) -> Clock {
-        Clock { world: 0, shown, drift_ppm: 0 }
+        Clock { world: 0, shown, drift_ppm: 0, jumped: 0 }
     }
 
     pub fn now(&self, world: Time) -> Moment {
@@ -39,10 +42,36 @@ impl Clock {
     }
 
     pub fn jump(&mut self, world: Time, by: Time) {
-        *self = Clock { world, shown: self.now(world).0 + by, ..*self };
+        *self = Clock { world, shown: self.now(world).0 + by, jumped: self.jumped + by, ..*self };
     }
 
     pub fn drift(&mut self, world: Time, drift_ppm: i64) {
-        *self = Clock { world, shown: self.now(world).0, drift_ppm };
+        *self = Clock { world, shown: self.now(world).0, drift_ppm, ..*self };
+    }
+}
+
+/// Two imaginary clocks that bound the speed of all nodes' clocks. A jump breaks the operator's guarantee for leases, so
+/// both clocks take every node's jumps.
+#[derive(Default)]
+pub struct ClockBounds {
+    fastest: Clock,
+    jumped: Time,
+}
+
+impl ClockBounds {
+    /// Call this after a clock has changed.
+    pub fn follow<'a>(&mut self, world: Time, clocks: impl Iterator<Item = &'a Clock> + Clone) {
+        self.jumped = clocks.clone().map(|clock| clock.jumped).sum();
+        self.fastest.drift(world, clocks.map(|clock| clock.drift_ppm).fold(0, i64::max));
+    }
+
+    /// Runs as fast as the fastest node's clock at each moment. Without faults of the clocks, it shows the simulated time.
+    pub fn fastest(&self, world: Time) -> Time {
+        self.fastest.now(world).0 + self.jumped
+    }
+
+    /// Runs as slowly as any clock may.
+    pub fn slowest(&self, world: Time) -> Time {
+        Clock { drift_ppm: -DRIFT_PPM, ..Clock::new(self.jumped) }.now(world).0
     }
 }

@@ -58,8 +58,8 @@ impl World {
         let mut state = running.actors.net.served.write();
         let frozen = state.store.freeze();
         let level = if state.store.view().history().is_some() { TRANSACTIONS_LEVEL } else { SNAPSHOTS_LEVEL };
-        // The next entry sets the cluster time again.
-        let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(level, 0);
+        let time_ms = self.checks.cluster_time_ms(running.replica().applied());
+        let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(level, time_ms);
         let mut is_wrong = false;
         for record in frozen.records_after(None) {
             let mut value = record.value().to_vec();

@@ -12,6 +12,7 @@
 //! | `world` | time, the order of events, the phases of a run |
 //! | `node` | the threads of a node, as actors around the production code |
 //! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends |
+//! | `agents` | the clients that use leases, watches and locks |
 //! | `disk`, `clock` | the disks and clocks of the nodes, which can fail |
 //! | `operator` | changes of the members, and new nodes |
 //! | `damage` | the data that a disk may lose for good |
@@ -23,6 +24,7 @@
 //! two runs of one seed differ, or if some fault never occurred. `tools/sim` runs one seed, or any number. Sockets,
 //! threads and system calls are not simulated; tests with real processes cover them.
 
+mod agents;
 mod chance;
 mod checkers;
 mod checks;

@@ -241,7 +241,7 @@ impl World {
         }
     }
 
-    fn tell_consensus(&mut self, at: usize, event: ConsensusEvent) {
+    pub fn tell_consensus(&mut self, at: usize, event: ConsensusEvent) {
         if let Some((_, mut exits)) = self.turn(at, Actor::Net) {
             exits.to_consensus(event);
             self.arm(at);

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use raftkv::base::Random;
 use raftkv::base::limits::{
-    LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
+    EXPIRY_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
+    TRANSACTIONS_LEVEL,
 };
 use raftkv::node::HistoryBudget;
 use raftkv::raft::LeaseConfig;
@@ -212,6 +213,8 @@ pub struct Plan {
     pub levels: Vec<u32>,
     /// Whether the newest program has transactions, sessions, scans and a history, and the clients use them.
     pub has_transactions: bool,
+    /// The same for expiry, clients' leases and watches.
+    pub has_expiry: bool,
     /// For each node.
     pub histories: Vec<HistoryBudget>,
     /// How long the net thread may stall between the steps of a read: it looks up the value, then checks the clock,
@@ -237,6 +240,7 @@ impl Plan {
             Some(_) => plan,
         };
         let plan = plan.with_transactions(&mut Random::new(seed ^ 0x7472_616e_7361));
+        let plan = plan.with_expiry(&mut Random::new(seed ^ 0x6578_7069_7279));
         let leases = draw_leases(&plan, &mut random);
         let levels = draw_levels(&plan, &mut random);
         let snapshots = draw_snapshots(&plan, &mut random);
@@ -269,6 +273,12 @@ impl Plan {
         Plan { has_transactions, histories: (0..self.nodes).map(|_| draw_history(random)).collect(), ..self }
     }
 
+    /// Most plans with transactions have expiry too. Most drills do not, because further entries would disturb their course.
+    fn with_expiry(self, random: &mut Random) -> Plan {
+        let may_expire = self.has_transactions && matches!(self.drill, None | Some(Drill::Laggard));
+        Plan { has_expiry: may_expire && random.below(5) > 0, ..self }
+    }
+
     /// When the faults end.
     pub fn faults_end(&self) -> Time {
         if self.changes.is_some() { SAFETY_PHASE_WITH_CHANGES } else { SAFETY_PHASE }
@@ -282,6 +292,7 @@ impl Plan {
     /// The feature level of the newest program in this run.
     pub fn level(&self) -> u32 {
         match self.changes {
+            _ if self.has_expiry => EXPIRY_LEVEL,
             _ if self.has_transactions => TRANSACTIONS_LEVEL,
             Some(_) => MEMBER_CHANGES_LEVEL,
             None => SNAPSHOTS_LEVEL,
@@ -392,6 +403,7 @@ impl Plan {
             leases: Vec::new(),
             levels: Vec::new(),
             has_transactions: false,
+            has_expiry: false,
             histories: Vec::new(),
             read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
             drill: None,

@@ -13,10 +13,12 @@ use raftkv::base::{Moment, NodeId, Random, Role};
 use raftkv::net::{ConnectionId, ToNet};
 use raftkv::node::consensus::ConsensusEvent;
 
+use super::agents::Agent;
 use super::chance::Chance;
 use super::checkers::{Verdict, Violation, state};
 use super::checks::Checks;
 use super::client::{Client, Conn, Parcel};
+use super::clock::ClockBounds;
 use super::drills::Course;
 use super::faults::{Fault, Tally};
 use super::nemesis::Healing;
@@ -107,6 +109,10 @@ pub enum Event {
     },
     ClientWake {
         client: u8,
+        wake: u64,
+    },
+    AgentWake {
+        agent: usize,
         wake: u64,
     },
     Nemesis,
@@ -207,6 +213,8 @@ pub struct World {
     pub nodes: Vec<Node>,
     pub network: Network,
     pub clients: Vec<Client>,
+    pub agents: Vec<Agent>,
+    pub clocks: ClockBounds,
     pub conns: Vec<Conn>,
     pub keys: Vec<Bytes>,
     pub checks: Checks,
@@ -244,6 +252,8 @@ impl World {
             nodes,
             network: Network::new(plan.nodes),
             clients,
+            agents: Vec::new(),
+            clocks: ClockBounds::default(),
             conns: Vec::new(),
             keys: (0..plan.keys).map(|key| format!("k{key}").into()).collect(),
             checks: Checks::new(plan.nodes),
@@ -300,6 +310,9 @@ impl World {
         }
         for who in 0..self.plan.clients {
             self.connect(who);
+        }
+        if self.plan.has_expiry {
+            self.start_agents();
         }
         if !self.plan.nemeses.is_empty() {
             self.schedule(self.plan.nemesis_every, Event::Nemesis);
@@ -365,6 +378,10 @@ impl World {
             }
             Event::Doomed { wire } => {
                 self.on_doomed(wire);
+                Ok(())
+            }
+            Event::AgentWake { agent, wake } => {
+                self.on_agent_wake(agent, wake);
                 Ok(())
             }
             Event::Nemesis => self.on_nemesis(),
@@ -568,6 +585,9 @@ impl World {
         };
         linearizability::check(&self.history, Limits::default()).map_err(wrong)?;
         self.tally.add(Fault::Trimmed, self.checks.past.trims());
+        self.tally.add(Fault::ExpiredAfterPromise, self.checks.early.ends_checked());
+        self.tally.add(Fault::StampChecked, self.checks.early.stamps_checked);
+        self.tally.add(Fault::ExpiredUndisturbed, self.checks.late.ends_checked);
         self.count_disk_faults();
         Ok(())
     }

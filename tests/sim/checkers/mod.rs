@@ -6,10 +6,14 @@
 pub mod commit;
 pub mod completeness;
 pub mod durable;
+pub mod early;
+pub mod late;
 pub mod leaders;
 pub mod lease;
 pub mod levels;
+pub mod lifetimes;
 pub mod linear;
+pub mod locks;
 pub mod matching;
 pub mod members;
 pub mod memory;
@@ -21,6 +25,7 @@ pub mod replies;
 pub mod sessions;
 pub mod state;
 pub mod transactions;
+pub mod watches;
 
 use std::fmt;
 

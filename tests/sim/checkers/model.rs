@@ -4,14 +4,18 @@
 //! because the simulator's requests are small.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use raftkv::api::{
-    Action, ActionResult, Comparison, Condition, ErrorCode, Expected, Found, KeyRange, Order, Outcome, Request, Scan,
-    ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Written,
+    Action, ActionResult, Change, Comparison, Condition, ErrorCode, Expected, Found, KeyRange, LeaseCommand,
+    LeaseResult, Order, Outcome, Request, Scan, ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Watch,
+    Written,
 };
 use raftkv::base::limits::UNMET_VALUE_BYTES_MAX;
-use raftkv::base::{Operation, Revision};
+use raftkv::base::{LeaseId, Operation, Revision, SessionId};
+
+use super::lifetimes::{Lifetimes, Mortal};
 
 pub type Answer = Result<Outcome, ErrorCode>;
 
@@ -23,6 +27,9 @@ pub struct Model {
     revision: Revision,
     /// The versions of each key, with ascending revisions. `None`: the key was deleted.
     keys: BTreeMap<Bytes, Vec<(Revision, Option<Found>)>>,
+    pub lifetimes: Lifetimes,
+    /// Sessions and leases share one series of ids.
+    last_id: u64,
 }
 
 impl Model {
@@ -58,8 +65,63 @@ impl Model {
         }
     }
 
-    /// Runs a write, a list of writes or a transaction.
-    pub fn run(&mut self, request: &Request) -> Answer {
+    /// The changes that `watch` selects in `revisions`.
+    pub fn changes(&self, watch: &Watch, revisions: Range<Revision>) -> Vec<Change> {
+        let mut changes = BTreeMap::new();
+        for (key, versions) in self.keys.iter().filter(|(key, _)| is_in(&watch.range, key)) {
+            for (revision, current) in versions.iter().filter(|(at, _)| revisions.contains(at)).cloned() {
+                let previous = self.get(key, revision.prev());
+                if current.is_some() || previous.is_some() {
+                    let previous = previous.filter(|_| watch.with_previous).cloned();
+                    changes.insert((revision, key), Change { revision, key: key.clone(), current, previous });
+                }
+            }
+        }
+        changes.into_values().collect()
+    }
+
+    pub fn next_id(&mut self, after: SessionId) -> u64 {
+        self.last_id = self.last_id.max(after.0) + 1;
+        self.last_id
+    }
+
+    pub fn expire(&mut self) {
+        let overdue: Vec<Mortal> = self.lifetimes.overdue().cloned().collect();
+        self.end(&overdue);
+    }
+
+    /// Deletes the keys of `ended` at one revision, and returns their number.
+    fn end(&mut self, ended: &[Mortal]) -> u64 {
+        let keys = self.lifetimes.end(ended);
+        self.revision.0 += u64::from(!keys.is_empty());
+        for key in &keys {
+            self.keys.entry(key.clone()).or_default().push((self.revision, None));
+        }
+        keys.len() as u64
+    }
+
+    fn run_lease(&mut self, command: LeaseCommand, after: SessionId) -> Result<LeaseResult, ErrorCode> {
+        Ok(match command {
+            LeaseCommand::Grant { ttl } => {
+                let id = LeaseId(self.next_id(after));
+                self.lifetimes.begin(Mortal::Lease(id), ttl);
+                LeaseResult::Granted(id)
+            }
+            LeaseCommand::Keep(id) => {
+                let ttl = self.lifetimes.live_ttl(id)?;
+                self.lifetimes.begin(Mortal::Lease(id), ttl);
+                LeaseResult::Kept { ttl }
+            }
+            LeaseCommand::End(id) => {
+                self.lifetimes.live_ttl(id)?;
+                LeaseResult::Ended { keys: self.end(&[Mortal::Lease(id)]) }
+            }
+            other => unreachable!("no client sends {other:?}"),
+        })
+    }
+
+    /// Runs any kind of write. A new lease gets an id above `after`.
+    pub fn run(&mut self, request: &Request, after: SessionId) -> Answer {
         Ok(match request {
             Request::Write(operation) => match self.write(operation) {
                 Written::Deleted { existed } => Outcome::Deleted { revision: self.revision, existed },
@@ -68,6 +130,10 @@ impl Model {
             Request::Writes(operations) => {
                 let written = operations.iter().map(|operation| self.write(operation)).collect();
                 Outcome::Writes { revision: self.revision, written }
+            }
+            Request::Lease(command) => {
+                let result = self.run_lease(*command, after)?;
+                Outcome::Lease { revision: self.revision, result }
             }
             Request::Transaction(transaction) => Outcome::Transaction(Box::new(self.transact(transaction)?)),
             other => unreachable!("{other:?} is no write"),
@@ -84,6 +150,7 @@ impl Model {
             other => unreachable!("no client sends {other:?}"),
         };
         self.keys.entry(key.clone()).or_default().push((self.revision, new));
+        self.lifetimes.detach(key);
         written
     }
 
@@ -91,8 +158,14 @@ impl Model {
         let state = self.state(self.revision);
         let unmet = first_unmet(&state, &transaction.conditions);
         let actions = if unmet.is_none() { &transaction.then } else { &transaction.otherwise };
-        let mut copy = WorkingCopy { state, revision: Revision(self.revision.0 + 1), changed: Vec::new() };
+        let mut copy = WorkingCopy {
+            state,
+            lifetimes: self.lifetimes.clone(),
+            revision: Revision(self.revision.0 + 1),
+            changed: Vec::new(),
+        };
         let results = actions.iter().map(|action| copy.run(action)).collect::<Result<_, _>>()?;
+        self.lifetimes = copy.lifetimes;
         for key in copy.changed {
             self.revision = copy.revision;
             let new = copy.state.get(&key).cloned();
@@ -105,6 +178,7 @@ impl Model {
 /// The keys as a running transaction sees them.
 struct WorkingCopy {
     state: State,
+    lifetimes: Lifetimes,
     /// The revision of the changes.
     revision: Revision,
     changed: Vec<Bytes>,
@@ -115,6 +189,12 @@ impl WorkingCopy {
         Ok(match action {
             Action::Put { key, value } => {
                 self.put(key, value);
+                self.lifetimes.detach(key);
+                ActionResult::Put
+            }
+            Action::PutExpiring { key, value, lifetime } => {
+                self.put(key, value);
+                self.lifetimes.attach(key, *lifetime, self.revision)?;
                 ActionResult::Put
             }
             Action::Delete { key } => ActionResult::Deleted { existed: self.delete(|other| other == key) > 0 },
@@ -135,6 +215,7 @@ impl WorkingCopy {
     fn delete(&mut self, is_named: impl Fn(&Bytes) -> bool) -> u64 {
         let before = self.state.len();
         self.changed.extend(self.state.keys().filter(|key| is_named(key)).cloned());
+        self.state.keys().filter(|key| is_named(key)).for_each(|key| self.lifetimes.detach(key));
         self.state.retain(|key, _| !is_named(key));
         (before - self.state.len()) as u64
     }

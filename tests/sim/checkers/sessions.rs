@@ -31,8 +31,7 @@ pub enum Handling {
 }
 
 impl SessionModel {
-    pub fn open(&mut self, after: SessionId) -> SessionId {
-        let id = SessionId(self.confirmed.keys().fold(after.0, |highest, id| highest.max(id.0)) + 1);
+    pub fn open(&mut self, id: SessionId) -> SessionId {
         self.confirmed.insert(id, 0);
         id
     }

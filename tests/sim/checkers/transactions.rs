@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv::api::{Action, Outcome, Request, Transaction};
-use raftkv::base::{Command, CommandKind, LogIndex, Revision};
+use raftkv::base::{Command, CommandKind, LogIndex, Revision, SessionId};
 
 use super::model::{Answer, Model};
 use super::sessions::{Handling, SessionModel};
@@ -24,7 +24,9 @@ pub const TAG_PREFIX: &str = "#";
 /// The unique value or key by which the checker finds a transaction without a session in the log.
 pub fn tag_of(transaction: &Transaction) -> Option<&Bytes> {
     transaction.then.iter().chain(&transaction.otherwise).find_map(|action| match action {
-        Action::Put { value: tag, .. } | Action::Get { key: tag } if tag.starts_with(TAG_PREFIX.as_bytes()) => {
+        Action::Put { value: tag, .. } | Action::PutExpiring { value: tag, .. } | Action::Get { key: tag }
+            if tag.starts_with(TAG_PREFIX.as_bytes()) =>
+        {
             Some(tag)
         }
         _ => None,
@@ -36,7 +38,13 @@ pub fn tag_of(transaction: &Transaction) -> Option<&Bytes> {
 enum WriteName {
     OpenSession,
     Tagged(Option<Bytes>),
-    Numbered { session: u64, number: u64, confirmed: u64 },
+    /// The command as text.
+    Lease(String),
+    Numbered {
+        session: u64,
+        number: u64,
+        confirmed: u64,
+    },
 }
 
 impl WriteName {
@@ -44,6 +52,7 @@ impl WriteName {
         match request {
             Request::OpenSession => WriteName::OpenSession,
             Request::Transaction(transaction) => WriteName::Tagged(tag_of(transaction).cloned()),
+            Request::Lease(command) => WriteName::Lease(format!("{command:?}")),
             Request::Once { id, .. } => {
                 WriteName::Numbered { session: id.session.0, number: id.number, confirmed: id.confirmed }
             }
@@ -55,6 +64,7 @@ impl WriteName {
         match (&command.kind, command.session) {
             (CommandKind::OpenSession { .. }, 0) => WriteName::OpenSession,
             (CommandKind::Transaction(transaction), 0) => WriteName::Tagged(tag_of(transaction).cloned()),
+            (CommandKind::Lease { command, .. }, 0) => WriteName::Lease(format!("{command:?}")),
             (_, session) => WriteName::Numbered { session, number: command.sequence, confirmed: command.confirmed },
         }
     }
@@ -116,13 +126,15 @@ impl Transactions {
         let Some(copies) = self.sent.get_mut(&WriteName::of_command(command)) else {
             return Err(Violation { property: SENT, what: format!("no client has sent {command:?}") });
         };
+        let after = if let CommandKind::Lease { after, .. } = command.kind { after } else { SessionId(0) };
         let before = model.revision();
         let (handling, answer) = match (&copies.request, &command.kind) {
-            (Request::OpenSession, CommandKind::OpenSession { after }) => {
-                (Handling::Executed, Ok(Outcome::Session { revision: before, id: self.sessions.open(*after) }))
-            }
-            (Request::Once { id, write }, _) => self.sessions.once(*id, place.index, || model.run(write)),
-            (request, _) => (Handling::Executed, model.run(request)),
+            (Request::OpenSession, CommandKind::OpenSession { after }) => (
+                Handling::Executed,
+                Ok(Outcome::Session { revision: before, id: self.sessions.open(SessionId(model.next_id(*after))) }),
+            ),
+            (Request::Once { id, write }, _) => self.sessions.once(*id, place.index, || model.run(write, after)),
+            (request, _) => (Handling::Executed, model.run(request, after)),
         };
         let revision = model.revision();
         copies.committed.push((Effect { place, handling, revision, made_revision: revision > before }, answer));

@@ -26,7 +26,7 @@ pub fn is_extended(request: &Request) -> bool {
 }
 
 /// Whether the state of the cluster is the reason for this error. The model must explain all other errors.
-fn is_about_cluster(code: ErrorCode) -> bool {
+pub fn is_about_cluster(code: ErrorCode) -> bool {
     use ErrorCode::*;
     matches!(code, NoLeader | NotLeader | Busy | Timeout | NoSpace | ShuttingDown | UpgradeNeeded)
 }
@@ -48,6 +48,7 @@ impl World {
             checks: &self.checks,
             plain_keys: &self.keys,
             value_bytes_max: self.plan.value_bytes_max,
+            has_expiry: self.plan.has_expiry,
             client: who,
             number: client.next,
         };

@@ -4,10 +4,14 @@
 //! linearizable order, which knows no transactions, still sees every write of its keys.
 
 use bytes::Bytes;
-use raftkv::api::{Action, Comparison, Condition, Expected, KeyRange, Request, Scan, Transaction};
-use raftkv::base::{Operation, Random, Revision};
+use raftkv::api::{
+    Action, Comparison, Condition, Expected, KeyRange, LeaseCommand, Lifetime, Request, Scan, Transaction,
+};
+use raftkv::base::{LeaseId, Operation, Random, Revision};
 
+use super::super::agents::draw_ttl;
 use super::super::chance::Chance;
+use super::super::checkers::lifetimes::Mortal;
 use super::super::checkers::state::TRANSACTION_KEYS;
 use super::super::checkers::transactions::{TAG_PREFIX, tag_of};
 use super::super::checks::Checks;
@@ -22,6 +26,7 @@ pub struct Workload<'a> {
     pub checks: &'a Checks,
     pub plain_keys: &'a [Bytes],
     pub value_bytes_max: usize,
+    pub has_expiry: bool,
     pub client: usize,
     /// The number of the client's request.
     pub number: u64,
@@ -56,6 +61,10 @@ impl Workload<'_> {
         match self.random.below(8) {
             0..2 => Request::Write(self.operation()),
             2 => Request::Writes(self.several(1, 3, Self::operation)),
+            3 if self.has_expiry => Request::Lease(match self.lease() {
+                Some(id) => LeaseCommand::Keep(id),
+                None => LeaseCommand::Grant { ttl: draw_ttl(self.random) },
+            }),
             _ => self.transaction().into(),
         }
     }
@@ -101,11 +110,27 @@ impl Workload<'_> {
 
     fn action(&mut self) -> Action {
         match self.random.below(16) {
+            0..2 if self.has_expiry => self.expiring_put(),
             0..6 => self.operation().into(),
             6..10 => self.add(),
             10 => Action::DeleteRange(self.range(Self::own_key)),
             11..14 => Action::Get { key: self.any_key() },
             _ => Action::Scan(self.scan()),
+        }
+    }
+
+    /// The value is a number, so that additions meet expiring keys.
+    fn expiring_put(&mut self) -> Action {
+        let lifetime = self.lease().map_or_else(|| Lifetime::Ttl(draw_ttl(self.random)), Lifetime::Lease);
+        Action::PutExpiring { key: self.own_key(), value: self.number.to_string().into(), lifetime }
+    }
+
+    /// Returns a lease of any client in less than half of the calls.
+    fn lease(&mut self) -> Option<LeaseId> {
+        let countdowns = &self.checks.model.lifetimes.countdowns;
+        match countdowns.keys().nth(self.random.index(2 * countdowns.len() + 1))? {
+            Mortal::Lease(id) => Some(*id),
+            Mortal::Key(..) => None,
         }
     }
 

@@ -12,6 +12,7 @@ use raftkv::node::consensus::ConsensusEvent;
 use raftkv::node::exits::Exits;
 use raftkv::reads::{Served, Unconfirmed};
 
+use super::super::agents::FIRST_AGENT;
 use super::super::checkers::{Verdict, memory};
 use super::super::faults::Fault;
 use super::super::node::Actor;
@@ -59,6 +60,10 @@ impl World {
         if net.session(connection).is_some() {
             let gone = net.sessions.remove(&connection.slot).expect("it was just found");
             net.admission.give_back(gone.session.undispatched());
+        }
+        // Only agents send polls that wait.
+        if self.conns[conn as usize].client >= FIRST_AGENT {
+            self.tell_consensus(at, ConsensusEvent::FromNet(FromNet::EndWait { connection }));
         }
     }
 

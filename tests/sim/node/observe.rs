@@ -28,6 +28,9 @@ impl World {
             }
             for entry in &persist.entries {
                 levels::on_entry(self.nodes[at].id, self.nodes[at].level, entry)?;
+                if self.plan.has_expiry {
+                    self.checks.early.on_queued(self.clocks.fastest(self.now), entry);
+                }
                 let before = self.checks.shadows[at].term_before(entry.index);
                 self.checks.on_queued(entry, before.unwrap_or_default())?;
                 self.checks.shadows[at].on_queued(entry.index, entry.term);
@@ -59,7 +62,8 @@ impl World {
             let new = view.commit.0 + 1 - new..=view.commit.0;
             let deciding = if new.is_empty() { Vec::new() } else { self.checks.deciding(new.clone(), &view.members) };
             for index in new.map(LogIndex) {
-                let kind = self.checks.on_committed(CommitPlace { index, installed: node.installed }, &deciding)?;
+                let place = CommitPlace { index, installed: node.installed };
+                let kind = self.checks.on_committed(self.clocks.fastest(self.now), place, &deciding)?;
                 self.tally.add(Fault::LevelRaised, u64::from(kind == EntryKind::Level));
             }
         }
@@ -73,6 +77,9 @@ impl World {
             } else {
                 self.checks.states.on_applied(id, applied, digest)?;
             }
+        }
+        if self.plan.has_expiry && view.role == Role::Leader {
+            self.checks.late.on_leader_turn(self.now, replica, &self.checks.model.lifetimes)?;
         }
         memory::on_log(id, replica.log_bytes(), self.plan.log_memory_bytes_max)?;
         self.checks.roster.end_turn(&self.checks.commit)?;

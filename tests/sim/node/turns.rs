@@ -20,6 +20,7 @@ impl World {
     /// Call this when the node's clock has changed. Events that are due at a clock time then have another simulated
     /// time.
     pub fn rearm(&mut self, at: usize) {
+        self.clocks.follow(self.now, self.nodes.iter().map(|node| &node.clock));
         if let Life::Up(running) = &mut self.nodes[at].life {
             running.wakes.iter_mut().for_each(|wakes| wakes.next = None);
             self.arm(at);

@@ -1,0 +1,239 @@
+//! *Agents* are the clients that use leases, watches and locks. Each answer decides an agent's next request.
+//!
+//! This file has their connections, and passes their writes to the checkers. An agent speaks frames, and has one open
+//! request at most. The agents stop when the faults end.
+
+mod candidate;
+mod tenant;
+mod watcher;
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use raftkv::api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, ReadBy, Request};
+use raftkv::base::{LogIndex, Random, Revision};
+use raftkv::wire;
+
+use self::candidate::LockCandidate;
+use self::tenant::Tenant;
+use self::watcher::Watcher;
+use super::chance::Chance;
+use super::checkers::late::TTL_MIN_MS;
+use super::checkers::lifetimes::Mortal;
+use super::checkers::model::Answer;
+use super::checkers::transactions::TAG_PREFIX;
+use super::checkers::{Verdict, Violation, ensure};
+use super::client::{Parcel, is_about_cluster};
+use super::faults::Fault;
+use super::plan::{MILLI, SECOND};
+use super::trace::Kind;
+use super::world::{Event, Time, World};
+
+/// The client number of the first agent. All other owners of connections have lower numbers.
+pub const FIRST_AGENT: usize = 100;
+/// An agent leaves a node whose answer is this late.
+const PATIENCE: Time = SECOND;
+
+trait Behaviour {
+    fn request(&mut self, world: &mut World) -> Request;
+
+    /// Takes an answer of the store, and returns the pause before the next request.
+    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation>;
+
+    /// `None`: any node will do.
+    fn wanted_node(&self, _world: &mut World) -> Option<usize> {
+        None
+    }
+}
+
+/// A request, and the state of the world when the agent sent it.
+struct Call {
+    request: Request,
+    floor: Revision,
+    committed: LogIndex,
+    by_fastest_clock: Time,
+    by_slowest_clock: Time,
+}
+
+pub struct Agent {
+    who: usize,
+    behaviour: Box<dyn Behaviour>,
+    conn: Option<u32>,
+    input: BytesMut,
+    call: Option<Call>,
+    /// The number of the current wake. Earlier wakes do nothing.
+    wake: u64,
+}
+
+pub fn draw_ttl(random: &mut Random) -> Duration {
+    Duration::from_millis(random.skewed(TTL_MIN_MS, 4000))
+}
+
+/// A put with a unique value.
+fn expiring_put(world: &World, key: Bytes, lifetime: Lifetime) -> Action {
+    Action::PutExpiring { key, value: format!("{TAG_PREFIX}agent-{}", world.asked).into(), lifetime }
+}
+
+impl Agent {
+    fn sleep(&mut self, world: &mut World, pause: Time) {
+        self.wake += 1;
+        world.schedule(pause, Event::AgentWake { agent: self.who, wake: self.wake });
+    }
+
+    fn hang_up(&mut self, world: &mut World) {
+        self.conn.take().into_iter().for_each(|conn| world.close_to_server(conn));
+        self.input.clear();
+        self.call = None;
+    }
+
+    fn retry_later(&mut self, world: &mut World) {
+        self.hang_up(world);
+        let pause = world.random.within(20 * MILLI, 400 * MILLI);
+        self.sleep(world, pause);
+    }
+
+    fn connect(&mut self, world: &mut World) -> u32 {
+        let wanted = self.behaviour.wanted_node(world);
+        let is_misplaced = self.conn.zip(wanted).is_some_and(|(conn, at)| world.conns[conn as usize].at != at);
+        if self.call.is_some() || is_misplaced || world.random.below(16) == 0 {
+            self.hang_up(world);
+        }
+        *self.conn.get_or_insert_with(|| {
+            let allowed = world.reachable();
+            let at = wanted.unwrap_or_else(|| allowed[world.random.index(allowed.len())]);
+            world.open_connection(FIRST_AGENT + self.who, at)
+        })
+    }
+
+    fn ask(&mut self, world: &mut World) {
+        let (conn, request) = (self.connect(world), self.behaviour.request(world));
+        let (who, node) = (self.who, world.conns[conn as usize].at + 1);
+        world.trace.note(world.now, 0, Kind::Ask, who as u64, format_args!("agent {who} to n{node}: {request:?}"));
+        world.asked += 1;
+        if request.is_write() {
+            world.checks.transactions.on_sent(&request);
+        }
+        let mut out = BytesMut::new();
+        wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
+        world.send_to_server(conn, Parcel::Bytes(out.freeze()));
+        let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
+        self.sleep(world, wait + PATIENCE);
+        self.call = Some(Call {
+            request,
+            floor: world.checks.linear.floor(),
+            committed: world.checks.commit.last(),
+            by_fastest_clock: world.clocks.fastest(world.now),
+            by_slowest_clock: world.clocks.slowest(world.now),
+        });
+    }
+
+    fn on_parcel(&mut self, world: &mut World, parcel: &Parcel) -> Verdict {
+        match parcel {
+            Parcel::Bytes(bytes) => self.input.extend_from_slice(bytes),
+            _ if self.call.is_some() => self.retry_later(world),
+            _ => self.hang_up(world),
+        }
+        match wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers") {
+            Some((_, reply)) => self.on_answer(world, &reply.result.map_err(|error| error.code)),
+            None => Ok(()),
+        }
+    }
+
+    fn on_answer(&mut self, world: &mut World, answer: &Answer) -> Verdict {
+        let (who, call) = (self.who, self.call.take().expect("a node answers each request once"));
+        world.trace.note(world.now, 0, Kind::Answer, who as u64, format_args!("agent {who}: {answer:?}"));
+        match *answer {
+            Err(ErrorCode::OutcomeUnknown) => self.retry_later(world),
+            Err(code) if is_about_cluster(code) => {
+                world.refused += 1;
+                world.tally.add(Fault::ExpiryAfterUpgrade, u64::from(code == ErrorCode::UpgradeNeeded));
+                if call.request.is_write() {
+                    world.checks.transactions.on_refused(&call.request)?;
+                }
+                self.retry_later(world);
+            }
+            _ => {
+                world.answered += 1;
+                call.check(world, answer)?;
+                let pause = self.behaviour.on_answer(world, &call, answer)?;
+                self.sleep(world, pause);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Call {
+    fn check(&self, world: &mut World, answer: &Answer) -> Verdict {
+        let checks = &mut world.checks;
+        if let Ok(outcome @ Outcome::Scanned { revision, .. }) = answer {
+            checks.replies.on_answer(&checks.model, &self.request, outcome)?;
+            return checks.linear.on_answer(self.floor, *revision, false);
+        }
+        if !self.request.is_write() {
+            let fits = matches!(answer, Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted));
+            return ensure("an answer fits its request", fits, || format!("{:?} got {answer:?}", self.request));
+        }
+        let effect = checks.transactions.on_answer(&self.request, self.committed, answer)?[0];
+        checks.linear.on_answer(self.floor, effect.revision, effect.made_revision)?;
+        world.tally.add(Fault::EndedLeaseRefused, u64::from(*answer == Err(ErrorCode::LeaseExpired)));
+        let Some((mortal, ttl)) = self.promise(answer) else { return Ok(()) };
+        checks.early.on_promise(&mortal, self.by_fastest_clock + ttl.as_nanos() as Time)
+    }
+
+    /// The lifetime that `answer` acknowledges.
+    fn promise(&self, answer: &Answer) -> Option<(Mortal, Duration)> {
+        match (&self.request, answer.as_ref().ok()?) {
+            (Request::Lease(LeaseCommand::Grant { ttl }), Outcome::Lease { result: LeaseResult::Granted(id), .. })
+            | (Request::Lease(LeaseCommand::Keep(id)), Outcome::Lease { result: LeaseResult::Kept { ttl }, .. }) => {
+                Some((Mortal::Lease(*id), *ttl))
+            }
+            (Request::Transaction(transaction), Outcome::Transaction(result)) => match transaction.then.last()? {
+                Action::PutExpiring { key, lifetime: Lifetime::Ttl(ttl), .. } => {
+                    Some((Mortal::Key(key.clone(), result.revision), *ttl))
+                }
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+impl World {
+    pub fn start_agents(&mut self) {
+        let behaviours: [Box<dyn Behaviour>; 7] = [
+            Box::<Tenant>::default(),
+            Box::<Tenant>::default(),
+            Box::<Watcher>::default(),
+            Box::new(Watcher::of_laggards()),
+            Box::<LockCandidate>::default(),
+            Box::<LockCandidate>::default(),
+            Box::<LockCandidate>::default(),
+        ];
+        for (who, behaviour) in behaviours.into_iter().enumerate() {
+            let mut agent = Agent { who, behaviour, conn: None, input: BytesMut::new(), call: None, wake: 0 };
+            agent.retry_later(self);
+            self.agents.push(agent);
+        }
+    }
+
+    pub fn on_agent_wake(&mut self, who: usize, wake: u64) {
+        if self.agents[who].wake == wake && self.faults_are_on {
+            self.with_agent(who, Agent::ask);
+        }
+    }
+
+    pub fn on_parcel_for_agent(&mut self, who: usize, conn: u32, parcel: &Parcel) -> Verdict {
+        if self.agents[who].conn != Some(conn) {
+            return Ok(());
+        }
+        self.with_agent(who, |agent, world| agent.on_parcel(world, parcel))
+    }
+
+    fn with_agent<T>(&mut self, who: usize, act: impl FnOnce(&mut Agent, &mut World) -> T) -> T {
+        let mut agents = std::mem::take(&mut self.agents);
+        let result = act(&mut agents[who], self);
+        self.agents = agents;
+        result
+    }
+}

@@ -1,0 +1,71 @@
+//! No key or lease ends early. Its time to live counts from the moment when the client sent the acknowledged request.
+//!
+//! Few lifetimes end just after a change of the leader. So this checker also compares all pairs of committed stamps, as if
+//! a lifetime lay between them. All times here come from `clock::ClockBounds::fastest`.
+
+use std::collections::BTreeMap;
+
+use raftkv::base::{Entry, LogIndex, Term};
+
+use super::super::plan::{MICRO, MILLI};
+use super::super::world::Time;
+use super::lifetimes::{Lifetimes, Mortal};
+use super::{Verdict, ensure};
+
+/// Stamps are whole milliseconds, and the simulated clocks round too.
+const ROUNDING: Time = MILLI + MICRO;
+
+#[derive(Default)]
+pub struct Early {
+    promised: BTreeMap<Mortal, Time>,
+    ended: BTreeMap<Mortal, Time>,
+    proposed: BTreeMap<(LogIndex, Term), Time>,
+    /// The committed stamp that lags most, and the time of its proposal.
+    slowest: Option<(Time, Time)>,
+    pub stamps_checked: u64,
+}
+
+impl Early {
+    /// An answer has told a client that `mortal` lasts until `until`.
+    pub fn on_promise(&mut self, mortal: &Mortal, until: Time) -> Verdict {
+        self.promised.insert(mortal.clone(), until);
+        self.check(mortal)
+    }
+
+    /// Call this after each commit of a stamp.
+    pub fn on_time(&mut self, now: Time, lifetimes: &Lifetimes) -> Verdict {
+        lifetimes.overdue().try_for_each(|mortal| {
+            self.ended.entry(mortal.clone()).or_insert(now);
+            self.check(mortal)
+        })
+    }
+
+    fn check(&self, mortal: &Mortal) -> Verdict {
+        let (Some(until), Some(ended)) = (self.promised.get(mortal), self.ended.get(mortal)) else { return Ok(()) };
+        ensure("no key or lease ends early", ended >= until, || {
+            format!("{mortal:?} ended {} us early", (until - ended) / MICRO)
+        })
+    }
+
+    pub fn ends_checked(&self) -> u64 {
+        self.ended.keys().filter(|mortal| self.promised.contains_key(mortal)).count() as u64
+    }
+
+    /// The leader is the first node that hands an entry to its wal.
+    pub fn on_queued(&mut self, now: Time, entry: &Entry) {
+        self.proposed.entry((entry.index, entry.term)).or_insert(now);
+    }
+
+    pub fn on_stamp(&mut self, index: LogIndex, term: Term, stamp_ms: u64) -> Verdict {
+        let Some(&proposed) = self.proposed.get(&(index, term)).filter(|_| stamp_ms > 0) else { return Ok(()) };
+        let stamp = stamp_ms * MILLI;
+        let allowed = self.slowest.map_or(stamp, |(earlier, at)| earlier + (proposed - at));
+        if stamp <= allowed {
+            self.slowest = Some((stamp, proposed));
+        }
+        self.stamps_checked += 1;
+        ensure("cluster time runs no faster than the fastest clock", stamp <= allowed + ROUNDING, || {
+            format!("the stamp {stamp_ms} of entry {index} is {} us ahead", (stamp - allowed) / MICRO)
+        })
+    }
+}

@@ -1,0 +1,82 @@
+//! The model's leases and expiring keys. Its only clock is the highest stamp in the committed log.
+//!
+//! The model refuses every use of a lease after its deadline. So an ended lease that comes back causes a wrong answer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv::api::{ErrorCode, Lifetime};
+use raftkv::base::{LeaseId, Revision};
+
+/// A thing with a time to live.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mortal {
+    Lease(LeaseId),
+    /// A key, and the revision that gave the key its time to live.
+    Key(Bytes, Revision),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Countdown {
+    pub ttl: Duration,
+    pub from_ms: u64,
+}
+
+#[derive(Clone, Default)]
+pub struct Lifetimes {
+    pub time_ms: u64,
+    pub countdowns: BTreeMap<Mortal, Countdown>,
+    /// Each expiring key ends with its owner.
+    owners: BTreeMap<Bytes, Mortal>,
+}
+
+impl Lifetimes {
+    fn is_over(&self, countdown: &Countdown) -> bool {
+        self.time_ms > countdown.from_ms + countdown.ttl.as_millis() as u64
+    }
+
+    /// The keys and leases that the next expiry removes.
+    pub fn overdue(&self) -> impl Iterator<Item = &Mortal> {
+        self.countdowns.iter().filter(|(_, countdown)| self.is_over(countdown)).map(|(mortal, _)| mortal)
+    }
+
+    pub fn begin(&mut self, mortal: Mortal, ttl: Duration) {
+        self.countdowns.insert(mortal, Countdown { ttl, from_ms: self.time_ms });
+    }
+
+    /// The time to live of a lease that has not ended.
+    pub fn live_ttl(&self, id: LeaseId) -> Result<Duration, ErrorCode> {
+        let live = self.countdowns.get(&Mortal::Lease(id)).filter(|countdown| !self.is_over(countdown));
+        live.map(|countdown| countdown.ttl).ok_or(ErrorCode::LeaseExpired)
+    }
+
+    pub fn attach(&mut self, key: &Bytes, lifetime: Lifetime, revision: Revision) -> Result<(), ErrorCode> {
+        self.detach(key);
+        let owner = match lifetime {
+            Lifetime::Lease(id) => self.live_ttl(id).map(|_| Mortal::Lease(id))?,
+            Lifetime::Ttl(ttl) => {
+                let owner = Mortal::Key(key.clone(), revision);
+                self.begin(owner.clone(), ttl);
+                owner
+            }
+            other => unreachable!("no client sends {other:?}"),
+        };
+        self.owners.insert(key.clone(), owner);
+        Ok(())
+    }
+
+    pub fn detach(&mut self, key: &Bytes) {
+        if let Some(owner @ Mortal::Key(..)) = self.owners.remove(key) {
+            self.countdowns.remove(&owner);
+        }
+    }
+
+    /// Forgets `ended`, and returns the keys to delete.
+    pub fn end(&mut self, ended: &[Mortal]) -> Vec<Bytes> {
+        let keys = self.owners.iter().filter(|(_, owner)| ended.contains(owner)).map(|(key, _)| key.clone()).collect();
+        self.owners.retain(|_, owner| !ended.contains(owner));
+        self.countdowns.retain(|mortal, _| !ended.contains(mortal));
+        keys
+    }
+}
