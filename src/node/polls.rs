@@ -50,6 +50,11 @@ impl Polls {
         !self.due.is_empty()
     }
 
+    /// Whether a change of `key` may wake a poll.
+    pub fn is_watched(&self, key: &[u8]) -> bool {
+        self.index.has_matching(key)
+    }
+
     pub fn add(&mut self, pending: PendingPoll) {
         let Origin { connection, sequence } = pending.origin;
         self.end_wait(connection);

@@ -14,7 +14,7 @@
 //! | `commands` | when transactions, sessions and leases may enter the log |
 //! | `trimming` | how much history stays |
 //! | `expiring` | when keys and leases end |
-//! | `watches` | the polls of watches |
+//! | `watches`, `watched_entries` | the polls of watches; how a follower learns early of their changes |
 //! | `holding` | requests across a change of the leader |
 //! | `handover` | how this node hands over the lead |
 //! | `reads` | a read's confirmation, and its answer |
@@ -46,6 +46,7 @@ mod requests;
 mod snapshots;
 mod status;
 mod trimming;
+mod watched_entries;
 mod watches;
 mod writes;
 
@@ -84,6 +85,7 @@ use node_requests::NodeRequests;
 use peers::PeerLink;
 use snapshots::SnapshotRequests;
 use trimming::Trimming;
+use watched_entries::WatchedEntries;
 
 #[derive(Debug)]
 pub struct ReplicaConfig {
@@ -175,6 +177,7 @@ pub struct Replica {
     trimming: Trimming,
     expiring: Expiring,
     polls: Polls,
+    watched: WatchedEntries,
     /// The node ids under which two processes run, each with the time and text of the last report. The net thread
     /// repeats a report while both processes are alive.
     rivals: BTreeMap<NodeId, (Moment, String)>,
@@ -231,6 +234,7 @@ impl Replica {
             trimming: Trimming::default(),
             expiring: Expiring::default(),
             polls: Polls::default(),
+            watched: WatchedEntries::default(),
             rivals: BTreeMap::new(),
             own_address: own,
             scrub: ScrubStatus::default(),
@@ -268,6 +272,7 @@ impl Replica {
         self.propose_writes(now, effects);
         self.ask_majority_for_reads(now, effects);
         self.ask_leader_for_reads(now, effects);
+        self.ask_for_watched_commit(now, effects);
         effects.net.extend(effects.raft.send.drain(..).map(|message| ToNet::Send { message }));
         self.apply_committed(now, effects);
         self.answer_reads(now, effects);
@@ -295,12 +300,13 @@ impl Replica {
             && adopted.is_none()
             && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
             && !self.has_more_to_apply()
-            && self.is_idle()
+            && !self.has_watched_entry()
+            && self.has_only_parked_polls()
     }
 
     /// See [`Raft::awaits_disk`].
     pub fn awaits_disk(&self) -> bool {
-        self.raft.awaits_disk()
+        self.raft.awaits_disk() || self.has_watched_entry()
     }
 
     /// Publishes the time until which other threads may answer reads. This must be the last step of a turn, after all
@@ -316,10 +322,14 @@ impl Replica {
 
     /// Whether no request waits for an answer.
     pub fn is_idle(&self) -> bool {
+        self.has_only_parked_polls() && self.polls.is_empty()
+    }
+
+    fn has_only_parked_polls(&self) -> bool {
         let Admitted { writes, reads, reads_here } = &self.admitted;
         self.waiting.is_empty()
             && self.held.is_empty()
-            && self.polls.is_empty()
+            && !self.polls.has_due()
             && self.changes.is_empty()
             && self.transfers.is_empty()
             && !self.awaits_successor()

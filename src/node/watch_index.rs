@@ -56,22 +56,38 @@ impl WatchIndex {
         was_there
     }
 
+    /// The stems that are prefixes of `key`, the longest first.
+    fn stems_of<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        let mut below = Bound::Included(key);
+        std::iter::from_fn(move || {
+            loop {
+                let (stem, _) = self.stems.range::<[u8], _>((Bound::Unbounded, below)).next_back()?;
+                let common = &key[..common_length(stem, key)];
+                if common.len() == stem.len() {
+                    below = Bound::Excluded(common);
+                    return Some(common);
+                }
+                below = Bound::Included(common);
+            }
+        })
+    }
+
+    /// Whether [`WatchIndex::take_matching`] would find a poll.
+    pub fn has_matching(&self, key: &[u8]) -> bool {
+        let mut filed = self.stems_of(key).map(|stem| &self.stems[stem]);
+        filed.any(|ranges| ranges.len() > COMPARED_RANGES_MAX || ranges.keys().any(|range| range.contains(key)))
+    }
+
     /// Moves all polls whose range holds `key` to `found`, and perhaps some others.
     pub fn take_matching(&mut self, key: &[u8], found: &mut Vec<ConnectionId>) {
-        let mut below = Bound::Included(key);
-        while let Some((stem, ranges)) = self.stems.range_mut::<[u8], _>((Bound::Unbounded, below)).next_back() {
-            let common = &key[..common_length(stem, key)];
-            if common.len() < stem.len() {
-                below = Bound::Included(common);
-                continue;
-            }
+        for stem in self.stems_of(key).collect::<Vec<_>>() {
+            let ranges = self.stems.get_mut(stem).expect("the stem was found");
             let takes_all = ranges.len() > COMPARED_RANGES_MAX;
             let matching = ranges.extract_if(.., |range, _| takes_all || range.contains(key));
             found.extend(matching.flat_map(|(_, connections)| connections));
             if ranges.is_empty() {
-                self.stems.remove(common);
+                self.stems.remove(stem);
             }
-            below = Bound::Excluded(common);
         }
     }
 
@@ -105,7 +121,9 @@ mod tests {
             }
             for _ in 0..10 {
                 let (key, mut found) = (key(random), Vec::new());
+                let has_matching = index.has_matching(&key);
                 index.take_matching(&key, &mut found);
+                assert_eq!(has_matching, !found.is_empty(), "seed {seed}");
                 found.sort();
                 let expected: Vec<_> =
                     ranges.extract_if(.., |_, range| range.contains(&key)).map(|(id, _)| id).collect();

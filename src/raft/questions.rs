@@ -96,6 +96,11 @@ impl Questions {
 }
 
 impl Raft {
+    /// Whether a read waits for the leader's answer.
+    pub fn has_question(&self) -> bool {
+        !self.questions.is_idle()
+    }
+
     /// A read that this node must answer even if it does not lead.
     pub(super) fn on_read_here(&mut self, id: ReadId) {
         match &mut self.questions.asked {

@@ -46,7 +46,7 @@ impl Replica {
         }
     }
 
-    fn wait_for_reads(
+    pub(super) fn wait_for_reads(
         &mut self,
         now: Moment,
         reads: Vec<(Waiter, Request)>,

@@ -9,7 +9,7 @@ use super::super::polls::PendingPoll;
 use super::super::reply;
 use super::super::waiting::Waiter;
 use super::{Effects, Replica};
-use crate::api::{ErrorCode, IfNotLeading, Reply, WatchPoll};
+use crate::api::{ErrorCode, IfNotLeading, Outcome, Reply, WatchPoll};
 use crate::base::Moment;
 use crate::base::limits::{ELECTION_TAKES_MAX, POLL_WAIT_MAX, TRANSACTIONS_LEVEL};
 use crate::net::Origin;
@@ -54,6 +54,9 @@ impl Replica {
         }
         let (leader, is_wrong) = (self.leader(), self.raft.diverged().is_some());
         self.polls.serve_due(now, self.served.store().view(), |origin, result| {
+            if matches!(&result, Ok(Outcome::Changes { page, .. }) if !page.changes.is_empty()) {
+                self.watched.on_page(now);
+            }
             let leader = leader.clone();
             let reply = if is_wrong { reply::read_of_wrong_state(self.id, leader) } else { Reply { result, leader } };
             reply::answer(Waiter::Client(origin, IfNotLeading::Read), reply, &mut effects.net);
