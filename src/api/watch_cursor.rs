@@ -3,7 +3,7 @@
 //! | last poll | its page | next poll |
 //! |---|---|---|
 //! | none | | a linearizable read |
-//! | waited | is empty, and reaches the node's revision | a linearizable read |
+//! | waited | shows no new revision | a linearizable read |
 //! | any | any other | waits |
 //!
 //! A node that has stopped applying the log would answer waiting polls with empty pages for ever. The read exposes it.
@@ -34,7 +34,7 @@ impl WatchCursor {
 
     /// Moves past `page`, which a node has read at `revision`.
     pub fn advance(&mut self, revision: Revision, page: &ChangePage) {
-        self.waits = !self.waits || !page.changes.is_empty() || page.next <= revision;
+        self.waits = !self.waits || self.poll.watch.from <= Some(revision);
         self.poll.watch.from = Some(if holds(Guard::WatchResumesAfterLast) { page.next } else { page.next.prev() });
         self.poll.from_key = page.next_key.clone();
     }

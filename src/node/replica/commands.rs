@@ -1,6 +1,6 @@
 //! Prepares transactions, sessions and leases for the log, which older versions can't apply.
 //!
-//! | the entry that announces [`Command::level`] | the command |
+//! | the entry that announces its level | the command |
 //! |---|---|
 //! | is applied, or this leader has appended it | is proposed |
 //! | may be among the entries that a new leader has not applied yet | waits with all other writes; `busy` after a second |
@@ -17,7 +17,7 @@ use super::super::reply;
 use super::{Effects, Replica};
 use crate::api::{ErrorCode, Reply};
 use crate::base::limits::{EXPIRY_LEVEL, LEADER_AWAITED_MAX, SESSION_BASE_MAX, TRANSACTIONS_LEVEL};
-use crate::base::{Command, CommandKind, LeaseCommand, Moment, SessionId, Space};
+use crate::base::{CommandKind, LeaseCommand, Moment, SessionId, Space};
 use crate::guard::{Guard, holds};
 
 impl Replica {
