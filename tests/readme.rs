@@ -108,7 +108,7 @@ fn the_table_of_limits_is_the_limits() {
         ("cluster name", format!("{} bytes", limits::CLUSTER_NAME_BYTES_MAX)),
         ("free space on the file system", bytes(limits::DISK_LOW_WATER_BYTES)),
     ];
-    let gap = format!("| revision | {} above", count(limits::RESTORE_REVISION_GAP as usize));
+    let gap = format!("{} above the backup", count(limits::RESTORE_REVISION_GAP as usize));
     assert!(BACKUPS.contains(&gap), "the page lacks {gap:?}");
     let needed = bytes(limits::DISK_LOW_WATER_BYTES + limits::SEGMENT_BYTES);
     assert!(LIMITS.contains(&format!("in addition to one segment: {needed}")), "the page lacks {needed:?}");

@@ -62,11 +62,10 @@ pub const TRANSACTIONS_LEVEL: u32 = 6;
 pub const EXPIRY_LEVEL: u32 = 7;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
-/// A restored cluster begins this many revisions after its backup. The old cluster may have used the revisions in between:
+/// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;
-/// It begins this many revisions later for each ms between the backup and the restore. A backup can be restored a second
-/// time, and the cluster of the first restore has used revisions in the meantime. No cluster writes as often as this.
+/// With a plausible clock, it begins at this many revisions for each ms since 1970. No cluster writes as often as this.
 pub const RESTORE_REVISIONS_PER_MS: u64 = 1000;
 /// Longest key, in bytes. Recovery and apply check it, too. Reached: `key_too_large`.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
