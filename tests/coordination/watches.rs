@@ -66,6 +66,29 @@ fn a_thousand_watchers_get_every_transaction_once_although_the_leader_is_killed(
 }
 
 #[test]
+fn idle_watchers_leave_room_for_requests() {
+    let cluster = Processes::start_with(1, &["--requests-max", "16", "--connection-requests-max", "16"]);
+    let mut lines: Vec<_> = (0..40).map(|_| netcat(&cluster, 1)).collect();
+    cluster.client().put("k", "v").unwrap();
+    lines.iter_mut().for_each(|talk| talk.say("WATCH FROM 1").hear("1 PUT k v"));
+}
+
+#[test]
+fn all_watchers_get_a_value_although_their_pages_exceed_the_buffers() {
+    let (cluster, value) = (Processes::start_with(1, &["--buffered-mib", "64"]), "v".repeat(1 << 20));
+    let (mut client, event) = (cluster.client(), &format!("2 PUT k {value}"));
+    client.put("k", "v").unwrap();
+    std::thread::scope(|scope| {
+        for _ in 0..400 {
+            let mut talk = netcat(&cluster, 1);
+            talk.say("WATCH FROM 1").hear("1 PUT k v");
+            scope.spawn(move || assert!(talk.line() == *event && talk.line() == "3 DELETE k"));
+        }
+        assert!(client.put("k", value).is_ok() && client.delete("k").is_ok());
+    });
+}
+
+#[test]
 fn a_watcher_leaves_a_frozen_node() {
     let mut cluster = Processes::start(3);
     let leader = cluster.leader();
@@ -96,6 +119,8 @@ fn a_slow_watcher_gets_no_gap_but_the_revision_from_which_to_resume() {
     let mut lines = (2..).map(|revision| (format!("{revision} PUT k v"), talk.line()));
     let (_, last) = lines.find(|(start, line)| !line.starts_with(start)).unwrap();
     assert!(last.starts_with("ERR revision_compacted") && last.contains("resume from revision"), "{last:.200}");
+    let resumed: u64 = last.rsplit(' ').next().unwrap().parse().unwrap();
+    assert!((3..=202).contains(&resumed), "{last}");
 }
 
 #[test]

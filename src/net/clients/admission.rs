@@ -9,11 +9,13 @@ pub struct Admission {
     requests: usize,
     requests_max: usize,
     memory: Memory,
+    /// The requests that are waiting polls. Each connection has one at most, so they need no place in the budget.
+    pub waiting_polls: usize,
 }
 
 impl Admission {
     pub fn new(requests_max: usize) -> Admission {
-        Admission { requests: 0, requests_max, memory: Memory::Free }
+        Admission { requests: 0, requests_max, memory: Memory::Free, waiting_polls: 0 }
     }
 
     pub fn requests(&self) -> usize {
@@ -36,7 +38,7 @@ impl Admission {
     /// Counts one more request. Returns false if the limit is reached.
     #[must_use]
     pub fn try_take(&mut self) -> bool {
-        let free = self.requests < self.requests_max;
+        let free = self.requests < self.requests_max.saturating_add(self.waiting_polls);
         self.requests += usize::from(free);
         free
     }

@@ -4,6 +4,7 @@
 //! the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
 
 pub(in crate::net) mod admission;
+pub(in crate::net) mod postponed_pages;
 pub(in crate::net) mod request_queue;
 pub(in crate::net) mod session;
 
@@ -191,7 +192,7 @@ impl Net {
             may_answer = false;
             let is_first_poll = matches!(request, Request::Changes(_)) && connection.waiting_poll.is_none();
             if (is_first_poll || request.wait().is_some()) && connection.waiting_poll.replace(sequence).is_none() {
-                self.waiting_polls += 1;
+                self.admission.waiting_polls += 1;
             }
             let (origin, handed_on) = (Origin { connection: id, sequence }, self.stopwatch.hand_on(self.now));
             self.to_consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on });
@@ -211,7 +212,7 @@ impl Net {
     /// Asks consensus for the answer to this connection's waiting poll, if there is one.
     pub(in crate::net) fn end_wait(&mut self, id: ConnectionId) {
         if self.connections.get_mut(id).and_then(|connection| connection.waiting_poll.take()).is_some() {
-            self.waiting_polls -= 1;
+            self.admission.waiting_polls -= 1;
             self.to_consensus.deliver(FromNet::EndWait { connection: id });
         }
     }
@@ -245,15 +246,19 @@ impl Net {
         self.admission.give_back(1);
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };
         if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
-            self.waiting_polls -= 1;
+            self.admission.waiting_polls -= 1;
         }
+        match reply_cost_bytes(&reply) >= COUNTED_AT_ONCE_BYTES {
+            true => self.pass_or_postpone(origin, reply, ready),
+            false => self.pass_reply(origin, reply, ready),
+        }
+    }
+
+    fn pass_reply(&mut self, origin: Origin, reply: Reply, ready: Moment) {
+        let Some(connection) = self.connections.get_mut(origin.connection) else { return };
         let ConnectionRole::Client(session) = &mut connection.role else { return };
-        let is_counted_at_once = reply_cost_bytes(&reply) >= COUNTED_AT_ONCE_BYTES;
         session.on_reply(origin.sequence, reply, &self.admission);
         connection.unwritten.add(ready);
-        if is_counted_at_once {
-            self.account(origin.connection);
-        }
         self.touch(origin.connection);
     }
 

@@ -52,6 +52,7 @@ use crate::base::{CloseReason, Moment, NodeId, Random};
 use crate::guard::{Guard, holds};
 use crate::metrics::{NetCounters, NetMeter};
 use crate::net::clients::admission::Admission;
+use crate::net::clients::postponed_pages::PostponedPages;
 use crate::net::clients::request_queue::Asked;
 use crate::net::event::{Letter, Mailbox};
 use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
@@ -102,10 +103,9 @@ pub struct Net {
     /// budget.
     pub(in crate::net) spent_bytes: usize,
     pub(in crate::net) memory: MemoryBudget,
+    pub(in crate::net) postponed: PostponedPages,
     deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
     pub(in crate::net) admission: Admission,
-    /// The requests in `admission` that only wait for a change, and so are no load.
-    pub(in crate::net) waiting_polls: usize,
     /// Number of accepted connections that have not identified themselves as peers.
     pub(in crate::net) clients_open: usize,
     pub(in crate::net) counters: Arc<NetCounters>,
@@ -167,10 +167,10 @@ impl Net {
             connections: Slots::with_capacity(limits.connections_max),
             lanes: Lanes::default(),
             spent_bytes: 0,
+            postponed: PostponedPages::default(),
             memory: MemoryBudget::new(peer_credit),
             deadlines: BinaryHeap::new(),
             admission: Admission::new(limits.requests_max),
-            waiting_polls: 0,
             clients_open: 0,
             counters: Arc::default(),
             stopwatch: NetMeter::new(config.stages),
@@ -236,6 +236,7 @@ impl Net {
         // This step comes last, so that it sees all memory that this turn freed. Otherwise, the thread could sleep
         // although these connections have work.
         self.resume_waiting();
+        self.resume_pages();
         self.counters.set_buffered(self.memory.buffered_bytes());
         Ok(())
     }
@@ -262,7 +263,7 @@ impl Net {
     /// Under heavy load, the thread sleeps at once, so that events gather and one turn handles them together. It also
     /// sleeps at once if the last turn had no events, only a deadline.
     fn spin(&mut self) -> io::Result<bool> {
-        let is_light = self.admission.requests() <= SPIN_EVENTS_MAX + self.waiting_polls
+        let is_light = self.admission.requests() <= SPIN_EVENTS_MAX + self.admission.waiting_polls
             && self.letters_taken <= SPIN_EVENTS_MAX
             && self.from_peers_bytes <= SPIN_PEER_BYTES_MAX;
         let was_mere_time = self.events.is_empty() && self.letters_taken == 0;
