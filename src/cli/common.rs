@@ -143,7 +143,8 @@ pub fn number_within(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64,
 /// Parses a time with a unit in `range`.
 pub fn time_within(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
     move |text| {
-        parse_time(text.trim()).filter(|time| range.contains(time)).ok_or_else(|| {
+        let time = if text.trim() == "0" { Some(Duration::ZERO) } else { parse_time(text.trim()) };
+        time.filter(|time| range.contains(time)).ok_or_else(|| {
             let [least, most] = [*range.start(), *range.end()].map(time_text);
             format!("use a whole number and one of the units ms, s, m, h and d, such as 30s; from {least} to {most}")
         })

@@ -33,6 +33,10 @@ pub struct Interrupt {
     is_set: Arc<AtomicBool>,
     /// The number of the last signal; 0 for none.
     signal: Arc<AtomicUsize>,
+    /// The next SIGINT or SIGTERM ends the process.
+    was_asked: Arc<AtomicBool>,
+    /// The handlers that set `was_asked`.
+    counting: Vec<signal_hook::SigId>,
 }
 
 impl Interrupt {
@@ -45,13 +49,12 @@ impl Interrupt {
     }
 
     fn register() -> io::Result<Interrupt> {
-        let interrupt = Interrupt::default();
-        let was_asked = Arc::new(AtomicBool::new(false));
+        let mut interrupt = Interrupt::default();
         for signal in [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal)) {
             // SIGHUP does not count as a first request, because a service manager may send it along with SIGTERM.
             if signal != SIGHUP {
-                flag::register_conditional_default(signal, was_asked.clone())?;
-                flag::register(signal, was_asked.clone())?;
+                flag::register_conditional_default(signal, interrupt.was_asked.clone())?;
+                interrupt.counting.push(flag::register(signal, interrupt.was_asked.clone())?);
             }
             flag::register_usize(signal, interrupt.signal.clone(), signal.unsigned_abs() as usize)?;
             flag::register(signal, interrupt.is_set.clone())?;
@@ -66,6 +69,14 @@ impl Interrupt {
     /// For [`ClientSettings::interrupt`](crate::client::ClientSettings::interrupt): ends the calls of a client, too.
     pub fn flag(&self) -> Arc<AtomicBool> {
         self.is_set.clone()
+    }
+
+    /// From now on, a second signal does not end the process either.
+    pub fn survive_all(&self) {
+        for handler in &self.counting {
+            signal_hook::low_level::unregister(*handler);
+        }
+        self.was_asked.store(false, Ordering::SeqCst);
     }
 
     /// Takes the last signal, for a caller that passes it to another process.

@@ -3,19 +3,21 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, ExitCode, ExitStatus};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_current_process_group};
+use signal_hook::consts::SIGINT;
+use signal_hook::low_level::emulate_default_handler;
 
 use super::common::{TransferArgs, time_within};
 use super::interrupt::Interrupt;
 use super::oneshot::failed;
 use super::output::{Format, complain};
-use super::watchdog::{Deadlines, Watchdog};
+use super::watchdog::{Deadlines, Supervision, Watchdog};
 use super::{Exit, user_command};
 use crate::base::limits::TTL_MAX;
 use crate::base::time_text;
@@ -43,7 +45,7 @@ Exit status: that of the command, 6 not acquired in time, 7 lock lost, 126 and 1
 pub struct LockArgs {
     #[command(flatten)]
     server: TransferArgs,
-    /// If this process dies, the lock is free after this time. The command survives an outage of half of it
+    /// If this process dies, the lock is free after this time; at least 1s. The command survives an outage of half of it
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(LOCK_TTL_MIN..=TTL_MAX))]
     #[arg(allow_hyphen_values = true)]
     ttl: Duration,
@@ -65,20 +67,40 @@ fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
     let interrupt = Interrupt::watch()?;
     let mut watchdog = Watchdog::start().map_err(|error| broken(&error))?;
     let lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
+    interrupt.survive_all();
     let status = run_command(args, &lock, &mut watchdog, &interrupt);
+    let was_ctrl_c =
+        watchdog.has_terminal() && !interrupt.is_set() && status.is_ok_and(|status| status.signal() == Some(SIGINT));
     // No process of the command may outlive the lock.
-    let is_lost = watchdog.finish();
-    if is_lost {
-        let ttl = time_text(args.ttl);
+    let loss = match watchdog.finish() {
+        Supervision::InTime => None,
+        Supervision::WatchdogKilled => Some("somebody has killed the process that supervises the command".to_string()),
+        Supervision::Overdue => Some(format!(
+            "somebody has ended its lease or deleted its key, or the lease of {} got no keep-alive in time; \
+             a longer --ttl survives longer outages",
+            time_text(args.ttl)
+        )),
+    };
+    if let Some(why) = &loss {
         complain(&format!(
-            "the lock is lost, and the command was ended: the lease of {ttl} got no keep-alive in time, or somebody has ended it; \
-             a longer --ttl survives longer outages"
+            "the lock is lost, and the command {}: {why}",
+            if status.is_ok() { "was ended" } else { "has not run" }
         ));
     }
-    if let Err(error) = lock.unlock() {
-        complain(&format!("the lock becomes free only when its lease expires: {}", error.why()));
+    let released = lock.release();
+    match &released {
+        Ok(true) if loss.is_none() => {
+            complain("the lock was lost before the command had finished: its lease or its key is gone")
+        }
+        Ok(_) => {}
+        Err(error) => complain(&format!("the lock becomes free only when its lease expires: {}", error.why())),
     }
-    if is_lost { Err(Exit::LockLost) } else { status }
+    if was_ctrl_c {
+        // The terminal has told only the command's group. A script around this process must end too.
+        let _ = kill_current_process_group(Signal::INT);
+        let _ = emulate_default_handler(SIGINT);
+    }
+    if loss.is_some() || released == Ok(true) { Err(Exit::LockLost) } else { status }
 }
 
 fn broken(error: &io::Error) -> Exit {
@@ -134,6 +156,7 @@ fn run_command(
     watchdog.lend_terminal();
     let mut command = user_command::of(&args.command);
     command.env("RAFTKV_FENCING", lock.fencing().to_string()).env("RAFTKV_LEASE", lock.lease().id().to_string());
+    command.env("RAFTKV_SERVERS", args.server.client(interrupt).addresses().join(","));
     let child = user_command::start(command.process_group(watchdog.group().as_raw_pid()))?;
     watchdog.adopt(&child);
     let ended = await_in_thread(child).map_err(|error| broken(&error))?;

@@ -77,6 +77,7 @@ mod nodes;
 mod oneshot;
 mod output;
 pub mod peers;
+mod process_groups;
 mod progress;
 mod recover;
 mod repl;
@@ -128,7 +129,8 @@ Examples:
   raftkv put greeting 'hello world' && raftkv get greeting
   printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc 127.0.0.1 5001    every node answers commands in plain text
 
-Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e), 6 unmet.
+Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e), 6 unmet,
+7 lock lost.
 Exit status of a node: 0 stopped cleanly, 10 configuration, 11 damaged data, 12 input or output failed.")]
 struct Arguments {
     #[command(subcommand)]

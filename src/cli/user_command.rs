@@ -20,7 +20,14 @@ pub fn of(words: &[OsString]) -> Command {
 pub fn start(command: &mut Command) -> Result<Child, Exit> {
     command.spawn().map_err(|error| {
         let program = command.get_program().to_string_lossy();
-        let hint = if program.contains(' ') { "; to run a line of the shell, write -- sh -c 'LINE'" } else { "" };
+        let is_file = program.contains('/') && std::path::Path::new(&*program).is_file();
+        let hint = if is_file && error.kind() != ErrorKind::PermissionDenied {
+            "; a script must begin with #! and an installed program, without a byte-order mark or CRLF"
+        } else if program.contains(' ') {
+            "; to run a line of the shell, write -- sh -c 'LINE'"
+        } else {
+            ""
+        };
         complain(&format!("the command '{program}' can't start: {error}{hint}"));
         if error.kind() == ErrorKind::NotFound { Exit::CommandMissing } else { Exit::CommandUnusable }
     })

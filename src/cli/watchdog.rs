@@ -1,7 +1,7 @@
 //! A second process that ends the command of `raftkv lock` in time, even if `raftkv lock` is frozen or killed.
 //!
 //! The watchdog leads the command's process group. So the group's id stays reserved until `raftkv lock` has reaped the
-//! watchdog. Programs such as `timeout` move to a group of their own, so the signals also go to the group with the command's id.
+//! watchdog. Programs such as `timeout` move to a group of their own, so the signals also go to the groups of all descendants.
 //!
 //! ```text
 //! to the watchdog    | time for SIGTERM | time for SIGKILL | id of the command, or 0 |     u64 each
@@ -30,6 +30,7 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2};
 
 use super::Exit;
+use super::process_groups::with_descendants;
 use crate::base::Moment;
 use crate::threads::clock;
 
@@ -49,20 +50,47 @@ const NEVER: Deadlines = Deadlines { term_at: Moment(u64::MAX), kill_at: Moment(
 const FINISHED: Deadlines = Deadlines { kill_at: Moment::ZERO, ..NEVER };
 
 /// The state that both processes keep.
-#[derive(Clone, Copy)]
 struct Supervised {
     group: Pid,
     command: Option<Pid>,
+    /// The other groups at the last signal. That signal may have ended the parents through which they were found.
+    descendants: Vec<Pid>,
     deadlines: Deadlines,
 }
 
 impl Supervised {
-    fn signal(&self, signal: Signal) {
-        // Most commands have no group of their own. The watchdog's group comes last, because SIGKILL ends the watchdog.
-        for group in self.command.into_iter().chain([self.group]) {
-            let _ = kill_process_group(group, signal);
+    fn new(group: Pid) -> Supervised {
+        Supervised { group, command: None, descendants: Vec::new(), deadlines: NEVER }
+    }
+
+    /// The watchdog's group comes last, because SIGKILL ends the watchdog.
+    fn signal(&mut self, signal: Signal) {
+        self.signal_other_groups(signal);
+        let _ = kill_process_group(self.group, signal);
+    }
+
+    fn signal_other_groups(&mut self, signal: Signal) {
+        self.descendants = with_descendants(self.descendants.iter().copied().chain(self.command).chain([self.group]));
+        self.descendants.retain(|group| *group != self.group && Some(*group) != self.command);
+        for group in self.descendants.iter().chain(&self.command) {
+            // Most commands have no group of their own.
+            let _ = kill_process_group(*group, signal);
         }
     }
+}
+
+/// The signals of the terminal's keys, which reach only the watchdog's group.
+#[derive(Default)]
+struct PressedKeys {
+    stop: Arc<AtomicBool>,
+    interrupt: Arc<AtomicBool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Supervision {
+    InTime,
+    Overdue,
+    WatchdogKilled,
 }
 
 /// The watchdog, as `raftkv lock` sees it.
@@ -70,6 +98,8 @@ pub struct Watchdog {
     process: Child,
     supervised: Supervised,
     is_overdue: bool,
+    is_gone: bool,
+    has_terminal: bool,
 }
 
 impl Watchdog {
@@ -80,8 +110,8 @@ impl Watchdog {
         process.stdout.as_mut().expect("it is piped").read_exact(&mut [0])?;
         // A frozen watchdog must not block this process.
         rustix::io::ioctl_fionbio(process.stdin.as_ref().expect("it is piped"), true)?;
-        let supervised = Supervised { group: Pid::from_child(&process), command: None, deadlines: NEVER };
-        Ok(Watchdog { process, supervised, is_overdue: false })
+        let supervised = Supervised::new(Pid::from_child(&process));
+        Ok(Watchdog { process, supervised, is_overdue: false, is_gone: false, has_terminal: false })
     }
 
     /// The process group in which the command must start.
@@ -91,16 +121,22 @@ impl Watchdog {
 
     pub fn adopt(&mut self, command: &Child) {
         self.supervised.command = Some(Pid::from_child(command));
+        // This process may have been frozen just before the start.
+        self.is_overdue |= clock::now() >= self.supervised.deadlines.term_at;
         self.renew(self.supervised.deadlines);
     }
 
     /// Lets the command read the terminal. In a pipeline, the terminal stays with the other programs, such as a pager.
-    pub fn lend_terminal(&self) {
+    pub fn lend_terminal(&mut self) {
         let is_piped = fstat(io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
         if !is_piped && tcgetpgrp(io::stdin()) == Ok(getpgrp()) {
             // After a failure, the command runs like a job in the background.
-            let _ = tcsetpgrp(io::stdin(), self.group());
+            self.has_terminal = tcsetpgrp(io::stdin(), self.group()).is_ok();
         }
+    }
+
+    pub fn has_terminal(&self) -> bool {
+        self.has_terminal
     }
 
     /// Passes the deadlines on. After the time for SIGKILL, the next call sends it too: the watchdog may be frozen or killed.
@@ -110,7 +146,10 @@ impl Watchdog {
             self.supervised.signal(Signal::KILL);
         }
         self.is_overdue |= clock::now() >= deadlines.term_at;
-        self.send(deadlines);
+        if self.send(deadlines).is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
+            self.is_gone = true;
+            self.supervised.signal(Signal::KILL);
+        }
     }
 
     /// Whether the time for SIGTERM had passed at any call of [`Watchdog::renew`].
@@ -118,42 +157,50 @@ impl Watchdog {
         self.is_overdue
     }
 
-    pub fn signal_command(&self, signal: Signal) {
-        self.supervised.signal(signal);
+    pub fn signal_command(&mut self, signal: Signal) {
+        match signal {
+            // The watchdog passes it to the other groups, as for Ctrl-C.
+            Signal::INT => _ = kill_process_group(self.group(), signal),
+            _ => self.supervised.signal(signal),
+        }
         self.supervised.signal(Signal::CONT);
     }
 
-    /// Kills all processes that the command has left. Returns whether a deadline has passed before.
-    pub fn finish(mut self) -> bool {
-        self.send(FINISHED);
+    /// Kills all processes that the command has left.
+    pub fn finish(mut self) -> Supervision {
+        let _ = self.send(FINISHED);
         drop(self.process.stdin.take());
-        self.supervised.signal(Signal::CONT);
+        let _ = kill_process_group(self.group(), Signal::CONT);
         let mut said = Vec::new();
         // The output ends with the watchdog, which has returned the terminal by then.
         let _ = self.process.stdout.take().expect("it is piped").read_to_end(&mut said);
         self.supervised.signal(Signal::KILL);
         let _ = self.process.wait();
-        self.is_overdue || !said.is_empty()
+        match self.is_overdue || !said.is_empty() {
+            true => Supervision::Overdue,
+            false if self.is_gone => Supervision::WatchdogKilled,
+            false => Supervision::InTime,
+        }
     }
 
-    fn send(&mut self, deadlines: Deadlines) {
+    fn send(&mut self, deadlines: Deadlines) -> io::Result<()> {
         self.supervised.deadlines = deadlines;
         let command = Pid::as_raw(self.supervised.command).unsigned_abs().into();
         let message = [deadlines.term_at.0, deadlines.kill_at.0, command].map(u64::to_ne_bytes);
         // A pipe takes such a short message whole or not at all. Without it, the watchdog keeps its earlier deadlines.
-        let _ = self.process.stdin.as_mut().expect("it is piped").write_all(message.as_flattened());
+        self.process.stdin.as_mut().expect("it is piped").write_all(message.as_flattened())
     }
 }
 
 /// The watchdog's process. It returns only if `raftkv lock` has not started it.
 pub fn run() -> Exit {
-    let (parent_group, wants_stop) = (getpgid(getppid()), Arc::<AtomicBool>::default());
-    if getpgrp() != getpid() || survive_signals(&wants_stop).is_err() {
+    let (parent_group, keys) = (getpgid(getppid()), PressedKeys::default());
+    if getpgrp() != getpid() || survive_signals(&keys).is_err() {
         return Exit::Usage;
     }
     report();
-    let mut supervised = Supervised { group: getpid(), command: None, deadlines: NEVER };
-    watch(&mut supervised, &wants_stop);
+    let mut supervised = Supervised::new(getpid());
+    watch(&mut supervised, &keys);
     if let (Ok(terminal), Ok(parent_group)) = (File::open("/dev/tty"), parent_group)
         && tcgetpgrp(&terminal) == Ok(supervised.group)
     {
@@ -164,11 +211,12 @@ pub fn run() -> Exit {
 }
 
 /// The watchdog gets each signal for the command's group.
-fn survive_signals(wants_stop: &Arc<AtomicBool>) -> io::Result<()> {
-    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2] {
+fn survive_signals(keys: &PressedKeys) -> io::Result<()> {
+    for signal in [SIGHUP, SIGQUIT, SIGTERM, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2] {
         signal_hook::flag::register(signal, Arc::default())?;
     }
-    signal_hook::flag::register(SIGTSTP, wants_stop.clone()).map(drop)
+    signal_hook::flag::register(SIGINT, keys.interrupt.clone())?;
+    signal_hook::flag::register(SIGTSTP, keys.stop.clone()).map(drop)
 }
 
 fn report() {
@@ -177,7 +225,7 @@ fn report() {
 }
 
 /// Returns at the time for SIGKILL.
-fn watch(supervised: &mut Supervised, wants_stop: &AtomicBool) {
+fn watch(supervised: &mut Supervised, keys: &PressedKeys) {
     let (mut has_parent, mut is_ending) = (true, false);
     while clock::now() < supervised.deadlines.kill_at {
         let Deadlines { term_at, kill_at } = supervised.deadlines;
@@ -201,8 +249,11 @@ fn watch(supervised: &mut Supervised, wants_stop: &AtomicBool) {
             supervised.signal(Signal::TERM);
             supervised.signal(Signal::CONT);
         }
+        if keys.interrupt.swap(false, Ordering::Relaxed) {
+            supervised.signal_other_groups(Signal::INT);
+        }
         // After Ctrl-Z, the command would keep the lock and the terminal, and no shell could resume it.
-        if wants_stop.swap(false, Ordering::Relaxed) {
+        if keys.stop.swap(false, Ordering::Relaxed) {
             supervised.signal(Signal::CONT);
         }
     }

@@ -1,18 +1,17 @@
 //! Elections among programs. An election is a lock under `election/NAME/` whose holder others can follow.
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 use super::call::TIMEOUT_MAX;
 use super::lock::LockQueue;
-use super::{Candidate, Client, Error, Lock, Watcher};
-use crate::api::{Change, ErrorCode, IntoBytes, Watch};
+use super::{Candidate, Client, Error, HeldLease, Lock, Watcher};
+use crate::api::{Change, Condition, ErrorCode, IntoBytes, Watch};
 use crate::base::{LeaseId, Revision};
 
 const KIND: &str = "election";
 
-/// This program leads an election. A drop resigns. The methods of [`Lock`] tell whether it still leads.
+/// This program leads an election. A drop resigns.
 #[derive(Debug)]
 #[must_use = "a drop resigns"]
 pub struct Leadership(Lock);
@@ -30,7 +29,7 @@ type Candidates = BTreeMap<(Revision, LeaseId), Candidate>;
 
 impl Client {
     /// Waits until this program leads the election `name`. Observers then see `value`. If the program dies, the next
-    /// candidate leads after `ttl`.
+    /// candidate leads after `ttl`. An outage longer than the client's timeout ends the wait with an error.
     pub fn elect(&mut self, name: impl IntoBytes, value: impl IntoBytes, ttl: Duration) -> Result<Leadership, Error> {
         LockQueue::new(KIND, &name.into_bytes())?.acquire(self, &value.into_bytes(), ttl).map(Leadership)
     }
@@ -43,28 +42,31 @@ impl Client {
     }
 }
 
-fn place_of(candidate: &Candidate) -> (Revision, LeaseId) {
-    (candidate.joined, candidate.lease)
-}
-
 fn read_and_watch(client: &mut Client, queue: &LockQueue) -> Result<(Candidates, Watcher), Error> {
     let (revision, candidates) = queue.read(client)?;
     let watcher = client.watch(Watch::prefix(&queue.prefix).from_revision(revision.next()).with_previous())?;
-    Ok((candidates.into_iter().map(|candidate| (place_of(&candidate), candidate)).collect(), watcher))
+    Ok((candidates.into_iter().map(|candidate| (candidate.place(), candidate)).collect(), watcher))
 }
 
 impl Leadership {
+    /// See [`Lock::fencing`].
+    pub fn fencing(&self) -> u64 {
+        self.0.fencing()
+    }
+
+    /// A condition for transactions. It holds only while this program leads.
+    pub fn condition(&self) -> Condition {
+        self.0.condition()
+    }
+
+    /// The lease tells how long this program leads at least, and waits for the loss of the lead.
+    pub fn lease(&self) -> &HeldLease {
+        self.0.lease()
+    }
+
     /// Lets the next candidate lead. After an error, it leads when the lease expires.
     pub fn resign(self) -> Result<(), Error> {
         self.0.unlock()
-    }
-}
-
-impl Deref for Leadership {
-    type Target = Lock;
-
-    fn deref(&self) -> &Lock {
-        &self.0
     }
 }
 
@@ -93,10 +95,10 @@ impl Observer {
 
     fn on_change(&mut self, Change { key, current, previous, .. }: Change) {
         if let Some(candidate) = previous.and_then(|found| self.queue.candidate(&key, found)) {
-            self.candidates.remove(&place_of(&candidate));
+            self.candidates.remove(&candidate.place());
         }
         if let Some(candidate) = current.and_then(|found| self.queue.candidate(&key, found)) {
-            self.candidates.insert(place_of(&candidate), candidate);
+            self.candidates.insert(candidate.place(), candidate);
         }
     }
 }

@@ -32,10 +32,12 @@ const GRANTS_MAX: usize = 3;
 const WAIT_SLICE: Duration = Duration::from_secs(1);
 
 /// A lease that stays alive while this value exists and the cluster answers. A drop ends the lease, like
-/// [`HeldLease::end`].
+/// [`HeldLease::end`]. It blocks for the shorter of the time to live and the client's timeout at most.
 #[derive(Debug)]
+#[must_use = "a drop ends the lease"]
 pub struct HeldLease {
     id: LeaseId,
+    ttl: Duration,
     deadline: Arc<LeaseDeadline>,
     /// Ends the thread's current call.
     interrupt: Arc<AtomicBool>,
@@ -63,7 +65,7 @@ impl Client {
         };
         // A repeated keep-alive does no harm, so it needs no session.
         let keeper = sibling(ttl / ATTEMPTS_PER_TTL, Some(interrupt.clone())).without_session();
-        let lease = HeldLease { id, deadline: deadline.clone(), interrupt, client: Some(sibling(ttl, None)) };
+        let lease = HeldLease { id, ttl, deadline: deadline.clone(), interrupt, client: Some(sibling(ttl, None)) };
         match std::thread::Builder::new().name("raftkv-lease".into()).spawn(move || keep(keeper, id, ttl, &deadline)) {
             Ok(_) => Ok(lease),
             Err(error) => Err(Error::Refused(api::Error::new(
@@ -169,7 +171,13 @@ impl HeldLease {
 
     /// Ends the lease, and deletes its keys. After an error, the lease expires by itself.
     pub fn end(mut self) -> Result<(), Error> {
-        self.end_once()
+        self.end_once().map(drop)
+    }
+
+    /// Waits for a keep-alive if little time is left. Returns whether the lease is still held.
+    pub(super) fn await_fresh(&self) -> bool {
+        while self.time_left() < self.ttl / 2 && !self.wait_lost(RETRY_PAUSE) {}
+        !self.time_left().is_zero()
     }
 
     /// The lease counts as lost after somebody has deleted `key`.
@@ -177,12 +185,14 @@ impl HeldLease {
         self.deadline.required_key.get_or_init(|| key);
     }
 
-    fn end_once(&mut self) -> Result<(), Error> {
+    /// Returns the number of keys that the lease still had.
+    pub(super) fn end_once(&mut self) -> Result<u64, Error> {
         self.deadline.lose();
         self.interrupt.store(true, Ordering::Relaxed);
         match self.client.take().map(|mut client| client.end_lease(self.id)) {
             Some(Err(error)) if !error.is(ErrorCode::LeaseExpired) => Err(error),
-            _ => Ok(()),
+            Some(Ok(keys)) => Ok(keys),
+            _ => Ok(0),
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::api::{self, Comparison, Condition, ErrorCode, Expected, Found, IntoBy
 use crate::base::limits::LOCK_NAME_BYTES_MAX;
 use crate::base::{LeaseId, Revision};
 use crate::guard::{Guard, holds};
+use crate::threads::clock;
 
 /// A candidate that loses its lease joins the queue again. It gives up after this many early losses in a row.
 const EARLY_LOSSES_MAX: usize = 3;
@@ -45,6 +46,13 @@ pub struct Candidate {
     pub joined: Revision,
 }
 
+impl Candidate {
+    /// The order of the queue.
+    pub(super) fn place(&self) -> (Revision, LeaseId) {
+        (self.joined, self.lease)
+    }
+}
+
 /// The keys of one lock or election.
 #[derive(Debug)]
 pub(crate) struct LockQueue {
@@ -58,7 +66,8 @@ enum WaitEnd {
 }
 
 impl Client {
-    /// Waits until this program holds the lock `name`. If the program dies, the lock is free after `ttl`.
+    /// Waits until this program holds the lock `name`. If the program dies, the lock is free after `ttl`. An outage
+    /// longer than the client's timeout ends the wait with an error.
     pub fn lock(&mut self, name: impl IntoBytes, ttl: Duration) -> Result<Lock, Error> {
         LockQueue::of_lock(&name.into_bytes())?.acquire(self, &Bytes::new(), ttl)
     }
@@ -100,7 +109,7 @@ impl LockQueue {
             revision = at;
             candidates.extend(page.pairs.into_iter().filter_map(|(key, found)| self.candidate(&key, found)));
         }
-        candidates.sort_by_key(|candidate| (candidate.joined, candidate.lease));
+        candidates.sort_by_key(Candidate::place);
         Ok((revision, candidates))
     }
 
@@ -150,7 +159,7 @@ impl LockQueue {
         loop {
             let (revision, candidates) = self.read(client)?;
             let place = candidates.iter().position(|candidate| candidate.lease == lease.id());
-            let Some(place) = place.filter(|_| !lease.time_left().is_zero()) else { return Ok(WaitEnd::PlaceLost) };
+            let Some(place) = place.filter(|_| lease.await_fresh()) else { return Ok(WaitEnd::PlaceLost) };
             if place == 0 {
                 let joined = candidates[0].joined;
                 let Revision(fencing) = if holds(Guard::FencingByRevision) { revision } else { joined };
@@ -205,6 +214,12 @@ impl Lock {
 
     /// Releases the lock. After an error, the lock becomes free when its lease expires.
     pub fn unlock(self) -> Result<(), Error> {
-        self.lease.end()
+        self.release().map(drop)
+    }
+
+    /// Like [`Lock::unlock`]. Returns whether somebody had broken the lock before its lease could expire.
+    pub(crate) fn release(mut self) -> Result<bool, Error> {
+        let until = clock::now() + self.lease.time_left();
+        Ok(self.lease.end_once()? == 0 && clock::now() < until)
     }
 }

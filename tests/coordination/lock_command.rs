@@ -9,7 +9,11 @@ use crate::talk::Running;
 #[test]
 fn the_exit_status_tells_what_became_of_the_command() {
     let cluster = Processes::start(1);
-    let mut holder = Running::start(&cluster, "lock --ttl 1m taken", "trap 'exit 42' TERM; echo held; read line");
+    let mut holder = Running::start(
+        &cluster,
+        "lock --ttl 1m taken",
+        "trap 'trap \"exit 42\" TERM; echo once' TERM; echo held; for turn in $(seq 6000); do sleep 0.01; done 2>&-",
+    );
     holder.talk.hear("held");
     for (words, script, status, said) in [
         ("lock a", "sleep 600 & exit 9", 9, ""),
@@ -17,12 +21,16 @@ fn the_exit_status_tells_what_became_of_the_command() {
         ("lock --wait 0s a -- /nowhere", "", 127, "can't start"),
         ("lock --wait 0s a -- /", "", 126, "can't start"),
         ("lock --wait 10ms taken", "exit 0", 6, &format!("process {} on", holder.process.id())),
+        ("lock a", &format!("{RAFTKV} lease end $RAFTKV_LEASE"), 7, "lost"),
+        ("lock a", "kill -KILL $(cut -d ' ' -f 5 /proc/$$/stat); sleep 600", 7, "somebody has killed"),
         ("lock a true", "", 2, "write -- before"),
         ("lock ", "exit 0", 1, "0 bytes"),
     ] {
         let (code, output) = Running::start(&cluster, words, script).end();
         assert!(code == Some(status) && output.contains(said), "{words}: {code:?} {output}");
     }
+    signal(&holder.process, Signal::TERM);
+    holder.talk.hear("once");
     signal(&holder.process, Signal::TERM);
     assert_eq!(holder.end().0, Some(42));
     assert_eq!(Running::start(&cluster, "list", "").talk.line(), "(empty)");
@@ -31,12 +39,18 @@ fn the_exit_status_tells_what_became_of_the_command() {
 #[test]
 fn a_holder_without_a_cluster_kills_a_command_that_ignores_sigterm() {
     let cluster = Processes::start(1);
-    let mut holder =
-        Running::start(&cluster, "lock --ttl 4s a", "exec timeout 600 sh -c \"trap '' TERM; echo held; sleep 600\"");
+    let mut holder = Running::start(
+        &cluster,
+        "lock --ttl 4s a",
+        "timeout 600 sh -c \"trap 'echo warned' TERM; echo held; for turn in 1 2 3 4; do sleep 200; done\"; true",
+    );
     holder.talk.hear("held");
     cluster.signal(1, Signal::STOP);
     let (status, output) = holder.end();
-    assert!(status == Some(7) && output.contains("the lock is lost"), "{status:?} {output}");
+    assert!(
+        status == Some(7) && output.contains("warned") && output.contains("the lock is lost"),
+        "{status:?} {output}"
+    );
 }
 
 /// Each holder appends its fencing number to a file until it is ended. A lower number after a higher one shows two holders.
@@ -99,4 +113,20 @@ fn the_command_reads_the_terminal_and_gives_it_back() {
         terminal.type_in(keys);
         terminal.expect(answer);
     }
+}
+
+#[test]
+fn ctrl_c_reaches_the_command_and_the_script_around_the_lock() {
+    if !has("script", "--version") {
+        return skip(
+            "ctrl_c_reaches_the_command_and_the_script_around_the_lock",
+            "script (util-linux) is not installed",
+        );
+    }
+    let cluster = Processes::start(1);
+    let lock = format!("{RAFTKV} lock --server {} a -- sh -c 'echo held; exec sleep 600'", cluster.address(1));
+    let mut terminal = Terminal::run(&format!("trap 'echo script ends' INT; {lock}; true"), cluster.directory.path());
+    terminal.expect("held");
+    terminal.type_in("\x03");
+    terminal.expect("script ends");
 }

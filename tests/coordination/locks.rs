@@ -43,7 +43,7 @@ fn a_candidate_from_a_backup_gets_a_higher_number_than_all_before() {
     let first = client.lock("a", LONG).unwrap();
     let mut queue = client.watch(Watch::prefix("lock/")).unwrap();
     let second = std::thread::spawn(move || other.lock("a", LONG).unwrap().fencing());
-    queue.next_changes().unwrap();
+    queue.next_within(PATIENCE).unwrap().expect("a candidate joins");
     back_up(&cluster);
     let lost_number = client.lock("b", LONG).unwrap().fencing();
     restore(&mut cluster);
@@ -62,7 +62,7 @@ fn an_observer_sees_the_candidates_lead_in_the_order_of_their_arrival() {
         for value in ["y", "x"] {
             let mut client = connect();
             scope.spawn(move || client.elect("e", value, LONG).unwrap().resign().unwrap());
-            queue.next_changes().unwrap();
+            queue.next_within(PATIENCE).unwrap().expect("a candidate joins");
         }
         assert_eq!(connect().observe("e").unwrap().leader().unwrap().lease, first.lease().id());
         first.resign().unwrap();
