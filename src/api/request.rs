@@ -74,7 +74,7 @@ pub enum Request {
     Transaction(Arc<Transaction>),
     /// Opens a session for [`Request::Once`]. It makes no revision.
     OpenSession,
-    /// A write, a list of writes or a transaction that takes effect once, however often it is sent. Each copy gets the answer
+    /// A write, a list of writes, a transaction or a lease command that takes effect once, however often it is sent. Each copy gets the answer
     /// of the first.
     Once { id: WriteId, write: Box<Request> },
     /// Grants, keeps or ends a lease. It makes a revision only if it deletes keys.

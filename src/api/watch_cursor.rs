@@ -5,6 +5,7 @@
 //! | none | | a linearizable read |
 //! | waited | shows no new revision | a linearizable read |
 //! | any | any other | waits |
+//! | any | an error | the other kind, as the caller chooses |
 //!
 //! A node that has stopped applying the log would answer waiting polls with empty pages for ever. The read exposes it.
 
@@ -18,7 +19,7 @@ use crate::guard::{Guard, holds};
 pub struct WatchCursor {
     poll: WatchPoll,
     /// Whether the next poll may wait.
-    pub waits: bool,
+    waits: bool,
 }
 
 impl WatchCursor {
@@ -37,6 +38,21 @@ impl WatchCursor {
         self.waits = !self.waits || self.poll.watch.from <= Some(revision);
         self.poll.watch.from = Some(if holds(Guard::WatchResumesAfterLast) { page.next } else { page.next.prev() });
         self.poll.from_key = page.next_key.clone();
+    }
+
+    /// The next poll may reach another cluster, and only a read exposes that.
+    pub fn confirm_next(&mut self) {
+        self.waits = false;
+    }
+
+    /// Goes on without the answer to a read. Returns false if the last poll was no read.
+    pub fn skip_confirmation(&mut self) -> bool {
+        !std::mem::replace(&mut self.waits, true)
+    }
+
+    /// Whether the watcher may have a part of [`WatchCursor::next_revision`].
+    pub fn is_within_revision(&self) -> bool {
+        !self.poll.from_key.is_empty()
     }
 
     /// The first revision that is not complete yet. `None`: a watch from now has not begun.

@@ -46,6 +46,7 @@ impl Watch {
 
 /// The change of one key by one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Change {
     pub revision: Revision,
     pub key: Bytes,
@@ -56,6 +57,10 @@ pub struct Change {
 }
 
 impl Change {
+    pub fn new(revision: Revision, key: Bytes, current: Option<Found>, previous: Option<Found>) -> Change {
+        Change { revision, key, current, previous }
+    }
+
     /// The most bytes that the change takes in an answer.
     pub(crate) fn cost_bytes(&self) -> usize {
         let values: usize = self.current.iter().chain(&self.previous).map(Found::cost_bytes).sum();
@@ -65,6 +70,7 @@ impl Change {
 
 /// One request of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct WatchPoll {
     pub watch: Watch,
     /// Leaves out the lesser keys of the first revision: see [`ChangePage::next_key`].
@@ -82,6 +88,7 @@ impl WatchPoll {
 
 /// The answer to a poll. It may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ChangePage {
     /// In the order of their revisions, and within a revision in the order of their keys.
     pub changes: Vec<Change>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use clap::Args;
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::common::{ReadArgs, ServerArgs, number_within};
 use super::oneshot::{bytes, failed, format};
@@ -28,7 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 Examples:
   raftkv watch services/                      prints lines like 13 PUT services/a up, and 14 DELETE services/a
   raftkv watch services/ --from 13 --json
-  raftkv watch --key config -- sh -c 'cat > app.conf && systemctl reload app'
+  raftkv watch --key config -- sh -c 'if [ $RAFTKV_EVENT = PUT ]; then cat > app.conf && systemctl reload app; fi'
 
 The command runs once for each change, in order. It gets the value on its standard input, and RAFTKV_REVISION, \
 RAFTKV_EVENT (PUT or DELETE) and RAFTKV_KEY in its environment. If it fails, the watch ends with its exit status.
@@ -74,7 +75,23 @@ impl WatchArgs {
 }
 
 pub fn run(args: &WatchArgs) -> ExitCode {
+    if args.command.is_empty() {
+        // Without the thread, the watch ends at its next write.
+        let _ = std::thread::Builder::new().name("output".into()).spawn(exit_with_reader);
+    } else if args.previous && !args.server.answers.json {
+        complain("a command gets the previous value only in the object of the change; add --json");
+        return Exit::Usage.into();
+    }
     follow(args).unwrap_or_else(|error| failed(&error, format(&args.server)).into())
+}
+
+/// Ends the process when the reader of its pipe has gone, as in `raftkv watch | grep -m1 ready`.
+fn exit_with_reader() {
+    let output = io::stdout();
+    let mut pipe = [PollFd::new(&output, PollFlags::empty())];
+    if rustix::io::retry_on_intr(|| poll(&mut pipe, None)).is_ok() && pipe[0].revents() == PollFlags::ERR {
+        std::process::exit(0);
+    }
 }
 
 fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
@@ -145,7 +162,10 @@ fn run_command(args: &WatchArgs, change: &Change, following: usize) -> ControlFl
     let status = user_command::start(&mut command).and_then(|mut child| {
         // The command need not read its input.
         let _ = child.stdin.take().expect("it is piped").write_all(&input);
-        child.wait().map_err(|_| Exit::Refused)
+        child
+            .wait()
+            .inspect_err(|error| complain(&format!("the command can't be awaited: {error}")))
+            .map_err(|_| Exit::Refused)
     });
     if status.is_ok_and(|status| status.success()) {
         return ControlFlow::Continue(());

@@ -22,14 +22,21 @@ pub struct Watcher {
     received: VecDeque<Change>,
     /// The highest revision that any node has named.
     newest: Revision,
+    /// A later poll could succeed in another cluster, so the watcher keeps this error.
+    gap: Option<Error>,
 }
 
 impl Client {
     /// Begins a watch. A watch from now delivers all writes that begin after this call has returned.
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let client = self.sibling(self.settings().clone());
-        let mut watcher =
-            Watcher { client, cursor: WatchCursor::new(watch), received: VecDeque::new(), newest: Revision::ZERO };
+        let mut watcher = Watcher {
+            client,
+            cursor: WatchCursor::new(watch),
+            received: VecDeque::new(),
+            newest: Revision::ZERO,
+            gap: None,
+        };
         watcher.poll(Duration::ZERO)?;
         Ok(watcher)
     }
@@ -88,8 +95,9 @@ impl Watcher {
 
     /// Returns whether the node had no further changes.
     fn poll(&mut self, wait: Duration) -> Result<bool, Error> {
+        self.gap.clone().map_or(Ok(()), Err)?;
         let request = self.cursor.request(wait);
-        let (revision, page) = match self.client.call(&request)? {
+        let (revision, page) = match self.client.call(&request).inspect_err(|_| self.cursor.confirm_next())? {
             Outcome::Changes { revision, page } => (revision, page),
             other => return Err(self.client.unexpected(&request, &other)),
         };
@@ -98,7 +106,10 @@ impl Watcher {
                 "the revision went back from {} to {revision}, so this is another cluster; read the keys again",
                 self.newest
             );
-            return Err(Error::Refused(api::Error::new(ErrorCode::RevisionCompacted, message)));
+            return Err(self
+                .gap
+                .insert(Error::Refused(api::Error::new(ErrorCode::RevisionCompacted, message)))
+                .clone());
         }
         self.newest = self.newest.max(revision);
         self.cursor.advance(revision, &page);

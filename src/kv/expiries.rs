@@ -108,8 +108,12 @@ impl Expiries {
 
     /// The least key with this end.
     pub fn first_key(&self, end: KeyEnd) -> Option<Arc<ExpiringKey>> {
+        self.keys_with(end).next().cloned()
+    }
+
+    pub fn keys_with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
         let start = ExpiringKey { end, key: Box::default() };
-        self.keys_by_end.range(start..).next().filter(|first| first.end == end).cloned()
+        self.keys_by_end.range(start..).take_while(move |expiring| expiring.end == end)
     }
 
     /// Adds a lease, or changes its times.

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | unknown | grant | live |
 //! | live | keep-alive | live, with a later deadline |
-//! | live | any with a stamp after the deadline | over |
+//! | live | any with a stamp at or after the deadline | over |
 //! | live | end | over; loses a piece of its keys |
 //! | over | expire | loses a piece of its keys; unknown after the last key |
 //! | over, unknown | keep-alive, end, put | the command is refused |
@@ -97,12 +97,22 @@ impl Store {
         while let Some((_, end)) = self.expiries.next_end().filter(|(deadline_ms, _)| *deadline_ms <= self.time_ms) {
             let keys = self.view().time_left(end, 0).map_or(0, |left| left.keys as usize);
             let is_first = piece.keys.is_empty() && piece.leases == 0;
-            if !is_first && !piece.has_room_for(keys.max(1)) {
+            if !(is_first || piece.has_room_for(keys.max(1)) && self.values_fit(&piece, end)) {
                 break;
             }
             self.fill(&mut piece, end);
         }
         self.delete_piece(piece);
+    }
+
+    fn values_fit(&self, piece: &Piece, end: KeyEnd) -> bool {
+        let values = self.expiries.keys_with(end).map(|expiring| self.value_bytes(&expiring.key));
+        matches!(end, KeyEnd::DeadlineMs(_))
+            || piece.values_bytes + values.sum::<usize>() < TRANSACTION_REPLACED_BYTES_MAX
+    }
+
+    fn value_bytes(&self, key: &[u8]) -> usize {
+        self.records.get(key).map_or(0, |record| record.value().len())
     }
 
     /// Moves the keys with this `end` into `piece`, while it has room. Forgets a lease after its last key.
@@ -112,7 +122,7 @@ impl Store {
                 return;
             }
             self.expiries.detach(&expiring.key);
-            piece.values_bytes += self.records.get(&expiring.key).map_or(0, |record| record.value().len());
+            piece.values_bytes += self.value_bytes(&expiring.key);
             piece.keys.push(expiring);
         }
         if let KeyEnd::Lease(id) = end {

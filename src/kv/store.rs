@@ -223,7 +223,7 @@ impl Store {
     }
 
     /// Like [`Store::freeze`], without the history and the sessions. A backup has neither.
-    pub fn freeze_records(&self) -> Frozen {
+    pub fn freeze_for_backup(&self) -> Frozen {
         let mut annex = Annex::default();
         if holds(Guard::ExpiryInBackup) {
             (annex.expiries, annex.digest) = (self.expiries.freeze(), self.expiries.digest());

@@ -63,8 +63,8 @@ fn reloaded(store: &Store) -> Store {
         builder.push(record.parts()).unwrap();
     }
     let mut of_backup = digest;
-    store.freeze_records().annex_items(&mut AnnexCursor::default(), |item| of_backup.add_backup_item(item).is_ok());
-    assert_eq!(of_backup.at(view.revision()), store.freeze_records().digest());
+    store.freeze_for_backup().annex_items(&mut AnnexCursor::default(), |item| of_backup.add_backup_item(item).is_ok());
+    assert_eq!(of_backup.at(view.revision()), store.freeze_for_backup().digest());
     for item in items(store) {
         assert!(item.len() + 4 <= SNAPSHOT_CHUNK_BYTES_MAX);
         digest.add_item(&item).unwrap();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::api::KeyRange;
 use crate::net::ConnectionId;
 
-/// With more different ranges under one stem, a look-up returns them all. Comparing each with every changed key could stall
+/// A look-up compares this many ranges, and returns the others unseen. Comparing each with every changed key could stall
 /// consensus, and the later search of the history is bounded for each turn.
 const COMPARED_RANGES_MAX: usize = 256;
 
@@ -75,14 +75,20 @@ impl WatchIndex {
     /// Whether [`WatchIndex::take_matching`] would find a poll.
     pub fn has_matching(&self, key: &[u8]) -> bool {
         let mut filed = self.stems_of(key).map(|stem| &self.stems[stem]);
-        filed.any(|ranges| ranges.len() > COMPARED_RANGES_MAX || ranges.keys().any(|range| range.contains(key)))
+        let mut compared = 0;
+        filed.any(|ranges| {
+            compared += ranges.len();
+            compared > COMPARED_RANGES_MAX || ranges.keys().any(|range| range.contains(key))
+        })
     }
 
     /// Moves all polls whose range holds `key` to `found`, and perhaps some others.
     pub fn take_matching(&mut self, key: &[u8], found: &mut Vec<ConnectionId>) {
+        let mut compared = 0;
         for stem in self.stems_of(key).collect::<Vec<_>>() {
             let ranges = self.stems.get_mut(stem).expect("the stem was found");
-            let takes_all = ranges.len() > COMPARED_RANGES_MAX;
+            compared += ranges.len();
+            let takes_all = compared > COMPARED_RANGES_MAX;
             let matching = ranges.extract_if(.., |range, _| takes_all || range.contains(key));
             found.extend(matching.flat_map(|(_, connections)| connections));
             if ranges.is_empty() {
@@ -103,6 +109,20 @@ mod tests {
 
     fn key(random: &mut Random) -> Vec<u8> {
         (0..random.below(4)).map(|_| [0, 1, 2, 254, 255][random.below(5) as usize]).collect()
+    }
+
+    #[test]
+    fn a_look_up_leaves_few_ranges_for_the_next_key_to_compare() {
+        let (mut index, mut found) = (WatchIndex::default(), Vec::new());
+        for slot in 0..2000 {
+            let stem = "z".repeat(slot as usize % 20);
+            index.add(
+                &KeyRange::between(format!("{stem}a{slot}"), format!("{stem}c")),
+                ConnectionId { slot, generation: 0 },
+            );
+        }
+        index.take_matching(&[b'z'; 30], &mut found);
+        assert!(index.take_all().len() <= COMPARED_RANGES_MAX);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The clock of a node. It counts suspended time and never goes back. The loops of the threads read it, and pass the
+//! The clock of nodes and lease holders. It counts suspended time and never goes back. The loops of the threads read it, and pass the
 //! time to pure code.
 
 use std::time::{SystemTime, UNIX_EPOCH};

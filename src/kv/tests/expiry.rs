@@ -83,3 +83,16 @@ fn the_number_of_leases_is_bounded() {
     run(store, LeaseCommand::End(ids[0])).unwrap();
     assert!(lease_with_keys(store, 1000, "", 0) > ids[LEASES_MAX - 1]);
 }
+
+#[test]
+fn a_small_lease_after_large_values_ends_in_one_revision() {
+    let store = &mut Store::new();
+    store.on_level(crate::base::limits::EXPIRY_LEVEL);
+    let (lease, ttl) = (Lifetime::Lease(lease_with_keys(store, 2000, "", 0)), Lifetime::Ttl(Duration::from_secs(1)));
+    for at in 0..66 {
+        store.apply(&doing([Action::put_expiring(at.to_string(), vec![0; 1 << 20], if at < 3 { lease } else { ttl })]));
+    }
+    store.on_time(3000);
+    store.apply(&CommandKind::Expire.into());
+    assert_eq!(store.view().len(), 3);
+}

@@ -16,12 +16,18 @@ pub(super) struct Expiring {
     proposed: (Term, LogIndex),
     /// The log had no room for the last entry.
     was_refused: bool,
+    /// The last entry may leave due keys for a further piece.
+    is_unchecked: bool,
 }
 
 impl Replica {
-    /// Gives a refused entry the next room in the log, before the clients' writes.
+    /// Gives a refused entry the next room in the log, before the clients' writes. A backlog waits for no tick.
     pub(super) fn retry_expiry(&mut self, now: Moment, effects: &mut Effects) {
-        if std::mem::take(&mut self.expiring.was_refused) {
+        let is_applied = self.expiring.proposed.1 <= self.applied && self.expiring.is_unchecked;
+        self.expiring.is_unchecked &= !is_applied;
+        let has_backlog = is_applied
+            && self.served.store().view().next_deadline_ms().is_some_and(|due_ms| due_ms <= self.applied_time_ms);
+        if std::mem::take(&mut self.expiring.was_refused) || has_backlog {
             self.maybe_expire(now, effects);
         }
     }
@@ -39,7 +45,9 @@ impl Replica {
             return;
         }
         match self.propose_own(now, CommandKind::Expire, effects) {
-            Ok(proposed) => self.expiring.proposed = (proposed.term, proposed.index),
+            Ok(proposed) => {
+                (self.expiring.proposed, self.expiring.is_unchecked) = ((proposed.term, proposed.index), true)
+            }
             Err(_) => self.expiring.was_refused = true,
         }
     }

@@ -17,7 +17,7 @@ impl Replica {
     /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
     /// state is known to be wrong.
     pub fn freeze(&self) -> Option<FrozenState> {
-        self.freeze_with(if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_records })
+        self.freeze_with(if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_for_backup })
     }
 
     pub(super) fn freeze_with(&self, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {

@@ -59,7 +59,7 @@ impl Replica {
             let reply = reply::busy("the memory of this node is nearly full, so it begins no image", self.leader());
             return reply::answer(waiter, reply, &mut effects.net);
         }
-        if let Some(state) = self.freeze_with(Store::freeze_records) {
+        if let Some(state) = self.freeze_with(Store::freeze_for_backup) {
             let start = ImageStart { prefix, state, data_bytes: self.data_bytes() };
             return self.ask_background(now, waiter, NodeRequest::Image(Box::new(start)), effects);
         }

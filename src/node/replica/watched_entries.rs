@@ -21,13 +21,13 @@ pub(super) struct WatchedEntries {
     /// The last appended entry that may change a watched key.
     last: LogIndex,
     questions_left: u32,
-    are_all_until: Moment,
+    all_watched_until: Moment,
 }
 
 impl WatchedEntries {
     /// A watcher has got changes.
     pub fn on_page(&mut self, now: Moment) {
-        self.are_all_until = now + NEXT_POLL_WITHIN;
+        self.all_watched_until = now + NEXT_POLL_WITHIN;
     }
 }
 
@@ -38,7 +38,7 @@ impl Replica {
     }
 
     pub(super) fn ask_for_watched_commit(&mut self, now: Moment, effects: &mut Effects) {
-        let are_all = now < self.watched.are_all_until;
+        let are_all = now < self.watched.all_watched_until;
         if self.polls.is_empty() && !are_all {
             return;
         }

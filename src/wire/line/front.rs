@@ -95,7 +95,10 @@ impl Front {
                 !self.expected.is_empty(),
                 "IF stands before a PUT, DELETE or ADD of one key, or on its own line after TXN",
             ),
-            (self.extent.is_some(), "KEY, PREFIX and RANGE stand before DELETE or WATCH; SCAN reads a range"),
+            (
+                self.extent.is_some(),
+                "PREFIX and RANGE stand before DELETE or WATCH, and KEY before WATCH; SCAN reads a range",
+            ),
             (self.lifetime.is_some(), "TTL and LEASE id stand before PUT: TTL 30s PUT key value"),
             (self.with_previous, "PREVIOUS stands before WATCH"),
             (

@@ -1415,7 +1415,7 @@ pub struct SnapshotPart {
 pub struct Envelope {
     #[prost(uint32, tag = "1")]
     pub version: u32,
-    /// The cluster's own time. It never goes back, and is not wall-clock time.
+    /// The cluster's own time, not wall-clock time. 0: the leader did not know the time yet.
     #[prost(uint64, tag = "2")]
     pub cluster_time_ms: u64,
     #[prost(message, repeated, tag = "3")]

@@ -20,7 +20,7 @@ pub struct Lines {
     reader: LineReader,
     open: Open<OpenAnswer>,
     /// Memory of the open listings and watches.
-    listings_bytes: usize,
+    open_answers_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Lines {
             is_first: true,
             reader: LineReader::default(),
             open: Open::default(),
-            listings_bytes: 0,
+            open_answers_bytes: 0,
         }
     }
 
@@ -70,7 +70,7 @@ impl Lines {
             Ok(LineCommand::Watch(watch)) => {
                 let watch = Box::new(WatchAnswer::new(watch));
                 let request = watch.next_poll();
-                self.listings_bytes += watch.cursor.held_bytes();
+                self.open_answers_bytes += watch.cursor.held_bytes();
                 self.open.push(OpenAnswer::Watch(watch));
                 Next::Request { request, if_not_leading: IfNotLeading::Read, length: Length::Parts }
             }
@@ -91,7 +91,7 @@ impl Lines {
 
     fn begin(&mut self, listing: PagedAnswer) -> Next {
         let (request, if_not_leading) = listing.next_page(self.page_keys);
-        self.listings_bytes += listing.held_bytes();
+        self.open_answers_bytes += listing.held_bytes();
         self.open.push(OpenAnswer::Paged(Box::new(listing)));
         Next::Request { request, if_not_leading, length: Length::Parts }
     }
@@ -144,16 +144,16 @@ impl Protocol for Lines {
         match self.open.oldest() {
             OpenAnswer::Whole(form) => wire::write_reply_as(*form, reply, out),
             OpenAnswer::Watch(watch) => {
-                self.listings_bytes -= watch.cursor.held_bytes();
+                self.open_answers_bytes -= watch.cursor.held_bytes();
                 if watch.write_page(reply, out) {
-                    self.listings_bytes += watch.cursor.held_bytes();
+                    self.open_answers_bytes += watch.cursor.held_bytes();
                     rest = Rest::Part { request: watch.next_poll(), if_not_leading: IfNotLeading::Read };
                 }
             }
             OpenAnswer::Paged(listing) => {
-                self.listings_bytes -= listing.held_bytes();
+                self.open_answers_bytes -= listing.held_bytes();
                 if listing.write_page(reply, out) {
-                    self.listings_bytes += listing.held_bytes();
+                    self.open_answers_bytes += listing.held_bytes();
                     let (request, if_not_leading) = listing.next_page(self.page_keys);
                     rest = Rest::Part { request, if_not_leading };
                 }
@@ -182,7 +182,7 @@ impl Protocol for Lines {
     }
 
     fn held_bytes(&self) -> usize {
-        self.open.held_bytes() + self.listings_bytes + self.reader.held_bytes()
+        self.open.held_bytes() + self.open_answers_bytes + self.reader.held_bytes()
     }
 
     fn release_drained(&mut self) {

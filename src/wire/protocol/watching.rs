@@ -37,8 +37,9 @@ impl WatchAnswer {
                 !ends
             }
             // An election can fail a read. A waiting poll fails only if the node stays without a leader.
-            Err(error) if error.code == ErrorCode::NoLeader && self.has_begun && !self.cursor.waits => {
-                self.cursor.waits = true;
+            Err(Error { code: ErrorCode::NoLeader | ErrorCode::Busy, .. })
+                if self.has_begun && self.cursor.skip_confirmation() =>
+            {
                 true
             }
             Err(error) => {
@@ -54,6 +55,9 @@ impl WatchAnswer {
 
     fn with_way_out(&self, Error { code, message }: &Error) -> String {
         match self.cursor.next_revision().filter(|_| *code != ErrorCode::RevisionCompacted) {
+            Some(next) if self.cursor.is_within_revision() => {
+                format!("{message}; drop the lines of revision {next}; a watch can resume from revision {next}")
+            }
             Some(next) => format!("{message}; a watch can resume from revision {next}"),
             None => message.clone(),
         }

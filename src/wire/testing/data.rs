@@ -106,15 +106,16 @@ pub fn time_left(random: &mut Random) -> TimeLeft {
 pub fn poll(random: &mut Random) -> WatchPoll {
     let mut watch = Watch::range(range(random));
     (watch.from, watch.with_previous) = (maybe(random, revision), flag(random));
-    WatchPoll { watch, from_key: bytes(random, 0), wait: maybe(random, ttl).unwrap_or_default() }
+    let mut made = WatchPoll::default();
+    (made.watch, made.from_key, made.wait) = (watch, bytes(random, 0), maybe(random, ttl).unwrap_or_default());
+    made
 }
 
 pub fn change_page(random: &mut Random) -> ChangePage {
-    let change = |random: &mut Random| Change {
-        revision: revision(random),
-        key: bytes(random, 1),
-        current: maybe(random, found),
-        previous: maybe(random, found),
+    let change = |random: &mut Random| {
+        Change::new(revision(random), bytes(random, 1), maybe(random, found), maybe(random, found))
     };
-    ChangePage { changes: several(random, change), next: revision(random), next_key: bytes(random, 0) }
+    let mut made = ChangePage::default();
+    (made.changes, made.next, made.next_key) = (several(random, change), revision(random), bytes(random, 0));
+    made
 }

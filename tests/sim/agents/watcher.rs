@@ -76,7 +76,9 @@ fn draw_watch(world: &mut World) -> Watch {
 impl Behaviour for Watcher {
     fn request(&mut self, world: &mut World) -> Request {
         let watch = self.watch.get_or_insert_with(|| CheckedWatch::new(draw_watch(world)));
-        watch.cursor.waits |= self.seeks_laggards;
+        if self.seeks_laggards {
+            watch.cursor.skip_confirmation();
+        }
         watch.cursor.request(Duration::from_millis(world.random.within(100, 3000)))
     }
 

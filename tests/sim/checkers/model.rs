@@ -73,7 +73,7 @@ impl Model {
                 let previous = self.get(key, revision.prev());
                 if current.is_some() || previous.is_some() {
                     let previous = previous.filter(|_| watch.with_previous).cloned();
-                    changes.insert((revision, key), Change { revision, key: key.clone(), current, previous });
+                    changes.insert((revision, key), Change::new(revision, key.clone(), current, previous));
                 }
             }
         }

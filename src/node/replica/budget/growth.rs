@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::base::limits::EXPIRY_OVERHEAD_BYTES;
 use crate::base::{Command, LogIndex, Operation, Transaction};
 use crate::kv::{View, record_bytes};
 
@@ -54,7 +55,10 @@ impl Growth {
             |key: &[u8]| stored.get(key).map_or(0, |record| record_bytes(key.len(), record.value().len()));
         // The conditions are not decided yet. So all puts of a transaction count, and none of its deletes.
         for (key, value_bytes) in commands.iter().filter_map(Command::transaction).flat_map(Transaction::puts) {
-            let more = record_bytes(key.len(), value_bytes).saturating_sub(stored_bytes(key));
+            // A full store must still let a service refresh its key.
+            let lifetime_bytes = stored.key_time_left(key, 0).map_or(0, |_| key.len() + EXPIRY_OVERHEAD_BYTES);
+            let more =
+                record_bytes(key.len(), value_bytes.saturating_sub(lifetime_bytes)).saturating_sub(stored_bytes(key));
             growth.gross += more;
             growth.net += more as i64;
         }
@@ -90,5 +94,25 @@ fn size_after(operation: &Operation) -> u64 {
     match operation {
         Operation::Put { key, value } => record_bytes(key.len(), value.len()),
         Operation::Delete { .. } => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::base::limits::EXPIRY_LEVEL;
+    use crate::base::{Action, CommandKind, Lifetime};
+    use crate::kv::Store;
+
+    #[test]
+    fn the_refresh_of_a_lifetime_needs_no_room() {
+        let put = Action::put_expiring("k", "v", Lifetime::Ttl(Duration::from_secs(9)));
+        let commands = [CommandKind::Transaction(Transaction::new().then(put).into()).into()];
+        let mut store = Store::new();
+        store.on_level(EXPIRY_LEVEL);
+        store.apply(&commands[0]);
+        assert_eq!(Growth::of(&commands, store.view()).gross, 0);
     }
 }
