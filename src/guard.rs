@@ -379,6 +379,28 @@ guards! {
     LeaseFromSending,
     /// 73. The fencing number is a revision at which the lock was held.
     FencingByRevision,
+
+    // ---- TLS and HTTP ------------------------------------------------------------------------------------------
+    /// 43. With TLS required, a connection without TLS is neither a client nor a peer.
+    PlainRefused,
+    /// 47. The HTTP port answers only under its own host names, so a page can't reach it by changing its DNS record.
+    HostChecked,
+    /// 47. The HTTP port refuses requests from the pages of other sites.
+    OriginChecked,
+    /// 47. A write over HTTP needs a header that no form can send.
+    WriteHeaderRequired,
+    /// 74. A connection without a certificate has a deadline.
+    StrangerDeadline,
+    /// 74. The connections without a certificate from one address have a share of the slots.
+    StrangerShare,
+    /// 75. A peer's certificate comes from the nodes' authority, and names the id in its hello.
+    PeerCertified,
+    /// 76. Input that the TLS layer holds keeps a connection ready.
+    HeldInputRemembered,
+    /// 77. No message repeats a key that was given in place of a file's name.
+    SecretHidden,
+    /// 78. After a reload, each port checks its open connections again.
+    OpenConnectionsRechecked,
 }
 
 /// Whether production code applies the rule.

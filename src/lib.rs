@@ -70,10 +70,11 @@
 //! | [`client`] | the client | none |
 //! | [`api`] | requests, answers and error codes | none |
 //! | [`base`] | ids, revisions and limits | none |
+//! | [`tls`] | certificates for clients and nodes | `tls` |
 //! | [`node`] | a node, and a cluster in one process | `node` |
 //! | [`manual`] | the manual, which `raftkv manual` prints, too | none |
 //!
-//! The feature `cli` adds the program `raftkv`. Both features are on by default. A program that needs only the client
+//! The feature `cli` adds the program `raftkv`. All features are on by default. A program that needs only the client
 //! turns them off, and then builds only a quarter of the crates:
 //!
 //! ```toml
@@ -82,7 +83,8 @@
 //!
 //! # For maintainers: the path of one PUT
 //!
-//! A node consists of four threads around a pure core. To follow one PUT from its first byte to its answer, read these
+//! A node consists of four threads around a pure core. `--http` and `--certs` add one thread each.
+//! To follow one PUT from its first byte to its answer, read these
 //! functions in this order. Between two threads, the request passes through the inbox of the second thread
 //! (`threads/inbox.rs`). `RUST_LOG=raftkv::steps=trace` logs the steps of each request (`base::Step`), and a test
 //! counts them. Every node measures the time between them (`base::Stage`).
@@ -131,11 +133,11 @@
 //! | layer | folders |
 //! |---|---|
 //! | 0 | `base`, `manual` |
-//! | 1 | `api`, `raft`, `kv`, `threads` |
+//! | 1 | `api`, `raft`, `kv`, `threads`, `tls` |
 //! | 2 | `wire`, `disk`, `metrics` |
-//! | 3 | `reads` |
+//! | 3 | `reads`, `json` |
 //! | 4 | `net`, `client` |
-//! | 5 | `node` |
+//! | 5 | `node`, `http` |
 //! | 6 | `cli` |
 //!
 //! `base`, `api`, `raft`, `kv` and `wire` are pure: they do no input or output, and their callers pass in the time and
@@ -161,6 +163,11 @@ pub mod client;
 pub mod disk;
 #[doc(hidden)]
 pub mod guard;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod http;
+#[cfg(feature = "cli")]
+mod json;
 #[cfg(feature = "node")]
 #[doc(hidden)]
 pub mod kv;
@@ -187,6 +194,8 @@ pub mod threads;
 mod threads {
     pub mod clock;
 }
+#[cfg(feature = "tls")]
+pub mod tls;
 #[doc(hidden)]
 pub mod wire;
 

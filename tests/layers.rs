@@ -8,20 +8,23 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const LAYERS: [(&str, u32); 14] = [
+const LAYERS: [(&str, u32); 17] = [
     ("base", 0),
     ("manual", 0),
     ("api", 1),
     ("raft", 1),
     ("kv", 1),
     ("threads", 1),
+    ("tls", 1),
     ("wire", 2),
     ("disk", 2),
     ("metrics", 2),
     ("reads", 3),
+    ("json", 3),
     ("net", 4),
     ("client", 4),
     ("node", 5),
+    ("http", 5),
     ("cli", 6),
 ];
 

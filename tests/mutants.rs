@@ -32,7 +32,7 @@ fn list() -> Vec<String> {
         39 => ["", "a", "b", "c", "d"].map(|letter| format!("39{letter}")).to_vec(),
         number => vec![number.to_string()],
     };
-    (1..=73).flat_map(with_letters).collect()
+    (1..=78).flat_map(with_letters).collect()
 }
 
 #[test]

@@ -92,6 +92,8 @@ codes! {
     LeaseExpired = 24, "lease_expired", false;
     /// The cluster has as many leases as it can have.
     TooManyLeases = 25, "too_many_leases", false;
+    /// The node accepts only TLS with a certificate.
+    TlsRequired = 26, "tls_required", false;
 }
 
 impl ErrorCode {

@@ -20,6 +20,8 @@ pub struct StoredData {
     pub data_bytes: u64,
     /// The memory that the data may take.
     pub data_bytes_max: u64,
+    /// The time at which the node's certificate expires, in ms since 1970. `None`: the node has no TLS.
+    pub certificate_expires_ms: Option<u64>,
 }
 
 /// A snapshot on the disk of a node.

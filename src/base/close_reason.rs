@@ -26,7 +26,7 @@ reasons! {
     Broken = "the socket failed";
     UnknownProtocol = "the first byte begins neither a frame nor a line";
     /// These protocols are reserved for later versions.
-    ReservedProtocol = "the first byte begins TLS or RESP, which this version does not support";
+    ReservedProtocol = "the first byte begins RESP, or TLS on a node without certificates";
     /// A browser may have sent the request for a hostile web page. So no line of it runs.
     Http = "the other side sent an HTTP request";
     /// The frame announces a length beyond the limit, or its content is not a valid message.
@@ -45,4 +45,5 @@ reasons! {
     NotAPeer = "this node has no such peer";
     QueueFull = "too much data waited to be sent to the peer";
     Stopping = "this node is stopping";
+    Unauthenticated = "the other side has no valid certificate";
 }

@@ -218,6 +218,42 @@ pub const CHANGE_PAGE_CHANGES_MAX: usize = SCAN_VISITS_MAX + TRANSACTION_KEYS_MA
 pub const TURN_POLLS_MAX: usize = 256;
 pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
 
+// ---- TLS ---------------------------------------------------------------------------------------------------
+
+/// Time and input that a connection may use before it has shown a valid certificate. Reached: the node closes it.
+pub const STRANGER_DEADLINE: Duration = Duration::from_secs(5);
+pub const STRANGER_BYTES_MAX: usize = 32 * 1024;
+/// Such connections from one address may take this fraction of a port's slots. Reached: the node closes further ones.
+pub const STRANGER_SHARES: usize = 8;
+/// Most steps of handshakes, and most checks of open connections, in one turn. Each takes about 0.1 ms.
+pub const TURN_HANDSHAKES_MAX: usize = 4;
+/// How often a process looks for changes in the files of its certificates.
+pub const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Without a change of the files, a node checks open connections this often for expired certificates.
+pub const TLS_RECHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// A node reports a problem this long before its certificate expires.
+pub const CERTIFICATE_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Largest file with certificates, a key or revocation lists.
+pub const TLS_FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+// ---- HTTP --------------------------------------------------------------------------------------------------
+
+/// Most connections to the HTTP port. Reached: the longest idle one closes, or further ones wait to be accepted.
+pub const HTTP_CONNECTIONS_MAX: usize = 1024;
+/// Longest head of a request. It has room for three of the longest keys in percent-encoding. Reached: status 431.
+pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
+pub const HTTP_HEADERS_MAX: usize = 100;
+/// Longest body. It has room for the largest transaction in hexadecimal. Reached: status 413.
+pub const HTTP_BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Most commas, colons and brackets outside the strings of a JSON body. Each value takes much memory. Reached: status 413.
+pub const HTTP_JSON_MARKS_MAX: usize = 16 * TRANSACTION_KEYS_MAX;
+/// Memory of all connections together. Reached: the connection with the largest buffers closes.
+pub const HTTP_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Time for a whole request, and for reading a part of a stream. Reached: the connection closes.
+pub const HTTP_DEADLINE: Duration = Duration::from_secs(30);
+/// The same from an answer until the next request.
+pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
+
 // ---- connections (defaults of settings) --------------------------------------------------------------------
 
 /// Connections of clients. Reached: the node still accepts two more for each peer, and answers `busy` to clients there

@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::interrupt::Interrupt;
 use super::peers::Servers;
+use super::tls_args::ClientTlsArgs;
 use crate::api::ReadBy;
 use crate::base::{LeaseId, Random, parse_time, time_text};
 use crate::client::{Client, ClientSettings};
@@ -31,6 +32,15 @@ pub struct ServerList {
     #[arg(long = "server", value_name = "HOST:PORT,...", env = SERVERS_VARIABLE)]
     #[arg(default_value = "127.0.0.1:5001", value_parser = servers)]
     pub servers: Vec<Servers>,
+
+    #[command(flatten)]
+    tls: ClientTlsArgs,
+}
+
+impl ServerList {
+    pub fn client(&self, settings: ClientSettings) -> Client {
+        Client::with_tls(Servers::addresses(&self.servers), settings, self.tls.certificates())
+    }
 }
 
 #[derive(Args, Clone, Debug)]
@@ -90,7 +100,7 @@ impl TransferArgs {
             interrupt: Some(interrupt.flag()),
             ..ClientSettings::default()
         };
-        Client::new(Servers::addresses(&self.list.servers), settings)
+        self.list.client(settings)
     }
 }
 
@@ -101,7 +111,7 @@ impl AllNodesArgs {
         let mut settings = ClientSettings { seed: process_seed(), ..ClientSettings::default() };
         // The time limit of one request. Most of the command's time is waiting for the nodes' disks.
         settings.timeout = limit.map_or(settings.timeout, |limit| settings.timeout.min(limit));
-        let client = Client::new(Servers::addresses(&self.list.servers), settings);
+        let client = self.list.client(settings);
         (client, limit.map(|limit| Instant::now() + limit))
     }
 }
@@ -118,12 +128,16 @@ impl AnswerArgs {
 
 impl ServerArgs {
     pub fn client(&self) -> Client {
-        Client::new(Servers::addresses(&self.list.servers), self.answers.settings())
+        self.list.client(self.answers.settings())
+    }
+
+    pub fn certificates(&self) -> Option<crate::tls::Certificates> {
+        self.list.tls.certificates()
     }
 
     pub fn reader(&self, read: ReadArgs) -> Client {
         let settings = ClientSettings { read_by: read.read_by, ..self.answers.settings() };
-        Client::new(Servers::addresses(&self.list.servers), settings)
+        self.list.client(settings)
     }
 }
 

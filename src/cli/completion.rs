@@ -179,12 +179,12 @@ struct Keys {
 }
 
 impl Keys {
-    fn of(servers: Vec<String>) -> Keys {
+    fn of(of_prompt: &Client) -> Keys {
         let (questions, asked) = mpsc::channel::<Bytes>();
         let (answer, answers) = mpsc::channel();
         let settings = ClientSettings { timeout: FRESH, read_by: ReadBy::Any, ..ClientSettings::default() };
+        let mut client = of_prompt.sibling(settings);
         std::thread::spawn(move || {
-            let mut client = Client::new(servers, settings);
             while let Ok(first) = asked.recv() {
                 // Only the last Tab still matters.
                 let prefix = asked.try_iter().last().unwrap_or(first);
@@ -248,20 +248,20 @@ fn offer(word: &str, found: &Matches, behind: &str) -> Vec<Pair> {
 
 /// Completes the word under the cursor.
 pub struct Completion {
-    servers: Vec<String>,
+    client: Client,
     /// Started by the first Tab that needs keys.
     keys: RefCell<Option<Keys>>,
 }
 
 impl Completion {
-    pub fn new(servers: &[String]) -> Completion {
-        Completion { servers: servers.to_vec(), keys: RefCell::new(None) }
+    pub fn new(client: &Client) -> Completion {
+        Completion { client: client.sibling(ClientSettings::default()), keys: RefCell::new(None) }
     }
 
     fn keys(&self, word: &str, behind: &str) -> Vec<Pair> {
         let Some(prefix) = key_so_far(word).filter(|prefix| prefix.len() <= KEY_BYTES_MAX) else { return Vec::new() };
         let mut keys = self.keys.borrow_mut();
-        let keys = keys.get_or_insert_with(|| Keys::of(self.servers.clone()));
+        let keys = keys.get_or_insert_with(|| Keys::of(&self.client));
         let found = keys.beginning_with(&prefix, WAIT).unwrap_or_default();
         if found.keys.is_empty() { Vec::new() } else { offer(word, &found, behind) }
     }
@@ -306,7 +306,8 @@ mod tests {
     use super::*;
 
     fn words(line: &str) -> (usize, Vec<String>) {
-        let (start, candidates) = Completion::new(&[]).candidates(line, line.len());
+        let (start, candidates) =
+            Completion::new(&Client::new(Vec::new(), ClientSettings::default())).candidates(line, line.len());
         (start, candidates.into_iter().map(|pair| pair.replacement).collect())
     }
 
@@ -385,7 +386,7 @@ mod tests {
     #[test]
     fn a_cluster_that_says_nothing_holds_up_no_one() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let keys = Keys::of(vec![silent.local_addr().unwrap().to_string()]);
+        let keys = Keys::of(&Client::new(vec![silent.local_addr().unwrap().to_string()], ClientSettings::default()));
         assert_eq!(keys.beginning_with(&Bytes::from("a"), Duration::from_millis(1)), None);
     }
 }

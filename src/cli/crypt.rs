@@ -20,8 +20,8 @@ use clap::Args;
 use orion::aead::SecretKey;
 use orion::kdf::Password;
 
-use super::hex;
 use super::output::complain;
+use crate::json::hex;
 use stream::{HEAD_BYTES, Head, KeyKind, Opened, Sealer};
 
 const PASSPHRASE_FILE_VARIABLE: &str = "RAFTKV_PASSPHRASE_FILE";

@@ -234,7 +234,15 @@ fn remembered_ports(folder: &Path, nodes: usize) -> Result<Option<Vec<u16>>, Str
 /// Starts the nodes and waits for a leader. If a node ends, the error is the last line of its log.
 fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<Plan>, String> {
     let program = std::env::current_exe().map_err(|error| format!("the path of this program is unknown: {error}"))?;
-    let plans = plan(folder, ports);
+    let mut plans = plan(folder, ports);
+    let free = free_ports(2 * ports.len()).map_err(|error| format!("no free port: {error}"))?;
+    let pages: Vec<String> = free
+        .iter()
+        .filter(|port| !ports.contains(port))
+        .take(ports.len())
+        .map(|port| format!("127.0.0.1:{port}"))
+        .collect();
+    plans.iter_mut().zip(&pages).for_each(|(plan, page)| plan.options.extend(["--http".to_string(), page.clone()]));
     cleanup.lock().nodes =
         Nodes::start(&program, &plans).map_err(|error| format!("a node can't be started: {error}"))?;
     let settings = ClientSettings { timeout: Duration::from_secs(1), ..ClientSettings::default() };
@@ -253,6 +261,7 @@ fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<P
         format!("no leader within {} s; the logs are in {}", LEADER_WITHIN.as_secs(), folder.display())
     })?;
     introduce(&program, &plans, leader, &cleanup.lock().nodes);
+    eprintln!("Each node has a live page: http://{}/", pages.join("/  http://"));
     Ok(plans)
 }
 

@@ -8,6 +8,7 @@ use super::output::{self, complain, emit};
 use crate::api::{Latency, Percentiles, StageLatency};
 use crate::base::{Role, brief};
 use crate::client::{Census, Client, Error, Seen};
+use crate::json::stages_json;
 
 /// A node, and its answer.
 struct NodeLatency {
@@ -69,7 +70,7 @@ fn verdict(asked: &NodeLatency, as_json: bool) -> Exit {
 
 fn asked_json(asked: &NodeLatency) -> Value {
     let mut node = match &asked.answer {
-        Ok(latency) => json!({ "stages": output::stages_json(latency) }),
+        Ok(latency) => json!({ "stages": stages_json(latency) }),
         Err(error) => output::error_json(error),
     };
     node["address"] = json!(asked.seen.address);

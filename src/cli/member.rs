@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use super::common::{ServerArgs, ServerList, number_within, process_seed};
 use super::interrupt::Interrupt;
 use super::output::{self, complain, emit, emit_json};
-use super::peers::{Address, Peer, Servers, parse_id, without_password};
+use super::peers::{Address, Peer, parse_id, without_password};
 use super::{Exit, VERSION};
 use crate::api::{self, ErrorCode, MemberChange, MemberList};
 use crate::base::NodeId;
@@ -209,7 +209,16 @@ pub fn run(args: MemberArgs) -> Exit {
             Ok(Peer { id, address }) => change.run(MemberChange::Move { id, address: text(&address) }),
             Err(why) => misused(&why),
         },
-        MemberCommand::Remove(OneArgs { id, change }) => change.run(MemberChange::Remove { id }),
+        MemberCommand::Remove(OneArgs { id, change }) => {
+            let has_tls = change.server.certificates().is_some();
+            let exit = change.run(MemberChange::Remove { id });
+            if has_tls && exit == Exit::Done {
+                complain(&format!(
+                    "the key of node {id} keeps full access until you revoke it: raftkv certs revoke DIR node{id}"
+                ));
+            }
+            exit
+        }
         MemberCommand::Promote(OneArgs { id, change }) => change.run(MemberChange::Promote { id }),
         MemberCommand::Demote(OneArgs { id, change }) => change.run(MemberChange::Demote { id }),
     }
@@ -338,7 +347,7 @@ impl JoiningArgs {
         let mut settings =
             ClientSettings { seed: process_seed(), interrupt: Some(interrupt.flag()), ..ClientSettings::default() };
         settings.timeout = limit.map_or(settings.timeout, |limit| settings.timeout.min(limit));
-        let mut client = Client::new(Servers::addresses(&self.list.servers), settings);
+        let mut client = self.list.client(settings);
         let exit = match change(&mut client, wanted, self.force) {
             Err(error) => fail(&error, self.json),
             Ok(answer) => {

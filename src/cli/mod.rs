@@ -32,13 +32,16 @@
 //! | `export`, `import` | keys and values as text |
 //! | `writes` | sends consecutive writes together, for `client` and `import` |
 //! | `inspect` | `raftkv inspect`, which reads the data directory of a stopped node |
-//! | `node`, `node_args`, `memory_args`, `signals` | `raftkv node` |
+//! | `node`, `node_args`, `memory_args`, `http_args`, `signals` | `raftkv node` |
+//! | `config` | a node's options from variables and a file; `raftkv config` |
+//! | `certs`, `tls_args` | `raftkv certs`; the options for certificates |
 //! | `demo`, `nodes` | `raftkv demo`, and the node processes that it starts |
 //! | `new_file`, `interrupt`, `progress` | for long commands: files that appear when complete; Ctrl-C; progress |
-//! | `output`, `table`, `utc`, `hex` | the form of all answers; tables; dates; bytes |
+//! | `output`, `table`, `utc` | the form of all answers; tables; dates |
 //! | `exit` | the exit statuses |
 
 use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{LazyLock, OnceLock};
 
@@ -49,15 +52,17 @@ use rustix::process::umask;
 
 mod backup;
 mod backup_file;
+mod certs;
 mod common;
 mod completion;
+pub mod config;
 mod crypt;
 mod demo;
 mod encoding;
 mod exit;
 mod export;
-mod hex;
 mod hints;
+mod http_args;
 mod import;
 mod inspect;
 mod interpreter;
@@ -93,6 +98,7 @@ mod storage;
 mod support;
 mod table;
 mod terminal;
+pub mod tls_args;
 mod transaction;
 mod transfer;
 mod usage;
@@ -166,12 +172,20 @@ enum Command {
     Restore(restore::RestoreArgs),
     Recover(recover::RecoverArgs),
     Inspect(inspect::InspectArgs),
+    Certs(certs::CertsArgs),
+    Config(Box<config::ConfigArgs>),
     Demo(demo::DemoArgs),
     Manual(manual::ManualArgs),
     /// Prints the completion script of a shell
     #[command(after_help = "Example:\n  raftkv completions bash > ~/.local/share/bash-completion/completions/raftkv")]
     Completions {
         shell: clap_complete::Shell,
+    },
+    /// Writes a man page for each command
+    #[command(after_help = "Example:\n  raftkv man-pages ~/.local/share/man/man1")]
+    ManPages {
+        /// The folder for the pages
+        dir: PathBuf,
     },
 }
 
@@ -206,10 +220,11 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     if arguments.get(1).is_some_and(|first| first == watchdog::ARGUMENT) {
         return watchdog::run().into();
     }
-    let matches = usage::parse(arguments_of(std::env::var_os(SERVERS_VARIABLE)), arguments);
+    let (matches, sources) = usage::parse(arguments_of(std::env::var_os(SERVERS_VARIABLE)), arguments);
     let parsed = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match parsed.command {
-        Command::Node(args) => node::run_node(*args),
+        Command::Node(args) => node::run_node(*args, &sources),
+        Command::Config(args) => config::run(&args, &sources).into(),
         Command::Client(mut args) => {
             let given = matches.subcommand().and_then(|(_, client)| client.value_source(SERVERS));
             args.servers_given = given == Some(ValueSource::CommandLine);
@@ -239,9 +254,21 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
         Command::Restore(args) => restore::run(args).into(),
         Command::Recover(args) => recover::run(&args).into(),
         Command::Inspect(args) => inspect::run(&args).into(),
+        Command::Certs(args) => certs::run(args).into(),
         Command::Demo(args) => demo::run(args).into(),
         Command::Manual(args) => manual::run(&args).into(),
         Command::Completions { shell } => completions(shell).into(),
+        Command::ManPages { dir } => man_pages(&dir).into(),
+    }
+}
+
+fn man_pages(folder: &Path) -> Exit {
+    match std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Arguments::command(), folder)) {
+        Ok(()) => Exit::Done,
+        Err(error) => {
+            output::complain(&format!("{}: {error}", folder.display()));
+            Exit::Refused
+        }
     }
 }
 

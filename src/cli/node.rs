@@ -6,23 +6,27 @@ use std::sync::Arc;
 
 use log::{Level, LevelFilter};
 use parking_lot::Mutex;
+use sd_notify::NotifyState;
 
+use super::config::Sources;
 use super::node_args::NodeArgs;
 use super::output::complain;
-use super::{Exit, VERSION, signals};
+use super::{Exit, VERSION, http_args, signals};
 use crate::base::NodeId;
 use crate::disk::OpenError;
+use crate::http::HttpServer;
 use crate::node::end::End;
 use crate::node::latest_lines::LATEST_LINES;
 use crate::node::report::PROGRAM;
+use crate::node::settings::{MoreSettings, Settings};
 use crate::node::start::{Node, NodeError, Stopper};
 
 /// Runs a node until it ends, and returns its exit status.
-pub fn run_node(args: NodeArgs) -> ExitCode {
-    let settings = match args.settings() {
+pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
+    let (settings, more) = match args.settings().and_then(|settings| Ok((settings, args.more_settings()?))) {
         Ok(settings) => settings,
         Err(sentence) => {
-            complain(&sentence);
+            complain(&sources.explain(&sentence));
             return Exit::NodeConfiguration.into();
         }
     };
@@ -39,15 +43,18 @@ pub fn run_node(args: NodeArgs) -> ExitCode {
     if args.exit_on_stdin_close {
         stop_on_stdin_close(stop.clone());
     }
-    let node = match Node::start_when_room(&settings, &args.more_settings()) {
-        Ok(node) => node,
+    let (node, http) = match start(&args, settings, &more) {
+        Ok(started) => started,
         Err(error) => {
             complain(&error.to_string());
             return exit_of(&error).into();
         }
     };
     stop.started(node.stopper());
-    match node.wait() {
+    notify(NotifyState::Ready);
+    let end = node.wait();
+    http.into_iter().for_each(HttpServer::stop);
+    match end {
         End::Stopped => {
             log::info!("stopped");
             Exit::Done.into()
@@ -60,6 +67,24 @@ pub fn run_node(args: NodeArgs) -> ExitCode {
             last_word(&why);
             Exit::NodeDamaged.into()
         }
+    }
+}
+
+fn start(
+    args: &NodeArgs,
+    mut settings: Settings,
+    more: &MoreSettings,
+) -> Result<(Node, Option<HttpServer>), NodeError> {
+    let http = args.http.bind(&mut settings)?;
+    let node = Node::start_when_room(&settings, more)?;
+    let http = http.map(|http| http_args::serve(http, &node)).transpose()?;
+    Ok((node, http))
+}
+
+/// Tells systemd, if it has started the node. Readiness needs no leader, or the first node of a cluster would block the others.
+fn notify(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        log::warn!("the service manager at NOTIFY_SOCKET can't be reached: {error}");
     }
 }
 
@@ -82,6 +107,7 @@ impl Stop {
     }
 
     fn ask(&self) {
+        notify(NotifyState::Stopping);
         match &*self.0.lock() {
             Some(stopper) => stopper.stop(),
             None => {

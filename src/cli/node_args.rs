@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::http_args::HttpArgs;
 use super::memory_args;
 use super::peers::{Address, Peer, parse_id};
+use super::tls_args::NodeTlsArgs;
 use crate::base::NodeId;
 use crate::base::limits;
 use crate::net::NetLimits;
@@ -52,6 +54,10 @@ Examples:
 SIGTERM and SIGINT stop the node cleanly; a second signal stops it at once. SIGHUP stops it cleanly, except under nohup.
 Exit status: 0 after a clean stop, 10 configuration, 11 damaged data, 12 input or output failed.")]
 pub struct NodeArgs {
+    /// A file in TOML with these options. The command line counts first, then RAFTKV_NODE_* variables, then the file [default: none]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+
     /// This node's id, unique in the cluster: 1 to 4294967295
     #[arg(long, value_parser = parse_id)]
     pub id: NodeId,
@@ -81,6 +87,12 @@ pub struct NodeArgs {
     /// The cluster's name. Nodes of clusters with different names refuse each other
     #[arg(long, value_name = "NAME", default_value = "raftkv")]
     pub cluster: String,
+
+    #[command(flatten)]
+    pub tls: NodeTlsArgs,
+
+    #[command(flatten)]
+    pub http: HttpArgs,
 
     /// Shortest election timeout, in milliseconds
     #[arg(long, value_name = "MS", value_parser = number::<u64>(TIMEOUT_MS))]
@@ -201,9 +213,9 @@ fn log_level(text: &str) -> Result<log::LevelFilter, String> {
 }
 
 fn on_or_off(text: &str) -> Result<bool, String> {
-    match text {
-        "on" => Ok(true),
-        "off" => Ok(false),
+    match text.to_ascii_lowercase().as_str() {
+        "on" | "true" => Ok(true),
+        "off" | "false" => Ok(false),
         _ => Err("use on or off".to_string()),
     }
 }
@@ -235,7 +247,7 @@ impl NodeArgs {
         checks::timings(&Tuning { leases, ..settings.tuning.clone() }, Audience::Operator)?;
         self.check_ranges()?;
         let mut warnings = self.warnings();
-        warnings.extend(memory_args::check(&self.more_settings())?);
+        warnings.extend(memory_args::check(&self.more_settings()?)?);
         Ok(Settings { warnings, ..settings })
     }
 
@@ -303,6 +315,9 @@ impl NodeArgs {
     }
 
     fn check_addresses(&self) -> Result<(), String> {
+        if self.http.http.as_ref() == Some(&self.listen) {
+            return Err(format!("--http and --listen both name {}; HTTP needs a port of its own", self.listen));
+        }
         let peers = self.peers.iter().map(|peer| (format!("--peer {peer}"), &peer.address));
         let others: Vec<(String, &Address)> =
             peers.chain(self.join.iter().map(|address| (format!("--join {address}"), address))).collect();
@@ -335,9 +350,11 @@ impl NodeArgs {
         Ok(())
     }
 
-    pub fn more_settings(&self) -> MoreSettings {
+    pub fn more_settings(&self) -> Result<MoreSettings, String> {
         let bytes = |mib: u64| mib.saturating_mul(MIB);
-        MoreSettings {
+        Ok(MoreSettings {
+            tls: self.tls.files()?,
+            tls_mode: self.tls.tls_mode.unwrap_or_default(),
             snapshot_log_bytes_min: Some(bytes(self.snapshot_log_mib)).filter(|bytes| *bytes > 0),
             data_bytes_max: self.data_mib.map(bytes),
             memory_bytes_max: self.memory_mib.map(bytes),
@@ -346,7 +363,7 @@ impl NodeArgs {
                 age_max: Duration::from_secs(self.history_seconds),
             },
             join: self.join.iter().map(Address::to_string).collect(),
-        }
+        })
     }
 
     fn check_ranges(&self) -> Result<(), String> {
@@ -466,7 +483,7 @@ mod tests {
         assert!(refusal("--id 4 --join 0.0.0.0:5002").contains("nobody can dial it"));
         let node = parse("--id 4 --join localhost:5002,localhost:5003 --join localhost:5001");
         assert_eq!(warnings(&node), [""; 0]);
-        assert_eq!(node.more_settings().join, ["localhost:5002", "localhost:5003", "localhost:5001"]);
+        assert_eq!(node.more_settings().unwrap().join, ["localhost:5002", "localhost:5003", "localhost:5001"]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::config::VARIABLE_PREFIX;
 use super::peers::Address;
 
 /// A node that has not stopped within this time after SIGTERM is killed.
@@ -77,6 +78,9 @@ impl Nodes {
                 .arg("node")
                 .args(&plan.options)
                 .arg("--exit-on-stdin-close")
+                // The variables of a real node could make a demo join that node's cluster.
+                .env_clear()
+                .envs(std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with(VARIABLE_PREFIX)))
                 .stdin(Stdio::piped())
                 .stdout(log.try_clone()?)
                 .stderr(log)

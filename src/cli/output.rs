@@ -3,20 +3,16 @@
 use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat, stat};
 use serde_json::{Value, json};
 
-use super::{Exit, hex, interrupt, results};
-use crate::api::{
-    Applied, ErrorCode, Found, Latency, MemberList, Outcome, Percentiles, Reply, ScanContent, StageLatency, Status,
-    Written,
-};
-use crate::base::NodeId;
+use super::{Exit, interrupt, results};
+use crate::api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
 use crate::client::{Census, Error, Leading, Seen};
+use crate::json::{bytes_json, failure_json, outcome_json, status_json};
 use crate::wire::{self, Purpose};
 
 /// How often a write that would block looks for a signal.
@@ -132,6 +128,9 @@ pub fn fail(error: &Error, said: &str, json: bool) -> Exit {
 /// The error as one sentence for a person. If no node was reached or answered in time, it names the way out.
 pub fn sentence(error: &Error) -> String {
     match error {
+        Error::Unreachable { .. } if error.message().contains("TLS: ") => {
+            format!("{}; see raftkv manual tls", error.message())
+        }
         Error::Unreachable { .. } => {
             format!("{}; start a node there, or name another one with --server", error.message())
         }
@@ -238,11 +237,7 @@ pub fn record_line(key: &[u8], value: &[u8], out: &mut BytesMut) {
 }
 
 pub fn error_json(error: &Error) -> Value {
-    let applied = match error.applied() {
-        Applied::No => "no",
-        Applied::Maybe => "maybe",
-    };
-    json!({ "error": { "code": error.code(), "message": error.message(), "applied": applied } })
+    failure_json(error.code(), &error.message(), error.applied())
 }
 
 /// An error that no node has sent, in the form of [`error_json`].
@@ -253,62 +248,6 @@ pub fn local_error_json(code: &str, message: &str) -> Value {
 /// Whether the node runs an older version. It gives this answer to each request that it does not know.
 pub fn is_from_older_node(error: &Error) -> bool {
     error.is(ErrorCode::BadFrame)
-}
-
-pub fn outcome_json(outcome: &Outcome) -> Value {
-    match outcome {
-        Outcome::Put { revision } => json!({ "ok": true, "revision": revision.0 }),
-        Outcome::Deleted { revision, existed } => json!({ "ok": true, "existed": existed, "revision": revision.0 }),
-        Outcome::Writes { revision, written } => {
-            Written::each(written, *revision).map(|outcome| outcome_json(&outcome)).collect()
-        }
-        Outcome::Value { revision, found: None } => json!({ "found": false, "revision": revision.0 }),
-        Outcome::Value { revision, found: Some(found) } => {
-            let mut object = found_json(found);
-            (object["found"], object["revision"]) = (json!(true), json!(revision.0));
-            object
-        }
-        Outcome::Scanned { revision, page } => results::page_json(page, *revision),
-        Outcome::Transaction(result) => results::transaction_json(result, wire::LineForm::Block),
-        // A string, because many readers of JSON round numbers of more than 53 bits.
-        Outcome::Session { revision, id } => json!({ "session": id.to_string(), "revision": revision.0 }),
-        Outcome::Keys { revision, keys, more } => {
-            let keys: Vec<Value> = keys.iter().map(|key| bytes_json(key)).collect();
-            json!({ "keys": keys, "more": more, "revision": revision.0 })
-        }
-        Outcome::Status(status) => status_json(status),
-        Outcome::Latency(latency) => json!({ "id": latency.id.get(), "stages": stages_json(latency) }),
-        Outcome::Snapshot { revision, index, bytes, keys } => {
-            json!({ "index": index.0, "revision": revision.0, "keys": keys, "bytes": bytes })
-        }
-        Outcome::Lease { revision, result } => results::lease_json(*result, *revision),
-        Outcome::TimeLeft { revision, left } => results::time_left_json(*left, *revision),
-        // No line asks for these.
-        Outcome::Changes { .. }
-        | Outcome::ImageChunk(_)
-        | Outcome::Storage(_)
-        | Outcome::Report(_)
-        | Outcome::Members(_) => {
-            json!({ "ok": true })
-        }
-    }
-}
-
-pub fn found_json(found: &Found) -> Value {
-    json!({
-        "value": bytes_json(&found.value),
-        "create_revision": found.create_revision.0,
-        "mod_revision": found.mod_revision.0,
-        "version": found.version,
-    })
-}
-
-/// A string if the bytes are UTF-8, else `{"hex": "..."}`. So a string always stands for exactly its own bytes.
-pub fn bytes_json(bytes: &[u8]) -> Value {
-    match str::from_utf8(bytes) {
-        Ok(text) => json!(text),
-        Err(_) => json!({ "hex": hex::encode(bytes) }),
-    }
 }
 
 /// `members` is missing if there is no leader, or if it runs an older version.
@@ -336,75 +275,11 @@ fn seen_json(seen: &Seen) -> Value {
     node
 }
 
-pub fn status_json(status: &Status) -> Value {
-    let peers: Vec<Value> = status
-        .peers
-        .iter()
-        .map(|peer| {
-            json!({
-                "id": peer.id.get(),
-                "address": &*peer.address,
-                "up": peer.down_because.is_empty(),
-                "down_because": peer.down_because,
-                "matched": peer.matched.map(|index| index.0),
-                "counted": peer.counted,
-            })
-        })
-        .collect();
-    json!({
-        "id": status.id.get(),
-        "cluster": status.cluster,
-        "role": status.role.as_str(),
-        "term": status.term.0,
-        "leader": status.leader.as_ref().map(|leader| json!({ "id": leader.id.get(), "address": &*leader.address })),
-        "commit": status.commit.0,
-        "applied": status.applied.0,
-        "last": status.last.0,
-        "revision": status.revision.0,
-        "keys": status.keys,
-        "digest": format!("{:016x}", status.digest),
-        "peers": peers,
-        "version": status.version,
-        "problems": status.problems,
-        "scrub": json!({
-            "passes": status.scrub.passes,
-            "bytes_done": status.scrub.bytes_done,
-            "bytes_total": status.scrub.bytes_total,
-            "damaged": status.scrub.damaged,
-        }),
-        "holds_lease": status.holds_lease,
-        "uptime_ms": u64::try_from(status.uptime.as_millis()).unwrap_or(u64::MAX),
-    })
-}
-
-pub fn stages_json(latency: &Latency) -> Value {
-    let stage = |said: &StageLatency| {
-        json!({
-            "stage": said.stage.name().replace(' ', "_"),
-            "peer": said.peer.map(NodeId::get),
-            "lately": percentiles_json(&said.lately),
-            "total": percentiles_json(&said.total),
-        })
-    };
-    latency.stages.iter().map(stage).collect()
-}
-
-fn percentiles_json(Percentiles { count, p50, p90, p99, p999, max }: &Percentiles) -> Value {
-    let nanos = |length: &Duration| u64::try_from(length.as_nanos()).unwrap_or(u64::MAX);
-    json!({
-        "count": count,
-        "p50_ns": nanos(p50),
-        "p90_ns": nanos(p90),
-        "p99_ns": nanos(p99),
-        "p999_ns": nanos(p999),
-        "max_ns": nanos(max),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::api;
+    use crate::api::Found;
     use crate::base::Revision;
 
     fn value(bytes: &'static [u8]) -> Outcome {

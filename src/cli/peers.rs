@@ -2,7 +2,7 @@
 //! program. An IPv6 address stands in brackets. This module resolves no names and dials nothing.
 //!
 //! An address may also be a URL, as other stores write it: `http://HOST:PORT/`. The parser refuses URLs that ask for
-//! encryption, a password or a path. raftkv has none of these, and nobody should rely on them.
+//! encryption, a password or a path. An address provides none of these, and nobody should rely on them.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -101,7 +101,7 @@ fn without_url(text: &str) -> Result<&str, String> {
     if let Some(scheme) = scheme {
         let is_in = |schemes: &[&str]| schemes.iter().any(|known| scheme.eq_ignore_ascii_case(known));
         if is_in(&ENCRYPTED_SCHEMES) {
-            return Err(format!("{scheme}:// asks for encryption, and raftkv has none yet; write HOST:PORT"));
+            return Err(format!("{scheme}:// asks for encryption, which only --certs turns on; write HOST:PORT"));
         }
         if !is_in(&PLAIN_SCHEMES) {
             return Err(format!("{}:// is not known here; write HOST:PORT", wire::sentence(scheme)));

@@ -14,7 +14,7 @@ use super::progress::Progress;
 use super::restore::{finish, start_command};
 use super::storage::ago;
 use super::utc::Utc;
-use crate::api::Status;
+use crate::api::ErrorCode;
 use crate::base::limits::SEGMENT_BYTES_MIN;
 use crate::base::{ClusterId, Members, NodeId, counted};
 use crate::client::{Client, ClientSettings, Seen};
@@ -156,9 +156,20 @@ fn check_others_are_gone(survivor: &Survivor, old: &Identity) -> Result<(), Stri
     let settings =
         ClientSettings { timeout: OTHERS_PATIENCE, dial_timeout: OTHERS_PATIENCE, ..ClientSettings::default() };
     let id = members.cluster.to_string();
-    let is_there = |seen: Seen| seen.status.ok().filter(|status| status.cluster.ends_with(&id));
-    let alive: Vec<Status> = Client::new(addresses, settings).census().nodes.into_iter().filter_map(is_there).collect();
-    let named: Vec<String> = alive.iter().map(|status| status.id.to_string()).collect();
+    let is_there = |seen: Seen| match seen.status {
+        Ok(status) => {
+            status.cluster.ends_with(&id).then(|| (status.id, format!("its log ends with entry {}", status.last)))
+        }
+        // This node does not name its cluster, so it counts as the member with its address.
+        Err(error) if error.is(ErrorCode::TlsRequired) => members
+            .voters
+            .iter()
+            .find(|voter| *voter.address == seen.address)
+            .map(|voter| (voter.id, "it requires TLS".to_string())),
+        Err(_) => None,
+    };
+    let alive: Vec<_> = Client::new(addresses, settings).census().nodes.into_iter().filter_map(is_there).collect();
+    let named: Vec<String> = alive.iter().map(|(id, _)| id.to_string()).collect();
     if alive.len() > members.voters.len() / 2 {
         return Err(format!(
             "nothing has changed: nodes {} of this cluster run, and they are a majority, so nothing is lost; if this node is \
@@ -170,9 +181,7 @@ fn check_others_are_gone(survivor: &Survivor, old: &Identity) -> Result<(), Stri
     if alive.is_empty() {
         return Ok(());
     }
-    let logs = alive
-        .iter()
-        .map(|status| format!("node {} still runs, and its log ends with entry {}", status.id, status.last));
+    let logs = alive.iter().map(|(id, fact)| format!("node {id} still runs, and {fact}"));
     Err(format!(
         "nothing has changed: {}; the log here ends with entry {}. Stop the nodes of the old cluster, and recover the directory \
          with the longest log",

@@ -81,21 +81,28 @@ fn warn_about_files(servers: &[Servers]) {
 
 pub fn run(args: ClientArgs) -> Exit {
     warn_about_files(&args.addresses);
-    let mut servers = args.addresses;
-    if servers.is_empty() || args.servers_given {
-        servers.extend(args.server.list.servers);
+    let mut list = args.server.list;
+    let further = std::mem::replace(&mut list.servers, args.addresses);
+    if list.servers.is_empty() || args.servers_given {
+        list.servers.extend(further);
     }
     let on_error = if args.stop_on_error { OnError::Stop } else { OnError::GoOn };
-    converse_until(on_error, Servers::addresses(&servers), &args.server.answers, args.read.read_by, args.raw)
+    converse_until(on_error, |settings| list.client(settings), &args.server.answers, args.read.read_by, args.raw)
 }
 
 /// Runs commands from standard input until it ends, and returns their highest exit status. At a terminal, the user has
 /// seen the errors, so only a failure of the session itself counts.
 pub fn converse(servers: Vec<String>, answers: &AnswerArgs, read_by: ReadBy, raw: bool) -> Exit {
-    converse_until(OnError::GoOn, servers, answers, read_by, raw)
+    converse_until(OnError::GoOn, |settings| Client::new(servers, settings), answers, read_by, raw)
 }
 
-fn converse_until(on_error: OnError, servers: Vec<String>, answers: &AnswerArgs, read_by: ReadBy, raw: bool) -> Exit {
+fn converse_until(
+    on_error: OnError,
+    connect: impl FnOnce(ClientSettings) -> Client,
+    answers: &AnswerArgs,
+    read_by: ReadBy,
+    raw: bool,
+) -> Exit {
     let format = match (answers.json, raw) {
         (true, _) => Format::Json,
         (false, true) => Format::Raw,
@@ -107,7 +114,7 @@ fn converse_until(on_error: OnError, servers: Vec<String>, answers: &AnswerArgs,
     if at_terminal {
         settings.interrupt = Some(interrupt.clone());
     }
-    let mut interpreter = Interpreter::new(Client::new(servers, settings), format);
+    let mut interpreter = Interpreter::new(connect(settings), format);
     let ended = match at_terminal {
         true => at_prompt(&mut interpreter, &interrupt),
         false => {
@@ -130,7 +137,7 @@ fn converse_until(on_error: OnError, servers: Vec<String>, answers: &AnswerArgs,
 fn at_prompt(interpreter: &mut Interpreter, interrupt: &Arc<AtomicBool>) -> io::Result<()> {
     let registered = signal_hook::flag::register(signal_hook::consts::SIGINT, interrupt.clone())?;
     interpreter.greet();
-    let mut terminal = Terminal::open(interpreter.client.addresses())?;
+    let mut terminal = Terminal::open(&interpreter.client)?;
     loop {
         match terminal.ask(if interpreter.reader.is_in_transaction() { TRANSACTION_PROMPT } else { PROMPT })? {
             Ask::Line(lines) => {

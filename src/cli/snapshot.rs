@@ -11,6 +11,7 @@ use super::output::{self, Format, complain, emit, emit_json};
 use crate::api::Outcome;
 use crate::base::LogIndex;
 use crate::client::{Census, Client, Error, Seen, TakenSnapshot};
+use crate::json::outcome_json;
 
 /// Makes all nodes take a snapshot of their data, and waits until the snapshots are durable
 #[derive(Args, Debug)]
@@ -82,7 +83,7 @@ fn say(json: bool, seen: &Seen, answer: &Result<TakenSnapshot, Error>) -> Exit {
     let said = match (json, answer) {
         (true, _) => {
             let mut object = match answer {
-                Ok(taken) => output::outcome_json(&outcome(taken)),
+                Ok(taken) => outcome_json(&outcome(taken)),
                 Err(error) => output::error_json(error),
             };
             object["id"] = json!(seen.id.map(|id| id.get()));

@@ -87,6 +87,9 @@ pub struct StatusArgs {
 
 pub fn run(args: StatusArgs) -> Exit {
     let mut client = args.server.client();
+    for problem in args.server.certificates().iter().flat_map(|own| own.problems()) {
+        complain(&format!("this client: {problem}"));
+    }
     if let Some(id) = args.safe_to_stop {
         return safe_to_stop::run(&mut client, id, args.wait, args.server.answers.json);
     }
@@ -131,7 +134,7 @@ pub fn members(client: &Client, leading: Option<&Leading>) -> Option<MemberList>
     };
     let settings = client.settings().clone();
     let timeout = settings.timeout.min(MEMBERS_WITHIN);
-    Client::new(addresses, ClientSettings { timeout, ..settings }).members().ok()
+    client.sibling_at(addresses, ClientSettings { timeout, ..settings }).members().ok()
 }
 
 /// Asks all nodes again and again until one leads, `until` has passed, or `go_on` returns false. Returns the last
@@ -182,6 +185,14 @@ pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
     }
     let reached = census.nodes.iter().filter(|seen| seen.status.is_ok()).count();
     if reached == 0 {
+        if census
+            .nodes
+            .iter()
+            .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(crate::api::ErrorCode::TlsRequired)))
+        {
+            complain("tls_required: name a client's certificates with --certs DIR or RAFTKV_CERTS");
+            return Exit::Refused;
+        }
         let refuses = |seen: &Seen| matches!(seen.status, Err(Error::Refused(_)));
         complain(match census.nodes.iter().any(refuses) {
             true => "no node has room for this client; try again, or raise --connections-max",

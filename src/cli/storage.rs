@@ -6,9 +6,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use super::table::{aligned, brief_span};
+use super::utc::Utc;
 use crate::api::{StoredData, StoredSnapshot, TakenBackup};
 use crate::base::{NodeId, mebibytes};
 use crate::client::{Census, Client, Seen};
+use crate::json::{backup_json, storage_json};
 
 const GIB: u64 = 1024 * 1024 * 1024;
 
@@ -59,7 +61,14 @@ impl Stored<'_> {
             None if rows.len() > self.nodes.len() => "none".to_string(),
             None => "none that these nodes know of".to_string(),
         };
-        format!("\n{}\nlast backup: {backup}\n", aligned(&rows))
+        let expiry = |(seen, storage): (&Seen, &StoredData)| {
+            Some(format!(
+                "certificate of node {}: expires {}\n",
+                seen.id?,
+                Utc::of_unix_ms(storage.certificate_expires_ms?)
+            ))
+        };
+        format!("\n{}\nlast backup: {backup}\n{}", aligned(&rows), self.known().filter_map(expiry).collect::<String>())
     }
 
     /// Adds the same facts to the JSON of the census.
@@ -104,26 +113,6 @@ fn size(bytes: u64) -> String {
     if bytes < 10 * GIB { mebibytes(bytes) } else { format!("{} GiB", bytes / GIB) }
 }
 
-pub fn storage_json(storage: &StoredData) -> Value {
-    let snapshot = storage.snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| {
-        let taken_ms = Some(taken_ms).filter(|taken_ms| *taken_ms > 0);
-        json!({ "index": index.0, "revision": revision.0, "keys": keys, "bytes": bytes, "taken_ms": taken_ms })
-    });
-    json!({
-        "snapshot": snapshot,
-        "backup": storage.backup.as_ref().map(backup_json),
-        "log_bytes": storage.log_bytes,
-        "disk_free": storage.disk_free,
-        "disk_total": storage.disk_total,
-        "data_bytes": storage.data_bytes,
-        "data_bytes_max": Some(storage.data_bytes_max).filter(|bytes| *bytes > 0),
-    })
-}
-
-fn backup_json(TakenBackup { index, revision, ended_ms }: &TakenBackup) -> Value {
-    json!({ "index": index.0, "revision": revision.0, "ended_ms": ended_ms })
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::status::tests::{node, silent};
@@ -139,6 +128,7 @@ mod tests {
     fn storage(backup_ms: Option<u64>) -> StoredData {
         let (index, revision) = (LogIndex(12), Revision(9));
         StoredData {
+            certificate_expires_ms: None,
             snapshot: Some(StoredSnapshot { index, revision, keys: 3, bytes: 16384, taken_ms: 1_000_000 }),
             backup: backup_ms.map(|ended_ms| TakenBackup { index, revision: Revision(ended_ms / 1000), ended_ms }),
             log_bytes: 96 * MIB,

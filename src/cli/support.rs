@@ -18,13 +18,13 @@ use super::common::{ServerList, number_within};
 use super::interrupt::Interrupt;
 use super::new_file::{IfExists, NewFile};
 use super::output::{self, complain, emit};
-use super::peers::Servers;
 use super::status;
-use super::storage::{self, Stored};
+use super::storage::Stored;
 use super::utc::Utc;
 use crate::api::{Latency, Report, StoredData};
 use crate::base::counted;
-use crate::client::{Census, Client, ClientSettings, Error, Seen};
+use crate::client::{Census, ClientSettings, Error, Seen};
+use crate::json::{stages_json, status_json, storage_json};
 use crate::node::machine::{self, Fact};
 use crate::threads::clock::unix_ms;
 use crate::wire;
@@ -90,7 +90,7 @@ fn write(args: &SupportArgs, interrupt: &Interrupt) -> Result<Exit, String> {
     let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
     let file = (!to_stdout).then(|| NewFile::create(&args.file, if_exists)).transpose();
     let file = file.map_err(|error| error.to_string())?;
-    let nodes = collect(&args.list.servers, Duration::from_millis(args.timeout_ms), interrupt);
+    let nodes = collect(&args.list, Duration::from_millis(args.timeout_ms), interrupt);
     if interrupt.is_set() {
         return Err("interrupted; no archive was written".to_string());
     }
@@ -137,12 +137,12 @@ struct NodeFacts {
 }
 
 /// Asks all nodes all questions at the same time. So a node that hangs can't keep the others out of the archive.
-fn collect(servers: &[Servers], limit: Duration, interrupt: &Interrupt) -> Vec<NodeFacts> {
+fn collect(servers: &ServerList, limit: Duration, interrupt: &Interrupt) -> Vec<NodeFacts> {
     let until = Instant::now() + limit;
     let client = |timeout, dial_timeout| {
         let interrupt = Some(interrupt.flag());
         let settings = ClientSettings { timeout, dial_timeout, interrupt, ..ClientSettings::default() };
-        Client::new(Servers::addresses(servers), settings)
+        servers.client(settings)
     };
     let census = client(limit, limit / SEARCH_PART).census();
     let left = until.saturating_duration_since(Instant::now());
@@ -231,12 +231,11 @@ impl NodeFacts {
                 return vec![("unreachable.txt", why + "\n")];
             }
         };
-        let latency_json =
-            |latency: &Latency| json!({ "id": latency.id.get(), "stages": output::stages_json(latency) });
+        let latency_json = |latency: &Latency| json!({ "id": latency.id.get(), "stages": stages_json(latency) });
         let files = [
-            ("status.json", Ok(json_text(&output::status_json(status)))),
+            ("status.json", Ok(json_text(&status_json(status)))),
             ("latency.json", latency.as_ref().map(|latency| json_text(&latency_json(latency)))),
-            ("storage.json", storage.as_ref().map(|storage| json_text(&storage::storage_json(storage)))),
+            ("storage.json", storage.as_ref().map(|storage| json_text(&storage_json(storage)))),
             ("report.txt", report.as_ref().map(|report| facts_text(&report.facts))),
             ("log.txt", report.as_ref().map(|report| log_text(&report.log))),
         ];

@@ -32,9 +32,9 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// Tab asks `servers` for keys. If the history file can't be read or written, the prompt reports this once, and
+    /// Tab asks the nodes for keys. If the history file can't be read or written, the prompt reports this once, and
     /// works without history.
-    pub fn open(servers: &[String]) -> io::Result<Terminal> {
+    pub fn open(client: &crate::client::Client) -> io::Result<Terminal> {
         let config = Config::builder()
             .completion_type(CompletionType::List)
             .max_history_size(HISTORY_LINES_MAX)
@@ -43,7 +43,7 @@ impl Terminal {
             .history_ignore_space(true)
             .build();
         let mut editor = Editor::with_config(config).map_err(io::Error::other)?;
-        editor.set_helper(Some(Completion::new(servers)));
+        editor.set_helper(Some(Completion::new(client)));
         let history = history_path(|name| std::env::var_os(name).map(PathBuf::from)).filter(|path| {
             let opened = prepare(path).and_then(|()| editor.load_history(path).map_err(io::Error::other));
             opened.map_err(|error| complain(&format!("history is not kept, {}: {error}", path.display()))).is_ok()

@@ -7,14 +7,21 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, Error};
 
+use super::Exit;
+use super::config::Sources;
+use super::output::complain;
 use super::peers::without_password;
 use crate::wire::{self, Instead};
 
 /// Wrong arguments, `--help` and `--version` end the process.
-pub fn parse(mut command: Command, arguments: Vec<OsString>) -> ArgMatches {
-    let rewritten = rewrite_original(arguments.clone());
+pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sources) {
+    let mut rewritten = rewrite_original(arguments.clone());
     let is_short_form = rewritten != arguments;
-    command.try_get_matches_from_mut(&rewritten).unwrap_or_else(|mut error| {
+    let sources = Sources::complete(&mut rewritten).unwrap_or_else(|why| {
+        complain(&why);
+        std::process::exit(Exit::NodeConfiguration as i32)
+    });
+    let matches = command.try_get_matches_from_mut(&rewritten).unwrap_or_else(|mut error| {
         hide_secrets(&mut error);
         show_usage(&mut command, &mut error, &rewritten);
         let tip = match is_short_form {
@@ -26,7 +33,8 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> ArgMatches {
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip)]));
         }
         error.exit()
-    })
+    });
+    (matches, sources)
 }
 
 /// Rewrites `raftkv ID PORT [PEER...]`, the form of the original program, to the options of `node`. The first argument

@@ -14,10 +14,11 @@ use rustix::event::{PollFd, PollFlags, poll};
 use super::common::{ReadArgs, ServerArgs, number_within};
 use super::oneshot::{bytes, failed, format};
 use super::output::{Format, complain, emit_part};
-use super::{Exit, hex, results, user_command};
+use super::{Exit, results, user_command};
 use crate::api::{self, Change, KeyRange, Watch};
 use crate::base::Revision;
 use crate::client::{Error, Watcher};
+use crate::json::{event_of, hex};
 use crate::wire;
 
 /// With a very short timeout, the client itself makes no pause between two attempts.
@@ -148,7 +149,7 @@ fn run_command(args: &WatchArgs, change: &Change, following: usize) -> ControlFl
     let Change { revision, key, current, .. } = change;
     let mut command = user_command::of(&args.command);
     command.stdin(Stdio::piped()).env("RAFTKV_REVISION", revision.to_string());
-    command.env("RAFTKV_EVENT", results::event_of(change)).env("RAFTKV_KEY_HEX", hex::encode(key));
+    command.env("RAFTKV_EVENT", event_of(change)).env("RAFTKV_KEY_HEX", hex::encode(key));
     // The environment can't hold a zero byte.
     match key.contains(&0) {
         true => command.env_remove("RAFTKV_KEY"),

@@ -133,11 +133,16 @@ impl Client {
 
     /// A client that knows only one address, and connects in the same way.
     pub(super) fn only(&self, address: &str) -> Client {
-        Client { addresses: Addresses::new(vec![address.to_string()]), ..self.sibling(self.settings.clone()) }
+        self.sibling_at(vec![address.to_string()], self.settings.clone())
+    }
+
+    /// A client of other addresses that connects in the same way.
+    pub(crate) fn sibling_at(&self, addresses: Vec<String>, settings: ClientSettings) -> Client {
+        Client { addresses: Addresses::new(addresses), ..self.sibling(settings) }
     }
 
     /// A client of the same nodes, with a connection and a session of its own.
-    pub(super) fn sibling(&self, settings: ClientSettings) -> Client {
+    pub(crate) fn sibling(&self, settings: ClientSettings) -> Client {
         let (dialer, addresses, random) =
             (Arc::clone(&self.dialer), self.addresses.clone(), Random::new(settings.seed));
         Client { settings, dialer, addresses, link: None, random, session: OwnSession::Closed }
@@ -239,7 +244,7 @@ impl Client {
         let interrupt = self.settings.interrupt.clone();
         let patience = Patience { until: Instant::now() + self.settings.timeout, interrupt: interrupt.as_deref() };
         let mut backoff = BACKOFF_MIN;
-        let mut nodes_that_refuse = 0;
+        let (mut nodes_that_refuse, mut earlier) = (0, None);
         loop {
             let error = match attempt(self, patience) {
                 Ok(done) => return Ok(done),
@@ -258,8 +263,11 @@ impl Client {
                 return Err(Error::Interrupted);
             }
             if Instant::now() + pause >= patience.until {
-                return Err(error);
+                // An attempt that the deadline has cut short would hide the cause, such as a revoked certificate.
+                let is_cut_short = Instant::now() >= patience.until && matches!(error, Error::Unreachable { .. });
+                return Err(earlier.filter(|_| is_cut_short).unwrap_or(error));
             }
+            earlier = Some(error).filter(|error| matches!(error, Error::Unreachable { .. }));
             patience.pause(pause);
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
@@ -404,8 +412,9 @@ impl Client {
                 break;
             }
         }
+        let is_shut_out = failures.iter().all(|(_, error)| error.is(ErrorCode::TlsRequired));
         let error = Error::nobody_serves(failures);
-        Err(if candidates.is_empty() { Failure::Final(error) } else { Failure::Again(error) })
+        Err(if candidates.is_empty() || is_shut_out { Failure::Final(error) } else { Failure::Again(error) })
     }
 
     /// The members may change while the client stays with one node. It asks this node for them now and then, so that it still

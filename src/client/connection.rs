@@ -18,8 +18,20 @@ const READ_BYTES: usize = 16 * 1024;
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
+    encryption: Option<Box<dyn Encryption>>,
     pipeline: Pipeline,
     sent_any: bool,
+}
+
+// The caller drops a connection after a panic, as after an error.
+impl std::panic::UnwindSafe for Connection {}
+impl std::panic::RefUnwindSafe for Connection {}
+
+/// The methods of `tls::TlsSession`, which exists only with the feature `tls`.
+pub(super) trait Encryption: std::fmt::Debug + Send + Sync {
+    fn read(&mut self, stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize>;
+    fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize>;
+    fn holds_input(&self) -> bool;
 }
 
 impl Connection {
@@ -30,8 +42,8 @@ impl Connection {
         Ok(Race::new(address.to_socket_addrs()?, None, left, patience).run()?.connection)
     }
 
-    pub(super) fn new(stream: TcpStream) -> Connection {
-        Connection { stream, pipeline: Pipeline::default(), sent_any: false }
+    pub(super) fn new(stream: TcpStream, encryption: Option<Box<dyn Encryption>>) -> Connection {
+        Connection { stream, encryption, pipeline: Pipeline::default(), sent_any: false }
     }
 
     pub(super) fn stream(&self) -> &TcpStream {
@@ -55,7 +67,12 @@ impl Connection {
 
     /// Writes as many bytes as the socket accepts, at once or within its timeout.
     pub(super) fn write_some(&mut self) -> io::Result<()> {
-        match self.stream.write(self.pipeline.outgoing()) {
+        let written = match &mut self.encryption {
+            _ if self.pipeline.outgoing().is_empty() => return Ok(()),
+            Some(encryption) => encryption.write(&mut self.stream, self.pipeline.outgoing()),
+            None => self.stream.write(self.pipeline.outgoing()),
+        };
+        match written {
             Ok(0) => Err(ErrorKind::WriteZero.into()),
             Ok(written) => {
                 self.sent_any = true;
@@ -92,7 +109,11 @@ impl Connection {
     /// Reads bytes that have arrived, or that arrive within the socket's timeout.
     pub(super) fn read_some(&mut self) -> io::Result<()> {
         let mut buffer = [0_u8; READ_BYTES];
-        match self.stream.read(&mut buffer) {
+        let read = match &mut self.encryption {
+            Some(encryption) => encryption.read(&mut self.stream, &mut buffer),
+            None => self.stream.read(&mut buffer),
+        };
+        match read {
             Ok(0) => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection")),
             Ok(read) => {
                 self.pipeline.incoming().put_slice(&buffer[..read]);
@@ -101,6 +122,11 @@ impl Connection {
             Err(error) if is_a_slice_over(&error) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether input waits that the socket no longer shows.
+    pub(super) fn holds_input(&self) -> bool {
+        self.encryption.as_ref().is_some_and(|encryption| encryption.holds_input())
     }
 
     /// The number of requests without an answer.
@@ -114,7 +140,9 @@ impl Connection {
     pub fn is_quiet(&self) -> bool {
         let mut byte = [0_u8; 1];
         let peeked = rustix::net::recv(&self.stream, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT);
-        self.pipeline.is_read_up() && matches!(peeked, Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR))
+        self.pipeline.is_read_up()
+            && !self.holds_input()
+            && matches!(peeked, Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR))
     }
 }
 
@@ -152,9 +180,7 @@ impl Dialer for Tcp {
         step_timeout: Duration,
         patience: Patience<'_>,
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
-        let opened = Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, patience).run()?;
-        let answer = opened.answer.expect("a race with a greeting ends with an answer");
-        Ok((Box::new(opened.connection), answer))
+        Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, patience).greet()
     }
 }
 

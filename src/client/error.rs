@@ -72,6 +72,7 @@ impl Error {
         let tried: Vec<Tried> =
             failures.into_iter().map(|(address, error)| Tried { address, why: error.why() }).collect();
         match code {
+            Some(code @ api::ErrorCode::TlsRequired) => Error::Refused(api::Error::new(code, list(&tried))),
             Some(code) => Error::Refused(api::Error::new(code, format!("no server is free: {}", list(&tried)))),
             None => Error::Unreachable { tried },
         }

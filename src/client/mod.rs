@@ -39,6 +39,8 @@ mod census;
 mod channel;
 mod connection;
 mod election;
+#[cfg(feature = "tls")]
+mod encrypted;
 mod error;
 mod held_lease;
 mod image;

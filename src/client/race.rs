@@ -21,8 +21,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 
+use super::connection::Encryption;
 use super::error::why;
-use super::{Connection, Patience};
+use super::{Channel, Connection, Patience};
 use crate::api::{IfNotLeading, Reply, Request};
 
 /// The next attempt starts after this time at the latest. RFC 8305 recommends the same time.
@@ -30,7 +31,10 @@ const HEAD_START_MAX: Duration = Duration::from_millis(250);
 /// Most places that the client tries, because a name may have any number of addresses.
 const PLACES_MAX: usize = 16;
 
+type NewEncryption<'a> = &'a dyn Fn() -> io::Result<Box<dyn Encryption>>;
+
 pub(super) struct Race<'a> {
+    new_encryption: Option<NewEncryption<'a>>,
     /// `None`: a place wins as soon as it accepts the connection.
     greeting: Option<&'a Request>,
     /// Time limit for connecting to one place. The answer to the greeting has the same limit again.
@@ -77,6 +81,7 @@ impl<'a> Race<'a> {
         // All attempts start before half of the time is over.
         let share = patience.until.saturating_duration_since(now) / 2 / waiting.len().max(1) as u32;
         Race {
+            new_encryption: None,
             greeting,
             step_timeout,
             patience,
@@ -87,6 +92,16 @@ impl<'a> Race<'a> {
             failures: Vec::new(),
             turned_away: None,
         }
+    }
+
+    /// The handshake is then a part of the greeting.
+    pub fn encrypted(self, new_encryption: NewEncryption<'a>) -> Race<'a> {
+        Race { new_encryption: Some(new_encryption), ..self }
+    }
+
+    pub fn greet(self) -> io::Result<(Box<dyn Channel>, Reply)> {
+        let Opened { connection, answer } = self.run()?;
+        Ok((Box::new(connection), answer.expect("a race with a greeting ends with an answer")))
     }
 
     pub fn run(mut self) -> io::Result<Opened> {
@@ -109,10 +124,11 @@ impl<'a> Race<'a> {
     fn start_due(&mut self) {
         while self.attempts.is_empty() || Instant::now() >= self.next_start {
             let Some(place) = self.waiting.pop_front() else { return };
-            match connect(place) {
-                Ok(stream) => {
+            let encryption = self.new_encryption.map(|new| new()).transpose();
+            match encryption.and_then(|encryption| Ok(Connection::new(connect(place)?, encryption))) {
+                Ok(connection) => {
                     let now = Instant::now();
-                    self.attempts.push(Racer::new(place, stream, now + self.step_timeout));
+                    self.attempts.push(Racer { place, connection, is_open: false, until: now + self.step_timeout });
                     self.next_start = now + self.head_start;
                 }
                 Err(error) => self.failures.push((place, error)),
@@ -123,6 +139,9 @@ impl<'a> Race<'a> {
     /// Waits until a socket is ready, an attempt reaches its time limit, or the next attempt must start. Waits for at
     /// most `slice`.
     fn wait(&self, slice: Duration) -> io::Result<()> {
+        if self.attempts.iter().any(|attempt| attempt.connection.holds_input()) {
+            return Ok(());
+        }
         let next_start = Some(self.next_start).filter(|_| !self.waiting.is_empty());
         let next = self.attempts.iter().map(|attempt| attempt.until).chain(next_start).min();
         let until_next = next.map_or(slice, |next| next.saturating_duration_since(Instant::now()));
@@ -165,11 +184,6 @@ impl<'a> Race<'a> {
 }
 
 impl Racer {
-    /// `stream` may still be connecting.
-    fn new(place: SocketAddr, stream: TcpStream, until: Instant) -> Racer {
-        Racer { place, connection: Connection::new(stream), is_open: false, until }
-    }
-
     fn awaited(&self) -> PollFd<'_> {
         let event = if self.is_open { PollFlags::IN } else { PollFlags::OUT };
         PollFd::new(self.connection.stream(), event)
@@ -183,11 +197,11 @@ impl Racer {
             self.is_open = true;
             self.until = Instant::now() + step_timeout;
             self.connection.queue(greeting, IfNotLeading::Forward);
-            // One write is enough, because the greeting fits the empty buffer of a new socket.
-            self.connection.write_some()?;
         }
         if self.is_open {
             self.connection.read_some()?;
+            // The greeting fits the empty buffer of a new socket. With TLS, it waits for the handshake.
+            self.connection.write_some()?;
             if let Some((_, reply)) = self.connection.take_reply()? {
                 return Ok(RacerState::Won(Opened { connection: self.connection, answer: Some(reply) }));
             }

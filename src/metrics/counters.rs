@@ -3,6 +3,8 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use super::histogram::add;
+use crate::api::{ErrorCode, Reply, Request};
 use crate::base::CloseReason;
 
 /// All counters start at 0 with the node.
@@ -20,10 +22,36 @@ pub struct NetCounters {
     pub buffered_bytes_peak: AtomicUsize,
     /// Number of turns of the event loop.
     pub turns: AtomicU64,
+    /// Requests of this node's own clients that read keys, and those that write.
+    pub reads: AtomicU64,
+    pub writes: AtomicU64,
+    /// Number of polls that wait for a change.
+    pub watchers: AtomicUsize,
+    errors: [AtomicU64; ErrorCode::ALL.len()],
     closed: [AtomicU64; CloseReason::ALL.len()],
 }
 
 impl NetCounters {
+    pub(crate) fn count_request(&self, request: &Request) {
+        match request {
+            Request::Get { .. } | Request::GetAt { .. } | Request::List { .. } | Request::Scan { .. } => {
+                add(&self.reads, 1)
+            }
+            _ => add(&self.writes, request.is_write().into()),
+        }
+    }
+
+    pub(crate) fn count_reply(&self, reply: &Reply) {
+        if let Err(error) = &reply.result {
+            add(&self.errors[error.code as usize - 1], 1);
+        }
+    }
+
+    /// How many admitted requests have got this error.
+    pub fn errors(&self, code: ErrorCode) -> u64 {
+        self.errors[code as usize - 1].load(Ordering::Relaxed)
+    }
+
     pub fn closed(&self, reason: CloseReason) -> u64 {
         self.closed[reason as usize].load(Ordering::Relaxed)
     }

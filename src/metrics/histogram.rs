@@ -41,6 +41,22 @@ pub struct Histogram {
     before: Counts,
     /// The first set is for periods with even numbers, the second one for odd numbers.
     periods: [Period; 2],
+    /// Coarse counts for monitoring. They never move, because Prometheus takes each decrease for a restart.
+    buckets: [AtomicU64; BUCKET_BOUNDS_US.len() + 1],
+    sum_ns: AtomicU64,
+}
+
+/// The upper bounds of all buckets but the last.
+pub const BUCKET_BOUNDS_US: [u64; 18] = [
+    10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
+    2_500_000, 5_000_000,
+];
+
+/// The durations since the start.
+pub struct Buckets {
+    /// The number of durations up to each of [`BUCKET_BOUNDS_US`], and then the number of all.
+    pub cumulative: Vec<u64>,
+    pub sum: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +90,16 @@ impl Histogram {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         add(&period.counts.ranges[range_of(nanos)], times);
         raise(&period.counts.max_ns, nanos);
+        add(&self.buckets[BUCKET_BOUNDS_US.partition_point(|bound_us| bound_us * 1000 < nanos)], times);
+        add(&self.sum_ns, nanos.wrapping_mul(times));
+    }
+
+    pub fn buckets(&self) -> Buckets {
+        let cumulative = self.buckets.iter().scan(0, |sum, bucket| {
+            *sum += bucket.load(Ordering::Relaxed);
+            Some(*sum)
+        });
+        Buckets { cumulative: cumulative.collect(), sum: Duration::from_nanos(self.sum_ns.load(Ordering::Relaxed)) }
     }
 
     /// The percentiles since the start.
@@ -101,7 +127,8 @@ impl Counts {
     }
 }
 
-fn add(counter: &AtomicU64, times: u64) {
+/// For counters with a single writer.
+pub(super) fn add(counter: &AtomicU64, times: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(times), Ordering::Relaxed);
 }
 

@@ -18,5 +18,6 @@ mod stages;
 
 pub use consensus::ConsensusMeter;
 pub use counters::NetCounters;
+pub use histogram::{BUCKET_BOUNDS_US, Buckets};
 pub use net::{NetMeter, Unwritten};
 pub use stages::Stages;

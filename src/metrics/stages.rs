@@ -26,7 +26,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use super::histogram::Histogram;
+use super::histogram::{Buckets, Histogram};
 use crate::api::{Latency, StageLatency};
 use crate::base::limits::CLUSTER_MEMBERS_MAX;
 use crate::base::{Moment, NodeId, Stage};
@@ -73,24 +73,33 @@ impl Stages {
     /// The answer to a client. `id`: this node.
     pub fn latency(&self, id: NodeId) -> Latency {
         let now = self.now();
-        let said = |stage, peer, histogram: &Histogram| StageLatency {
+        let said = |(stage, peer, histogram): (_, _, &Histogram)| StageLatency {
             stage,
             peer,
             lately: histogram.lately(now),
             total: histogram.total(),
         };
-        let mut stages = Vec::with_capacity(Stage::ALL.len() + self.acks.len());
-        for stage in Stage::ALL {
-            if stage != Stage::SendToAck {
-                stages.push(said(stage, None, &self.own[place(stage)]));
-                continue;
-            }
-            let acks = self.acks.iter().filter_map(OnceLock::get);
-            let first = stages.len();
-            stages.extend(acks.map(|(peer, histogram)| said(stage, Some(*peer), histogram)));
-            stages[first..].sort_by_key(|ack| ack.peer);
-        }
-        Latency { id, stages }
+        Latency { id, stages: self.histograms().map(said).collect() }
+    }
+
+    pub fn buckets(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, Buckets)> {
+        self.histograms().map(|(stage, peer, histogram)| (stage, peer, histogram.buckets()))
+    }
+
+    /// In the order of the stages, and then of the followers.
+    fn histograms(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, &Histogram)> {
+        let own = Stage::ALL
+            .into_iter()
+            .filter(|stage| *stage != Stage::SendToAck)
+            .map(|stage| (stage, None, &self.own[place(stage)]));
+        let acks = self
+            .acks
+            .iter()
+            .filter_map(OnceLock::get)
+            .map(|(peer, histogram)| (Stage::SendToAck, Some(*peer), histogram));
+        let mut all: Vec<_> = own.chain(acks).collect();
+        all.sort_by_key(|(stage, peer, _)| (*stage, *peer));
+        all.into_iter()
     }
 }
 

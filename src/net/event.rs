@@ -94,6 +94,8 @@ pub enum Letter {
     Event(ToNet),
     /// The result of looking up a peer's name.
     Resolved(Resolved),
+    /// The connection of a client in this process. It needs no certificate.
+    Local(mio::net::UnixStream),
 }
 
 /// The sending end of the net thread's inbox. Its waker ends the thread's poll.

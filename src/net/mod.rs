@@ -12,6 +12,8 @@
 //! | `event_loop` | the order of a turn, deadlines, sockets and their slots |
 //! | `clients` | reading requests and writing answers. `session` and `request_queue` do so without a socket |
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
+//! | `certificates` | checks open connections after a reload; the own certificate in the status |
+//! | `local` | connections from the HTTP thread |
 //! | `limits` | the limits of this thread, so that tests can lower them |
 //!
 //! **Limits.** No connection can make this thread wait. A turn does a limited amount of each kind of work, peers' work
@@ -24,15 +26,16 @@
 //! with small buffers. If that lasts, it closes the clients with the largest buffers. Peers have limits of their own: a
 //! queue with a maximum size for each link, and a credit for received messages. So peers never wait for clients.
 //!
-//! **Not done here.** This thread repeats no request. It drops the answer to a closed connection. It does not
-//! authenticate: every program that reaches the port can be a client. A program that knows the name of the cluster and
-//! the ids of the nodes can be a peer. Links to peers are not encrypted. A listing in the line protocol consists of
-//! pages, and only each page is atomic.
+//! **Not done here.** This thread repeats no request. It drops the answer to a closed connection. Without TLS, it does not
+//! authenticate: every program that reaches the port can be a client or a peer. With TLS, every client may do everything.
+//! A listing in the line protocol consists of pages, and only each page is atomic.
 
+mod certificates;
 mod clients;
 pub mod event;
 mod event_loop;
 mod limits;
+mod local;
 mod peers;
 #[cfg(test)]
 mod tests;
@@ -47,8 +50,14 @@ pub use event::{
     ConnectionId, Deliver, FromNet, KnownMembers, Mailbox, Origin, Outbox, PeerCredit, ToNet, no_link_to_leader,
     request_cost_bytes,
 };
-pub use event_loop::Net;
+pub use event_loop::gate::{Gate, NodeTls};
+pub use event_loop::listener::{Accepted, Listener};
+pub use event_loop::slots::Slots;
+pub use event_loop::socket::Socket;
+pub use event_loop::transport::Transport;
+pub use event_loop::{Net, id_of, token_of};
 pub use limits::NetLimits;
+pub use local::LocalAccess;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
@@ -66,6 +75,7 @@ pub struct NetConfig {
     pub optional_addresses: Vec<(NodeId, Arc<str>)>,
     /// The socket is bound already, so that a port in use keeps the node from starting.
     pub listener: TcpListener,
+    pub tls: Option<NodeTls>,
     pub limits: NetLimits,
     /// How long the thread polls for the next event before it sleeps.
     pub spin: Spin,

@@ -178,6 +178,8 @@ pub fn embedded(settings: &EmbeddedSettings) -> Result<(), String> {
 /// The pattern names every field, so that the compiler reports a new field without a check.
 pub fn more(more: &MoreSettings) -> Result<(), String> {
     let MoreSettings {
+        tls: _,
+        tls_mode: _,
         snapshot_log_bytes_min: _, // with zero, the node takes one snapshot after the other
         history: _,                // with zero, the leader trims at each tick
         data_bytes_max,

@@ -18,7 +18,7 @@ fn raised(limit: &Rlimit, open_max: Option<u64>) -> Option<Rlimit> {
 
 /// Raises the soft limit on open files as far as allowed. Returns the number of connections for which it has room, at
 /// most `wanted`.
-pub(super) fn effective_connections(wanted: usize, warnings: &mut Vec<String>) -> Result<usize, NodeError> {
+pub(crate) fn effective_connections(wanted: usize, warnings: &mut Vec<String>) -> Result<usize, NodeError> {
     let limit = getrlimit(Resource::Nofile);
     if let Some(raised) = raised(&limit, OPEN_MAX)
         && let Err(error) = setrlimit(Resource::Nofile, raised)

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::api::{ErrorCode, MemberChange, Request};
 use crate::client::{Client, ClientSettings, Error, Patience};
+use crate::tls::Certificates;
 
 /// Time limit for one attempt. After it, the log says why the node still waits.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -23,11 +24,17 @@ pub struct Joining {
 
 impl Joining {
     /// Asks the nodes at `addresses`. `change` names this node, and `cluster_name` the cluster in its options.
-    pub fn begin(addresses: Vec<String>, change: MemberChange, cluster_name: String, seed: u64) -> io::Result<Joining> {
+    pub fn begin(
+        addresses: Vec<String>,
+        change: MemberChange,
+        cluster_name: String,
+        seed: u64,
+        certificates: Option<Certificates>,
+    ) -> io::Result<Joining> {
         let ends = Arc::new(AtomicBool::new(false));
         let interrupt = Some(Arc::clone(&ends));
         let settings = ClientSettings { timeout: ATTEMPT, seed, interrupt, ..ClientSettings::default() };
-        let client = Client::new(addresses, settings);
+        let client = Client::with_tls(addresses, settings, certificates);
         let ask = {
             let ends = Arc::clone(&ends);
             move || ask(client, change, &cluster_name, &ends)

@@ -7,6 +7,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use super::settings::Settings;
 use super::start::NodeError;
 use crate::base::limits::LISTEN_BACKLOG;
+use crate::net::NodeTls;
+use crate::tls::TlsMode;
 
 /// Whether `host` always means this machine: 127.0.0.0/8, ::1, `localhost` and names below it (RFC 6761). This function
 /// resolves no names.
@@ -38,13 +40,10 @@ pub(super) fn shown(listen: &str, bound: SocketAddr) -> String {
 }
 
 /// A warning if too many or too few machines can reach the node.
-pub(super) fn about_reach(settings: &Settings, bound: SocketAddr) -> Option<String> {
+pub(super) fn about_reach(settings: &Settings, bound: SocketAddr, tls: Option<&NodeTls>) -> Option<String> {
     let Settings { listen, advertise, .. } = settings;
     if !is_local(bound.ip()) {
-        return Some(format!(
-            "--listen {listen} is reachable from other machines, and raftkv has no authentication yet: every program \
-             that reaches the port can read and write all data"
-        ));
+        return about_open_port("--listen", listen, bound, tls);
     }
     let port = bound.port();
     let (host, _) = advertise.rsplit_once(':').unwrap_or((advertise, ""));
@@ -64,11 +63,30 @@ pub(super) fn about_reach(settings: &Settings, bound: SocketAddr) -> Option<Stri
     })
 }
 
-pub(super) fn bind(listen: &str) -> Result<TcpListener, NodeError> {
+/// A warning if other machines can use a port without a certificate.
+pub(crate) fn about_open_port(option: &str, listen: &str, bound: SocketAddr, tls: Option<&NodeTls>) -> Option<String> {
+    (!is_local(bound.ip()) && tls.is_none_or(|tls| tls.mode != TlsMode::Required)).then(|| {
+        format!(
+            "{option} {listen} is reachable from other machines with no authentication: every program that reaches the port \
+             can read and write all data; raftkv manual tls shows how to require certificates"
+        )
+    })
+}
+
+/// A warning if clients would refuse the certificate at the address that the other nodes name.
+pub(crate) fn about_certificate(advertise: &str, tls: &NodeTls) -> Option<String> {
+    let (host, _) = advertise.rsplit_once(':')?;
+    (!tls.certificates.trust().names(host)).then(|| {
+        format!("the certificate lacks the name {host}, so clients refuse this node at {advertise}; add the name, or change --advertise")
+    })
+}
+
+/// `option` names the source of the address in errors.
+pub(crate) fn bind(option: &str, listen: &str) -> Result<TcpListener, NodeError> {
     let mut last = None;
     let addresses = listen.to_socket_addrs().map_err(|error| {
         NodeError::Configuration(format!(
-            "--listen {listen} can't be resolved: {error}; use an address of this machine"
+            "{option} {listen} can't be resolved: {error}; use an address of this machine"
         ))
     })?;
     for address in addresses {
@@ -109,7 +127,7 @@ mod tests {
 
     fn about(listen: &str, advertise: &str, bound: &str) -> Option<String> {
         let settings = Settings::new(NodeId::new(1).unwrap(), listen.to_string(), Vec::new(), "d1".into());
-        about_reach(&Settings { advertise: advertise.to_string(), ..settings }, bound.parse().unwrap())
+        about_reach(&Settings { advertise: advertise.to_string(), ..settings }, bound.parse().unwrap(), None)
     }
 
     #[test]

@@ -34,6 +34,7 @@
 //! | `journal`, `link_lines` | the log lines for the operator |
 //! | `settings`, `checks` | the settings, and the rules for them |
 //! | `listen`, `descriptors`, `memory` | the listening address; the limits on open files and on memory |
+//! | `reloading` | the thread `certificates`, which follows changes of the files for TLS |
 //! | `storage` | answers which data this node stores |
 //! | `survivor` | loads everything that a stopped node has, for `raftkv recover` |
 //! | `report`, `latest_lines`, `machine` | for a support archive: facts about this node, its log and its machine |
@@ -45,7 +46,7 @@ pub mod background;
 pub mod consensus;
 #[doc(hidden)]
 pub mod core;
-mod descriptors;
+pub(crate) mod descriptors;
 #[doc(hidden)]
 pub mod embedded;
 #[doc(hidden)]
@@ -88,6 +89,7 @@ mod journal;
 mod link_lines;
 mod member_change;
 mod polls;
+mod reloading;
 mod reply;
 #[cfg(test)]
 mod testing;

@@ -45,7 +45,7 @@ pub fn settings_of_network(settings: &Settings, net: &NetLimits) -> Vec<Fact> {
 }
 
 fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
-    let MoreSettings { snapshot_log_bytes_min, data_bytes_max, memory_bytes_max, join, history } = more;
+    let MoreSettings { snapshot_log_bytes_min, data_bytes_max, memory_bytes_max, join, history, tls, tls_mode } = more;
     let shown = |bytes: &Option<u64>| bytes.map_or("none".to_string(), mebibytes);
     vec![
         fact("tuning", format!("{tuning:?}")),
@@ -53,6 +53,7 @@ fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         fact("budget for the data", shown(data_bytes_max)),
         fact("budget for the memory", shown(memory_bytes_max)),
         fact("budget for the history", format!("{}, {} s", mebibytes(history.bytes_max), history.age_max.as_secs())),
+        fact("TLS", tls.as_ref().map_or("off", |_| tls_mode.as_str())),
         fact("joins the cluster at", if join.is_empty() { "none".to_string() } else { join.join(", ") }),
     ]
 }

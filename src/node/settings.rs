@@ -7,6 +7,7 @@ use crate::base::limits as bounds;
 use crate::base::{InstanceId, Members, NodeId};
 use crate::net::NetLimits;
 use crate::raft;
+use crate::tls::{TlsFiles, TlsMode};
 
 /// All settings of a node. Both the command line and programs that embed a node create this struct.
 #[derive(Clone, Debug)]
@@ -88,6 +89,9 @@ pub struct MoreSettings {
     pub join: Vec<String>,
     /// How much history the cluster keeps while this node leads.
     pub history: HistoryBudget,
+    /// The node's certificates. `None`: it has no TLS. Has no effect in an embedded cluster.
+    pub tls: Option<TlsFiles>,
+    pub tls_mode: TlsMode,
 }
 
 /// Past revisions stay readable as long as both limits allow.
@@ -114,6 +118,8 @@ impl Default for MoreSettings {
             memory_bytes_max: None,
             join: Vec::new(),
             history: HistoryBudget::default(),
+            tls: None,
+            tls_mode: TlsMode::Required,
         }
     }
 }

@@ -9,8 +9,9 @@ use crate::api::MemberChange;
 use crate::base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
 use crate::disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again, random_u128};
 use crate::metrics::NetCounters;
-use crate::net::{Deliver, FromNet, Mailbox, Me, Net, NetConfig, Outbox, PeerCredit, ToNet};
+use crate::net::{Deliver, FromNet, LocalAccess, Me, Net, NetConfig, NodeTls, Outbox, PeerCredit, ToNet};
 use crate::threads::{InboxSender, clock};
+use crate::tls::Certificates;
 
 use super::background::FULL_RETRY;
 use super::checks;
@@ -21,6 +22,7 @@ use super::end::{End, spawn};
 use super::joining::Joining;
 use super::listen;
 use super::memory;
+use super::reloading::Reloading;
 use super::report::settings_of_network;
 use super::settings::{MoreSettings, Settings};
 
@@ -40,12 +42,12 @@ pub enum NodeError {
 /// A running node. Dropping it does not stop the node: call [`Stopper::stop`], and then [`Node::wait`] for the end.
 pub struct Node {
     core: Core,
-    mailbox: Mailbox,
+    pub(crate) access: LocalAccess,
     net: JoinHandle<std::io::Result<()>>,
-    counters: Arc<NetCounters>,
     address: SocketAddr,
     /// `None`: the node needs no cluster to take it in.
     joining: Option<Joining>,
+    _reloading: Option<Reloading>,
 }
 
 /// Asks a running node to stop. Any thread may use it, any number of times.
@@ -112,9 +114,10 @@ impl Node {
         checks::settings(settings).and(checks::more(more)).map_err(NodeError::Configuration)?;
         let (mut limits, mut warnings) = (settings.net.clone(), settings.warnings.clone());
         limits.connections_max = effective_connections(limits.connections_max, &mut warnings)?;
-        let listener = listen::bind(&settings.listen)?;
+        let tls = load_tls(settings, more, &mut warnings)?;
+        let listener = listen::bind("--listen", &settings.listen)?;
         let address = listener.local_addr().map_err(|source| io("the listening address can't be read", source))?;
-        warnings.extend(listen::about_reach(settings, address));
+        warnings.extend(listen::about_reach(settings, address, tls.as_ref()));
         let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
         let data_dir = DataDir::open(&settings.data_dir, &wanted)?;
         warnings.extend_from_slice(data_dir.warnings());
@@ -159,6 +162,10 @@ impl Node {
         }
         log::info!("log: {}", opened.report());
         log::info!("{memory}");
+        log::info!(
+            "TLS is {}",
+            tls.as_ref().map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str())
+        );
         log::info!("{}", opened.wakes);
         let known = opened.known_members();
         let (cluster_name, advertise): (_, Arc<str>) =
@@ -168,6 +175,7 @@ impl Node {
             me: Me { id: settings.id, instance, cluster_name, cluster, advertise, data_bytes_max, known },
             optional_addresses: flags,
             listener,
+            tls: tls.clone(),
             limits,
             spin: opened.wakes.spin(),
             seed: seed.rotate_left(32),
@@ -179,7 +187,8 @@ impl Node {
         log::info!("ready on {address}");
         if joins {
             log::info!("this node has no data yet, and asks the cluster at {} to take it in", join.join(", "));
-            let joining = Joining::begin(join, change, settings.cluster_name.clone(), seed);
+            let joining =
+                Joining::begin(join, change, settings.cluster_name.clone(), seed, tls.map(|tls| tls.certificates));
             node.joining = Some(joining.map_err(|source| io("the thread that asks to join can't be started", source))?);
         }
         Ok(node)
@@ -187,6 +196,9 @@ impl Node {
 
     fn start_threads(opened: OpenedCore, config: NetConfig, address: SocketAddr) -> Result<Node, NodeError> {
         let (id, peer_credit) = (config.me.id, PeerCredit::default());
+        let tls = config.tls.clone();
+        let reloading = tls.as_ref().map(|tls| Reloading::begin(tls.certificates.clone())).transpose();
+        let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
         let inbox = Box::new(ToConsensus { entrance: opened.inbox.clone(), delivered: false });
         let (net, mailbox) = Net::new(config, inbox, peer_credit.clone())
             .map_err(|source| io("the network loop can't be set up", source))?;
@@ -201,7 +213,8 @@ impl Node {
         };
         let net = spawn(format!("net-{id}"), core.ender.clone(), run)
             .map_err(|source| io("the network thread can't be started", source))?;
-        Ok(Node { core, mailbox, net, counters, address, joining: None })
+        let access = LocalAccess { mailbox, counters, stages: core.stages.clone(), tls };
+        Ok(Node { core, access, net, address, joining: None, _reloading })
     }
 
     pub fn stopper(&self) -> Stopper {
@@ -214,7 +227,7 @@ impl Node {
     }
 
     pub fn counters(&self) -> &NetCounters {
-        &self.counters
+        &self.access.counters
     }
 
     /// Waits for the end of the node. By then, the queued writes are durable and answered.
@@ -223,7 +236,7 @@ impl Node {
         if let Some(joining) = self.joining.take() {
             joining.end();
         }
-        self.mailbox.send_all(&mut vec![ToNet::Stop]);
+        self.access.mailbox.send_all(&mut vec![ToNet::Stop]);
         match self.net.join() {
             Ok(Ok(())) => end,
             Ok(Err(error)) => End::Io(format!("the network loop failed: {error}")),
@@ -270,6 +283,21 @@ fn line(read: &ReadSoFar) -> String {
         false => format!("reading the log: segment {segment} of {segments}, up to entry {index}"),
     };
     format!("{what}; {} % of the start is done", read.percent())
+}
+
+pub(crate) fn load_tls(
+    settings: &Settings,
+    more: &MoreSettings,
+    warnings: &mut Vec<String>,
+) -> Result<Option<NodeTls>, NodeError> {
+    let Some(files) = more.tls.clone() else { return Ok(None) };
+    let certificates = Certificates::load_as(files, Some(settings.id));
+    let tls = NodeTls {
+        certificates: certificates.map_err(|error| NodeError::Configuration(error.to_string()))?,
+        mode: more.tls_mode,
+    };
+    warnings.extend(listen::about_certificate(&settings.advertise, &tls));
+    Ok(Some(tls))
 }
 
 fn io(what: &str, source: std::io::Error) -> NodeError {

@@ -6,6 +6,7 @@ pub mod commands;
 pub mod embedded;
 pub mod golden;
 pub mod small_file_system;
+pub mod talk;
 pub mod terminal;
 
 use std::fs::{self, File};
@@ -32,6 +33,8 @@ pub fn id(number: u32) -> NodeId {
 pub struct Processes {
     pub directory: TempDir,
     pub ports: Vec<u16>,
+    /// For the clients of this cluster.
+    pub certificates: Option<raftkv::tls::Certificates>,
     children: Vec<Option<Child>>,
     /// Additional options of each node.
     options: Vec<Vec<String>>,
@@ -75,6 +78,7 @@ impl Processes {
         Processes {
             directory: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory"),
             ports: free_ports(nodes),
+            certificates: None,
             children: (0..nodes).map(|_| None).collect(),
             options: vec![Vec::new(); nodes],
             before: vec![Vec::new(); nodes],
@@ -275,7 +279,7 @@ impl Processes {
 
     pub fn client_of(&self, nodes: &[usize], timeout: Duration) -> Client {
         let addresses = nodes.iter().map(|node| self.address(*node)).collect();
-        Client::new(addresses, ClientSettings { timeout, ..ClientSettings::default() })
+        Client::with_tls(addresses, ClientSettings { timeout, ..ClientSettings::default() }, self.certificates.clone())
     }
 
     /// Waits until a node leads and answers, and returns its number.

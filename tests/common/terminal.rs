@@ -25,8 +25,9 @@ impl Terminal {
 
     /// Runs a command line of the shell.
     pub fn run(command: &str, state: &std::path::Path) -> Terminal {
-        let mut child = Command::new("script")
-            .args(["-qefc", command, "/dev/null"])
+        // A test run in the background of a script ignores SIGINT.
+        let mut child = Command::new("env")
+            .args(["--default-signal=INT", "script", "-qefc", command, "/dev/null"])
             .env("XDG_STATE_HOME", state)
             .env("TERM", "xterm")
             .env_remove("RAFTKV_SERVERS")

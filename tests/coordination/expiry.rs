@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use raftkv::api::{ErrorCode, Lifetime, Watch};
 
+use crate::common::talk::{Running, back_up, netcat, restore};
 use crate::common::{PATIENCE, Processes};
-use crate::talk::{Running, back_up, netcat, restore};
 
 #[test]
 fn a_follower_answers_the_lines_of_leases() {

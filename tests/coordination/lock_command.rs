@@ -2,9 +2,9 @@
 
 use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 
+use crate::common::talk::Running;
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, has, signal, skip};
-use crate::talk::Running;
 
 #[test]
 fn the_exit_status_tells_what_became_of_the_command() {

@@ -6,8 +6,8 @@ use raftkv::api::{KeyRange, Transaction, Watch};
 use raftkv::client::ClientSettings;
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 
+use crate::common::talk::{back_up, restore};
 use crate::common::{PATIENCE, Processes};
-use crate::talk::{back_up, restore};
 
 const LONG: Duration = Duration::from_secs(600);
 

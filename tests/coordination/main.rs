@@ -5,5 +5,4 @@ mod common;
 mod expiry;
 mod lock_command;
 mod locks;
-mod talk;
 mod watches;

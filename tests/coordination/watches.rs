@@ -8,9 +8,9 @@ use raftkv::client::Watcher;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
+use crate::common::talk::{Running, netcat};
 use crate::common::terminal::Terminal;
 use crate::common::{PATIENCE, Processes, has, skip};
-use crate::talk::{Running, netcat};
 
 fn next_revisions(watcher: &mut Watcher) -> Vec<u64> {
     watcher.next_within(PATIENCE).unwrap().expect("a change comes").iter().map(|change| change.revision.0).collect()

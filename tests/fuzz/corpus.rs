@@ -255,3 +255,34 @@ pub fn edits(random: &mut Random) -> Vec<u8> {
     assert!(program.len().is_multiple_of(EDIT_BYTES));
     program
 }
+
+pub fn http_request(random: &mut Random) -> Vec<u8> {
+    let key: String = testing::bytes(random, 1).iter().map(|byte| format!("%{byte:02x}")).collect();
+    let (start, rest) = match random.below(5) {
+        0 => (format!("GET /v1/kv/{key}?revision=7"), "If-None-Match: \"7\"\r\n\r\n"),
+        1 => (format!("PUT /v1/kv/{key}?ttl=30s"), "If-Match: *\r\nContent-Length: 5\r\n\r\nvalue"),
+        2 => (
+            format!("PUT /v1/kv/?key={key}&lease=7"),
+            "Transfer-Encoding: chunked\r\n\r\n2;a\r\nva\r\n3\r\nlue\r\n0\r\n\r\n",
+        ),
+        3 => {
+            (format!("GET /v1/keys?prefix=a+b&after={key}&limit=5&values&reverse=1"), "Origin: http://[::1]:80\r\n\r\n")
+        }
+        _ => (format!("GET /v1/watch?start={key}&before=z&from=3"), "Last-Event-ID: 7\r\n\r\n"),
+    };
+    format!("{start} HTTP/1.1\r\nHost: [::1]:80\r\nX-Raftkv: 1\r\n{rest}").into()
+}
+
+pub fn http_transaction(random: &mut Random) -> Vec<u8> {
+    let condition =
+        [r#""exists":true"#, r#""is":"<","value":{"hex":"00ff"}"#, r#""revision":1234"#][random.below(3) as usize];
+    let action = [r#""value":"\"é","ttl":"30s","put""#, r#""amount":-123,"add""#, r#""limit":123,"scan""#]
+        [random.below(3) as usize];
+    let key = "key ".repeat(10);
+    format!(r#"{{"if":[{{"key":"{key}",{condition}}}],"then":[{{{action}:"{key}"}}],"else":[]}}"#).into()
+}
+
+pub fn config_file(random: &mut Random) -> Vec<u8> {
+    format!("id = {}\r\n# A comment.\npeer = ['2=two:5001']\ndata_dir = \"é\"\nlease-reads = false\n", random.below(99))
+        .into()
+}

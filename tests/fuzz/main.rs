@@ -64,6 +64,9 @@ targets! {
     suspect_mark: suspect_mark, Bytes, 10_000;
     term_slots: term_slots, Bytes, 10_000;
     image_chunk: image_chunk, Bytes, 40_000;
+    http_request: http_request, Bytes, 20_000;
+    http_transaction: http_transaction, Bytes, 20_000;
+    config_file: config_file, Bytes, 5000;
     wal_damaged: edits, Bytes, 20_000;
     wal_forged: edits, Bytes, 20_000;
 }

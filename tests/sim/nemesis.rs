@@ -229,7 +229,8 @@ impl World {
             if !self.nodes[at].leads() {
                 continue;
             }
-            let is_full = |running: &mut Running| !running.actors.net.admission.try_take();
+            let is_full =
+                |running: &mut Running| !running.actors.net.admission.try_take(&raftkv::api::Request::Members);
             if self.nodes[at].running().is_none_or(is_full) {
                 continue;
             }

@@ -20,7 +20,6 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use serde_json::value::RawValue;
 
-use super::super::hex;
 use super::super::lines::{self, Lines, Wait};
 use super::Stop;
 use crate::api::{Error, ErrorCode, Request};
@@ -28,6 +27,7 @@ use crate::base::Operation;
 use crate::base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::client;
 use crate::disk::packed_with;
+use crate::json::hex;
 use crate::wire::{self, LineCommand, Quotes};
 
 /// Longest line: the largest key and value with every byte as `\u00XX`, and room for other fields.

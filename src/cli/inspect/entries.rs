@@ -6,11 +6,12 @@ use bytes::{Bytes, BytesMut};
 use serde_json::{Value, json};
 
 use super::super::Exit;
-use super::super::output::{self, bytes_json, emit, emit_part};
+use super::super::output::{self, emit, emit_part};
 use super::super::table::or_dash;
 use super::{InspectArgs, members_json, members_text};
 use crate::base::{Command, CommandKind, EntryId, EntryKind, LogIndex, Members, Operation, decode_level};
 use crate::disk::{InspectedEntry, Inspection, OpenError, StoppedDir};
+use crate::json::bytes_json;
 use crate::wire;
 
 /// Entries are printed in pieces of this size.

@@ -1,6 +1,10 @@
 //! The budgets that all connections share: requests in progress, and memory for buffers. Pure; the net thread uses it.
 
+use crate::api::Request;
 use crate::net::limits::Memory;
+
+/// Further places, so that an overloaded node still reports its state.
+const MONITORING_RESERVE: usize = 1024;
 
 /// A request counts from its decoding until its answer comes from consensus, even if its connection closes before.
 /// Otherwise a client could start any number of requests by connecting again and again.
@@ -37,8 +41,9 @@ impl Admission {
 
     /// Counts one more request. Returns false if the limit is reached.
     #[must_use]
-    pub fn try_take(&mut self) -> bool {
-        let free = self.requests < self.requests_max.saturating_add(self.waiting_polls);
+    pub fn try_take(&mut self, request: &Request) -> bool {
+        let reserve = if matches!(request, Request::Status | Request::Storage) { MONITORING_RESERVE } else { 0 };
+        let free = self.requests < self.requests_max.saturating_add(self.waiting_polls + reserve);
         self.requests += usize::from(free);
         free
     }

@@ -14,7 +14,9 @@ use std::sync::atomic::Ordering;
 use bytes::BytesMut;
 
 use crate::api::{ErrorCode, Reply, Request};
-use crate::base::limits::{COUNTED_AT_ONCE_BYTES, TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX};
+use crate::base::limits::{
+    COUNTED_AT_ONCE_BYTES, TURN_CLIENT_BYTES_MAX, TURN_HANDSHAKES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX,
+};
 use crate::base::{CloseReason, Moment, Step};
 use crate::guard::{Guard, holds};
 use crate::net::clients::request_queue::Asked;
@@ -24,7 +26,7 @@ use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
 use crate::net::event_loop::listener::Accepted;
 use crate::net::event_loop::transport::Transport;
 use crate::net::event_loop::{Net, token_of};
-use crate::net::{ConnectionId, FromNet, Origin};
+use crate::net::{ConnectionId, FromNet, Origin, Socket};
 
 impl Net {
     // ---- accepting -----------------------------------------------------------------------------------------
@@ -45,7 +47,9 @@ impl Net {
             }
             match self.listener.accept(self.now, self.limits.accept_retry) {
                 Accepted::Connection(stream, remote) => {
-                    if let Err(error) = self.on_accepted(stream, remote) {
+                    if let Err(error) =
+                        self.gate.admit(stream, remote).and_then(|transport| self.on_accepted(transport, remote))
+                    {
                         log::debug!("net: {remote} was accepted and lost: {error}");
                     }
                 }
@@ -58,17 +62,22 @@ impl Net {
         }
     }
 
-    fn on_accepted(&mut self, stream: mio::net::TcpStream, remote: std::net::SocketAddr) -> std::io::Result<()> {
-        let mut transport = Transport::accepted(stream)?;
-        transport.register(self.poll.registry(), token_of(self.connections.next_id()))?;
+    pub(in crate::net) fn on_local(&mut self, stream: mio::net::UnixStream) {
+        if let Err(error) = self.on_accepted(Transport::plain(Socket::Local(stream)), ([127, 0, 0, 1], 0).into()) {
+            log::debug!("net: a client in this process was lost: {error}");
+        }
+    }
+
+    fn on_accepted(&mut self, transport: Transport, remote: std::net::SocketAddr) -> std::io::Result<()> {
+        transport.socket.register(self.poll.registry(), token_of(self.connections.next_id()))?;
         let session = Box::new(Session::new(self.me.id, Arc::clone(&self.limits)));
         let mut connection = OpenConnection::new(transport, remote, ConnectionRole::Client(session));
-        if self.clients_open >= self.limits.connections_max {
+        self.clients_open += usize::from(connection.counts_as_client());
+        if connection.counts_as_client() && self.clients_open > self.limits.connections_max {
             connection.must_be_peer_by = Some(self.now + self.limits.reserve_hello_deadline);
             self.report_full();
         }
         let id = self.connections.insert(connection);
-        self.clients_open += 1;
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
         self.counters.open.fetch_add(1, Ordering::Relaxed);
         if !self.may_take_another() {
@@ -101,9 +110,16 @@ impl Net {
             if self.memory.must_client_wait(id, connection, &self.limits) {
                 return;
             }
+            if connection.transport.is_handshaking() {
+                self.spent_bytes += self.limits.turn_client_bytes_max / TURN_HANDSHAKES_MAX;
+            }
             match connection.read(&mut self.chunk) {
                 Ok(None) => return,
                 Ok(Some(length)) => self.on_input(id, length),
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                    self.gate.report(connection.remote, &error);
+                    return self.close(id, CloseReason::Unauthenticated);
+                }
                 Err(error) => {
                     log::debug!("net: {} can't be read: {error}", connection.remote);
                     return self.close(id, CloseReason::Broken);
@@ -141,9 +157,17 @@ impl Net {
         let before = session.requests().output().len();
         let turn = session.advance(&mut self.admission, &mut self.asked);
         self.spent_bytes += session.requests().output().len().saturating_sub(before);
+        if connection.transport.is_stranger() && (session.is_client() || !self.asked.is_empty()) {
+            let message = "this node requires TLS; name the folder of your own certificate with --certs DIR";
+            self.refuse(id, ErrorCode::TlsRequired, message, CloseReason::Unauthenticated);
+            return false;
+        }
         if connection.must_be_peer_by.is_some() && session.is_client() {
             if self.clients_open > self.limits.connections_max {
-                self.refuse(id);
+                let connections = self.limits.connections_max;
+                let message =
+                    format!("all {connections} connections for clients are taken; try again later, or elsewhere");
+                self.refuse(id, ErrorCode::Busy, &message, CloseReason::TooManyConnections);
                 return false;
             }
             connection.must_be_peer_by = None;
@@ -166,6 +190,7 @@ impl Net {
         let (mut answered, mut may_answer) = (false, true);
         self.stopwatch.begin_connection();
         for Asked { sequence, request, if_not_leading, at_once } in self.asked.drain(..) {
+            self.counters.count_request(&request);
             if let Request::Latency = request {
                 // Latencies are no part of the state. This thread answers even if consensus hangs.
                 let reply = self.stopwatch.answer(self.me.id);
@@ -179,6 +204,7 @@ impl Net {
             if may_answer && let Some(value) = self.served.look_up(&request) {
                 let now = if !holds(Guard::ClockAfterRequest) { self.clock_at_turn } else { (self.clock)() };
                 if let Some(reply) = self.served.confirm(value, now) {
+                    self.counters.count_reply(&reply);
                     self.admission.give_back(1);
                     self.spent_bytes += match request {
                         _ if request.scans() => TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX,
@@ -229,19 +255,21 @@ impl Net {
         }
     }
 
-    /// Refuses a client for which no connection is left. Consensus has none of its requests.
-    fn refuse(&mut self, id: ConnectionId) {
+    /// Refuses a client, and ends its connection. Consensus has none of its requests.
+    fn refuse(&mut self, id: ConnectionId, code: ErrorCode, message: &str, reason: CloseReason) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let ConnectionRole::Client(session) = &mut connection.role else { return };
         self.admission.give_back(self.asked.len() + session.undispatched());
         self.asked.clear();
-        let output = session.refuse();
-        self.linger(id, output, CloseReason::TooManyConnections);
+        let output = session.refuse(code, message);
+        self.linger(id, output, reason);
     }
 
     // ---- answering -----------------------------------------------------------------------------------------
 
-    pub(in crate::net) fn on_reply(&mut self, origin: Origin, reply: Reply, ready: Moment) {
+    pub(in crate::net) fn on_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
+        self.add_certificate_facts(&mut reply);
+        self.counters.count_reply(&reply);
         // Consensus has finished the request, even if the connection is closed.
         self.admission.give_back(1);
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };

@@ -165,7 +165,7 @@ impl RequestQueue {
         length: Length,
         admission: &mut Admission,
     ) {
-        if admission.try_take() {
+        if admission.try_take(&request) {
             Step::Decoded.pass(format_args!("{} bytes", request_cost_bytes(&request)));
             self.held_bytes += request_cost_bytes(&request);
             return self.push(RequestState::Waiting { request, if_not_leading }, length);

@@ -149,11 +149,9 @@ impl Session {
         self.requests.undispatched()
     }
 
-    /// The answer to a client for which no connection is left. Consensus must have none of its requests.
-    pub fn refuse(&mut self) -> BytesMut {
-        let connections = self.limits.connections_max;
-        let message = format!("all {connections} connections for clients are taken; try again later, or elsewhere");
-        let refusal = Reply::refused(ErrorCode::Busy, message, None);
+    /// The answer to a client that the node does not serve. Consensus must have none of its requests.
+    pub fn refuse(&mut self, code: ErrorCode, message: &str) -> BytesMut {
+        let refusal = Reply::refused(code, message, None);
         match self.protocol.refuse(&refusal) {
             Some(answer) => answer,
             None => self.requests.refuse_all(&refusal, &mut *self.protocol),

@@ -10,10 +10,10 @@ use bytes::{Buf, BytesMut};
 use crate::base::{CloseReason, ClusterId, NodeId, Step};
 use crate::guard::{Guard, holds};
 use crate::metrics::Unwritten;
-use crate::net::NetLimits;
 use crate::net::clients::session::Session;
 use crate::net::event_loop::transport::Transport;
 use crate::net::peers::rivals::ProcessIdentity;
+use crate::net::{NetLimits, Socket};
 
 #[derive(Debug)]
 pub struct OpenConnection {
@@ -109,9 +109,11 @@ impl OpenConnection {
         }
     }
 
-    /// Whether the connection counts towards the limit on client connections.
+    /// Whether the connection counts towards the limit on client connections. The HTTP port has its own limit, so monitoring
+    /// works while clients take all slots.
     pub fn counts_as_client(&self) -> bool {
         matches!(self.role, ConnectionRole::Client(_) | ConnectionRole::Lingering { .. })
+            && matches!(self.transport.socket, Socket::Tcp(_))
     }
 
     /// Whether the connection belongs to the peers' lane.
@@ -125,12 +127,13 @@ impl OpenConnection {
     }
 
     pub fn buffered_bytes(&self) -> usize {
-        match &self.role {
-            ConnectionRole::Client(session) => session.buffered_bytes(),
-            ConnectionRole::Peer(peer) => peer.input.capacity() + peer.output.capacity(),
-            ConnectionRole::Dialed { input, .. } => input.capacity(),
-            ConnectionRole::Lingering { output, .. } => output.capacity(),
-        }
+        self.transport.held_bytes()
+            + match &self.role {
+                ConnectionRole::Client(session) => session.buffered_bytes(),
+                ConnectionRole::Peer(peer) => peer.input.capacity() + peer.output.capacity(),
+                ConnectionRole::Dialed { input, .. } => input.capacity(),
+                ConnectionRole::Lingering { output, .. } => output.capacity(),
+            }
     }
 
     pub fn has_output(&self) -> bool {
@@ -142,21 +145,25 @@ impl OpenConnection {
         }
     }
 
-    /// Reads once into `chunk`. Returns `None` if the socket has no data; an event will report new data.
+    /// Reads once into `chunk`. Returns `None` if it has no data. With TLS, the connection may stay readable even then.
     ///
     /// A read that does not fill the chunk has emptied the socket (epoll(7), on edge-triggered streams). So most
     /// requests cost one system call here, not two. This and fewer wakes of consensus cut the leader's processor time
     /// per read to 0.77 times with 64 clients.
     pub fn read(&mut self, chunk: &mut [u8]) -> io::Result<Option<usize>> {
         loop {
+            // A write may have waited for the handshake.
+            self.writable |= self.transport.is_handshaking();
             match self.transport.read(chunk) {
                 Ok(length) => {
-                    self.readable = length == chunk.len() || length == 0 || self.input_ended;
+                    self.readable =
+                        length == chunk.len() || length == 0 || self.input_ended || self.transport.may_have_input();
                     return Ok(Some(length));
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.readable = false;
+                    self.readable =
+                        self.transport.may_have_input() || (self.input_ended && self.transport.is_encrypted());
                     return Ok(None);
                 }
                 Err(error) => return Err(error),
@@ -175,7 +182,7 @@ impl OpenConnection {
         };
         let mut total = 0;
         while self.writable && !output.is_empty() && total < bytes_max {
-            match self.transport.write(&output[..output.len().min(bytes_max - total)]) {
+            match self.transport.write(&[io::IoSlice::new(&output[..output.len().min(bytes_max - total)])]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     Step::BytesOut.pass(format_args!("{written} bytes to {}", self.remote));
@@ -233,6 +240,7 @@ impl OpenConnection {
                 .map(|(_, since)| due(since, unit_time, CloseReason::TooSlow)),
             self.backlog.due.map(|(_, by)| (by, CloseReason::Unread)),
             self.must_be_peer_by.map(|by| (by, CloseReason::TooManyConnections)),
+            self.transport.deadline().map(|by| (by, CloseReason::Unauthenticated)),
             lingering,
         ]
         .into_iter()

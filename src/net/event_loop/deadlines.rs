@@ -16,8 +16,15 @@ impl Net {
         let connections = self.deadlines.peek().map(|Reverse((by, _))| *by);
         let links = self.links.values().filter_map(|link| link.deadline(&self.limits)).min();
         let memory = self.memory.deadline(self.now, &self.limits);
-        let deadlines =
-            [connections, links, memory, self.postponed.deadline(self.now), self.listener.retry_at(), self.stopping];
+        let deadlines = [
+            connections,
+            links,
+            memory,
+            self.postponed.deadline(self.now),
+            self.listener.retry_at(),
+            self.gate.deadline(self.now),
+            self.stopping,
+        ];
         let next = deadlines.into_iter().flatten().min()?;
         Some(next.saturating_duration_since(Instant::now()))
     }

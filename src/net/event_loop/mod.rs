@@ -6,6 +6,7 @@
 //!            note which sockets became readable or writable
 //!            take events from the inbox (answers, messages for peers)      bounded
 //!            peers: read and deliver; connect, check deadlines; write        bounded for each peer
+//!            check open connections against reloaded certificates            bounded
 //!            accept connections                                              bounded
 //!            clients: read and deliver                                       bounded for all clients together
 //!            wake consensus, if anything was delivered
@@ -21,7 +22,8 @@
 //! | `lanes` | the lists of connections with work to do, peers first |
 //! | `memory_budget` | the memory that connections share, and the steps when it runs short |
 //! | `deadlines` | the deadlines of connections |
-//! | `connection`, `slots`, `transport` | one connection, the table of all, and the socket |
+//! | `connection`, `slots` | one connection, and the table of all |
+//! | `socket`, `transport`, `gate` | the socket; TLS on it; the limits before a certificate, and later checks |
 //! | `listener` | accepting connections |
 //! | `warning_limit` | a limit on repeated warnings |
 //!
@@ -30,10 +32,12 @@
 
 pub(in crate::net) mod connection;
 mod deadlines;
+pub(in crate::net) mod gate;
 mod lanes;
 pub(in crate::net) mod listener;
 mod memory_budget;
 pub(in crate::net) mod slots;
+pub(in crate::net) mod socket;
 pub(in crate::net) mod transport;
 pub(in crate::net) mod warning_limit;
 
@@ -64,9 +68,10 @@ use crate::net::event_loop::warning_limit::WarningLimit;
 use crate::net::peers::handshake::Me;
 use crate::net::peers::links::Link;
 use crate::net::peers::rivals::Rivalry;
-use crate::net::{ConnectionId, Deliver, FromNet, NetConfig, NetLimits, PeerCredit, ToNet};
+use crate::net::{ConnectionId, Deliver, FromNet, Gate, NetConfig, NetLimits, PeerCredit, ToNet};
 use crate::reads::Served;
 use crate::threads::{Inbox, Spin, inbox_with};
+use crate::tls::Anonymous;
 
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
@@ -74,11 +79,11 @@ const EVENTS_AT_ONCE: usize = 1024;
 
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
-pub(in crate::net) fn token_of(id: ConnectionId) -> Token {
+pub fn token_of(id: ConnectionId) -> Token {
     Token((id.generation as usize) << 32 | id.slot as usize)
 }
 
-fn id_of(token: Token) -> ConnectionId {
+pub fn id_of(token: Token) -> ConnectionId {
     ConnectionId { slot: token.0 as u32, generation: (token.0 >> 32) as u32 }
 }
 
@@ -97,6 +102,7 @@ pub struct Net {
     /// The threads that look up names send their answers here.
     pub(in crate::net) to_self: Mailbox,
     pub(in crate::net) listener: Listener,
+    pub(in crate::net) gate: Gate,
     pub(in crate::net) connections: Slots<OpenConnection>,
     lanes: Lanes,
     /// The part of [`NetLimits::turn_client_bytes_max`] that clients have used. Reading and writing each have the whole
@@ -164,6 +170,7 @@ impl Net {
             spin: config.spin,
             to_self: mailbox.clone(),
             listener,
+            gate: Gate::new(config.tls, Anonymous::Refused, limits.connections_max),
             connections: Slots::with_capacity(limits.connections_max),
             lanes: Lanes::default(),
             spent_bytes: 0,
@@ -224,6 +231,7 @@ impl Net {
         self.serve_peers();
         self.tend_links();
         self.finish_peers();
+        self.recheck_certificates();
         self.maybe_accept();
         self.serve_clients();
         self.to_consensus.turn_ends();
@@ -237,6 +245,7 @@ impl Net {
         // although these connections have work.
         self.resume_waiting();
         self.resume_pages();
+        self.counters.watchers.store(self.admission.waiting_polls, Ordering::Relaxed);
         self.counters.set_buffered(self.memory.buffered_bytes());
         Ok(())
     }
@@ -315,6 +324,7 @@ impl Net {
             let Some(letter) = self.inbox.drain().next() else { return };
             self.letters_taken += 1;
             match letter {
+                Letter::Local(stream) => self.on_local(stream),
                 Letter::Resolved(resolved) => self.on_resolved(resolved),
                 Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
                 Letter::Event(ToNet::Send { message }) => self.on_send(message),

@@ -1,161 +1,213 @@
-//! The socket of a connection, and its options. So far there is only plain TCP.
+//! A socket with or without TLS. The protocols above it see no difference. The net thread and the HTTP thread use it.
 //!
-//! TLS would need a second variant of [`Transport`], and changes in the code that uses it. That code relies on these
-//! properties of TCP:
-//!
-//! - A read that does not fill the buffer has emptied the socket (`OpenConnection::read`). A TLS library may hold more
-//!   decrypted bytes, and no event would report them.
-//! - A read waits only for input, and a write waits only for room in the socket. In TLS, each may have to wait for the
-//!   other.
-//! - A connection can carry data as soon as it is connected (`Net::maybe_greet`). TLS begins with a handshake of its
-//!   own.
-//! - Each side can end its output alone. A client that has ended its output still gets its answers, and a connection
-//!   that lingers ends its output first ([`Transport::end_output`]). In TLS, `close_notify` must come before the end of
-//!   the TCP stream.
-//! - The first byte of a connection shows its protocol. `Session` closes connections that begin with TLS.
-//!
-//! A write to a closed socket returns an error and causes no signal: Rust's runtime ignores SIGPIPE, and raftkv does
-//! not change that.
+//! | accepted connection | event | next state |
+//! |---|---|---|
+//! | undecided | the first byte is `16` | handshake |
+//! | undecided | another first byte | plain; with TLS required, it stays a stranger, and gets only a refusal |
+//! | handshake | a valid certificate | authenticated |
+//! | authenticated | [`Transport::recheck`] fails | the caller closes it |
 
-use std::io::{self, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr};
-use std::time::Duration;
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::sync::Arc;
+use std::time::Instant;
 
-use mio::net::TcpStream;
-use mio::{Interest, Registry, Token};
-use socket2::{SockRef, TcpKeepalive};
+use super::gate::{NodeTls, Stranger};
+use super::socket::Socket;
+use crate::base::NodeId;
+use crate::base::limits::{STRANGER_BYTES_MAX, STRANGER_DEADLINE};
+use crate::guard::{Guard, holds};
+use crate::tls::{Anonymous, TlsSession, Trust, node_name};
 
-/// If the other side vanishes without closing the connection, the kernel ends the connection after two minutes. After
-/// one minute of silence, it sends a probe every 15 seconds. It gives up after four probes without an answer. With the
-/// system's default times, a vanished client would keep its connection for more than two hours.
-const KEEPALIVE: TcpKeepalive =
-    TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
-/// The kernel sends no probes while sent data is not acknowledged. It repeats the data instead, by default for a
-/// quarter of an hour. With this option, it ends the connection after this time without an acknowledgement. Only Linux
-/// has the option.
-#[cfg(target_os = "linux")]
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
-/// Most unsent bytes in the kernel's buffer for one peer. A heartbeat can't overtake data in that buffer.
-const PEER_UNSENT_BYTES: u32 = 128 * 1024;
+const HANDSHAKE_RECORD: u8 = 0x16;
 
 #[derive(Debug)]
-pub enum Transport {
-    Plain(TcpStream),
+pub struct Transport {
+    pub socket: Socket,
+    /// `None`: the connection is plain, and may be.
+    security: Option<Box<Security>>,
+}
+
+#[derive(Debug)]
+struct Security {
+    tls: NodeTls,
+    stage: TlsStage,
+    /// Holds a place in the share of the remote address, until the other side has shown a certificate.
+    stranger: Option<Stranger>,
+    until: Option<Instant>,
+    /// The node that the other side must be. `None`: a client.
+    node: Option<NodeId>,
+}
+
+#[derive(Debug)]
+enum TlsStage {
+    Undecided(Anonymous),
+    Plain {
+        received_bytes: usize,
+    },
+    /// `begun_with` stays until the end of the handshake.
+    Encrypted {
+        session: Box<TlsSession>,
+        begun_with: Option<Arc<Trust>>,
+    },
 }
 
 impl Transport {
-    /// Sets the options of an accepted connection.
-    pub fn accepted(stream: TcpStream) -> io::Result<Transport> {
-        stream.set_nodelay(true)?;
-        let socket = SockRef::from(&stream);
-        socket.set_tcp_keepalive(&KEEPALIVE)?;
-        #[cfg(target_os = "linux")]
-        socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
-        Ok(Transport::Plain(stream))
+    pub fn plain(socket: Socket) -> Transport {
+        Transport { socket, security: None }
     }
 
-    /// Begins to connect to a peer. The socket becomes writable when the attempt has ended. [`Transport::connected`]
-    /// then returns the result.
-    pub fn connect(address: SocketAddr) -> io::Result<Transport> {
-        Ok(Transport::Plain(TcpStream::connect(address)?))
+    /// Without a `stranger`, the other side may do without TLS.
+    pub(super) fn undecided(
+        socket: Socket,
+        tls: NodeTls,
+        anonymous: Anonymous,
+        stranger: Option<Stranger>,
+    ) -> Transport {
+        let until = stranger.is_some().then(|| Instant::now() + STRANGER_DEADLINE);
+        let security = Security { tls, stage: TlsStage::Undecided(anonymous), stranger, until, node: None };
+        Transport { socket, security: Some(Box::new(security)) }
     }
 
-    /// Whether the attempt to connect has succeeded. Returns `Ok(false)` while it continues.
-    ///
-    /// The connection breaks when the peer does not acknowledge data within `silence`. Without that limit, TCP could
-    /// wait a minute before it repeats data after a partition, although a new connection would work at once.
-    pub fn connected(&self, silence: Duration) -> io::Result<bool> {
-        let Transport::Plain(stream) = self;
-        if let Some(error) = stream.take_error()? {
-            return Err(error);
+    /// Begins TLS on a new connection to `peer`.
+    pub fn encrypt(&mut self, tls: &NodeTls, peer: NodeId) -> io::Result<()> {
+        let trust = tls.certificates.trust();
+        let stage = TlsStage::Encrypted { session: Box::new(trust.dial(&node_name(peer))?), begun_with: Some(trust) };
+        self.security =
+            Some(Box::new(Security { tls: tls.clone(), stage, stranger: None, until: None, node: Some(peer) }));
+        Ok(())
+    }
+
+    fn session(&self) -> Option<&TlsSession> {
+        self.security.as_ref()?.session()
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.session().is_some()
+    }
+
+    /// Whether the next read may compute signatures.
+    pub fn is_handshaking(&self) -> bool {
+        let stage = self.security.as_ref().map(|security| &security.stage);
+        matches!(stage, Some(TlsStage::Undecided(_) | TlsStage::Encrypted { begun_with: Some(_), .. }))
+    }
+
+    /// Whether the other side owes a certificate. Its requests must not run.
+    pub fn is_stranger(&self) -> bool {
+        self.security.as_ref().is_some_and(|security| security.stranger.is_some()) && holds(Guard::PlainRefused)
+    }
+
+    /// The caller closes the connection at this time.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.security.as_ref()?.until.filter(|_| holds(Guard::StrangerDeadline))
+    }
+
+    /// See [`TlsSession::may_have_input`].
+    pub fn may_have_input(&self) -> bool {
+        self.session().is_some_and(TlsSession::may_have_input) && holds(Guard::HeldInputRemembered)
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.session().map_or(0, TlsSession::held_bytes)
+    }
+
+    /// Checks that the other side may speak as `peer`.
+    pub fn certify(&mut self, peer: NodeId) -> Result<(), String> {
+        if self.is_stranger() {
+            return Err(format!(
+                "node {peer} has connected without TLS, which this node requires; start it with --certs"
+            ));
         }
-        match stream.peer_addr() {
-            Ok(peer) if stream.local_addr()? == peer => {
-                // If no process listens on a loopback port, TCP can connect a socket to itself. That connection would
-                // occupy the port, and the node that belongs there could not start.
-                let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
-                Err(io::Error::new(io::ErrorKind::ConnectionRefused, "no process listens there"))
-            }
-            Ok(_) => {
-                stream.set_nodelay(true)?;
-                let socket = SockRef::from(stream);
-                socket.set_tcp_keepalive(&KEEPALIVE)?;
-                #[cfg(target_os = "linux")]
-                {
-                    socket.set_tcp_user_timeout(Some(silence))?;
-                    socket.set_tcp_notsent_lowat(PEER_UNSENT_BYTES)?;
-                }
-                Ok(true)
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
-            Err(error) => Err(error),
+        if let Some(security) = self.security.as_mut().filter(|_| holds(Guard::PeerCertified)) {
+            security.node = Some(peer);
         }
+        self.recheck().map_err(|error| format!("a process says that it is node {peer}; {error}"))
     }
 
-    pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
-        let Transport::Plain(stream) = self;
-        registry.register(stream, token, Interest::READABLE | Interest::WRITABLE)
+    /// Checks the other side's certificate against the current files and the current date.
+    pub fn recheck(&self) -> io::Result<()> {
+        self.security.as_deref().map_or(Ok(()), Security::check)
     }
 
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let Transport::Plain(stream) = self;
-        stream.read(into)
+        let Some(security) = &mut self.security else { return self.socket.read(into) };
+        let read = security.read(&mut self.socket, into);
+        self.security
+            .take_if(|security| matches!(security.stage, TlsStage::Plain { .. }) && security.stranger.is_none());
+        read
     }
 
-    pub fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Transport::Plain(stream) = self;
-        stream.write(bytes)
-    }
-
-    pub fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        let Transport::Plain(stream) = self;
-        stream.write_vectored(slices)
+    pub fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self.security.as_mut().map(|security| &mut security.stage) {
+            Some(TlsStage::Encrypted { session, .. }) => session.write(&mut self.socket, slices),
+            _ => self.socket.write_vectored(slices),
+        }
     }
 
     /// Ends the output. The other side sees the end after it has read everything.
     pub fn end_output(&mut self) -> io::Result<()> {
-        let Transport::Plain(stream) = self;
-        stream.shutdown(Shutdown::Write)
+        self.end_tls();
+        self.socket.end_output()
+    }
+
+    fn end_tls(&mut self) {
+        if let Some(TlsStage::Encrypted { session, .. }) = self.security.as_mut().map(|security| &mut security.stage) {
+            session.end_output(&mut self.socket);
+        }
     }
 }
 
-#[cfg(all(test, any(target_os = "linux", target_os = "macos")))]
-mod tests {
-    use std::net::TcpListener;
+/// OpenSSL reports an error for a connection that ends without notice.
+impl Drop for Transport {
+    fn drop(&mut self) {
+        self.end_tls();
+    }
+}
 
-    use mio::{Events, Poll};
-
-    use super::*;
-
-    /// How long the kernel waits for a silent side, according to the options of the socket.
-    fn patience(transport: &Transport) -> Duration {
-        let Transport::Plain(stream) = transport;
-        let socket = SockRef::from(stream);
-        assert!(socket.keepalive().unwrap(), "no probes are sent");
-        let probes = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
-        socket.tcp_keepalive_time().unwrap() + probes
+impl Security {
+    fn session(&self) -> Option<&TlsSession> {
+        if let TlsStage::Encrypted { session, .. } = &self.stage { Some(session) } else { None }
     }
 
-    #[test]
-    fn a_side_that_vanished_is_noticed_within_two_minutes_by_both_kinds_of_connections() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut dialed = Transport::connect(listener.local_addr().unwrap()).unwrap();
-        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(8));
-        dialed.register(poll.registry(), Token(0)).unwrap();
-        let silence = Duration::from_secs(3);
-        while !dialed.connected(silence).unwrap() {
-            poll.poll(&mut events, None).unwrap();
+    fn check(&self) -> io::Result<()> {
+        let session = self.session().filter(|session| session.is_authenticated());
+        session.map_or(Ok(()), |session| self.tls.certificates.trust().check(session, self.node))
+    }
+
+    fn read(&mut self, socket: &mut Socket, into: &mut [u8]) -> io::Result<usize> {
+        let (read, received_bytes) = match &mut self.stage {
+            &mut TlsStage::Undecided(anonymous) => {
+                return self.decide(socket.peek()?, anonymous).and_then(|()| self.read(socket, into));
+            }
+            TlsStage::Plain { received_bytes } => {
+                (socket.read(into).inspect(|length| *received_bytes += length), *received_bytes)
+            }
+            TlsStage::Encrypted { session, .. } => (session.read(socket, into), session.received_bytes()),
+        };
+        self.maybe_end_handshake()?;
+        if self.until.is_some() && received_bytes > STRANGER_BYTES_MAX {
+            return Err(io::Error::new(ErrorKind::PermissionDenied, "it has sent too much without a certificate"));
         }
-        let (stream, _) = listener.accept().unwrap();
-        stream.set_nonblocking(true).unwrap();
-        let accepted = Transport::accepted(TcpStream::from_std(stream)).unwrap();
-        let two_minutes = Duration::from_secs(120);
-        assert!(patience(&accepted) <= two_minutes && patience(&dialed) <= two_minutes);
-        #[cfg(target_os = "linux")]
-        for (transport, longest) in [(&accepted, two_minutes), (&dialed, silence)] {
-            let Transport::Plain(stream) = transport;
-            let unacknowledged = SockRef::from(stream).tcp_user_timeout().unwrap();
-            assert!(unacknowledged.is_some_and(|time| time <= longest), "{unacknowledged:?}");
+        read
+    }
+
+    fn decide(&mut self, first_byte: u8, anonymous: Anonymous) -> io::Result<()> {
+        self.stage = if first_byte == HANDSHAKE_RECORD {
+            let trust = self.tls.certificates.trust();
+            self.until.get_or_insert_with(|| Instant::now() + STRANGER_DEADLINE);
+            TlsStage::Encrypted { session: Box::new(trust.accept(anonymous)?), begun_with: Some(trust) }
+        } else {
+            TlsStage::Plain { received_bytes: 0 }
+        };
+        Ok(())
+    }
+
+    fn maybe_end_handshake(&mut self) -> io::Result<()> {
+        let TlsStage::Encrypted { session, begun_with } = &mut self.stage else { return Ok(()) };
+        let Some(begun_with) = begun_with.take_if(|_| !session.is_handshaking()) else { return Ok(()) };
+        if session.is_authenticated() || self.stranger.is_none() {
+            (self.stranger, self.until) = (None, None);
         }
+        // A revocation during the handshake found no certificate to check.
+        if Arc::ptr_eq(&begun_with, &self.tls.certificates.trust()) { Ok(()) } else { self.check() }
     }
 }

@@ -52,6 +52,22 @@ impl Me {
         HelloReply { from: self.identity(), refusal: Some(why), removed_at: LogIndex::ZERO }
     }
 
+    /// A process without the right certificate learns nothing about the cluster.
+    pub fn refusal_of_stranger(&self, why: String) -> HelloReply {
+        let (cluster_name, address, founders, members_index) = Default::default();
+        let from = Identity {
+            cluster: None,
+            instance: InstanceId(0),
+            cluster_name,
+            address,
+            founders,
+            members_index,
+            data_bytes_max: 0,
+            ..self.identity()
+        };
+        HelloReply { from, ..self.refusal(why) }
+    }
+
     /// Refuses `hello`, and tells a node that was removed since when.
     pub fn refusal_of(&self, hello: &Hello, why: String) -> HelloReply {
         HelloReply { removed_at: self.removed_at(&hello.from).unwrap_or_default(), ..self.refusal(why) }

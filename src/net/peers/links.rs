@@ -49,6 +49,8 @@ pub struct Link {
     stalled_since: Option<Instant>,
     /// How often in a row the link has ended soon after it came up.
     flaps: u32,
+    /// The last connection began with TLS, and the link did not come up. With TLS optional, the next one is plain.
+    has_tried_tls: bool,
 }
 
 enum LinkState {
@@ -76,6 +78,10 @@ impl Up {
 }
 
 impl Link {
+    pub fn up_connection(&self) -> Option<ConnectionId> {
+        self.up().map(|up| up.connection)
+    }
+
     pub fn new(peer: Member, limits: &NetLimits, now: Instant) -> Link {
         Link {
             addresses: PeerAddresses::new(peer.address.clone()),
@@ -87,6 +93,7 @@ impl Link {
             dial: 0,
             stalled_since: None,
             flaps: 0,
+            has_tried_tls: false,
         }
     }
 
@@ -117,7 +124,7 @@ impl Link {
     }
 
     fn on_up(&mut self, up: Up) {
-        self.state = LinkState::Up(up);
+        (self.state, self.has_tried_tls) = (LinkState::Up(up), false);
         if self.flaps < LINK_FLAPS_MAX {
             self.backoff.reset();
         }

@@ -32,7 +32,12 @@ impl Net {
     /// Handles the hello of a process that claims to be a peer.
     pub(in crate::net) fn on_hello(&mut self, id: ConnectionId, hello: &Hello) {
         let peers: Vec<NodeId> = self.links.keys().copied().collect();
-        let Some(remote) = self.connections.get(id).map(|connection| connection.remote) else { return };
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let (remote, certified) = (connection.remote, connection.transport.certify(hello.from.id));
+        if let Err(why) = certified {
+            self.gate.report(remote, &std::io::Error::other(why.clone()));
+            return self.refuse_hello(id, &self.me.refusal_of_stranger(why));
+        }
         if let Err(why) = self.me.check_hello(hello, &peers) {
             if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.clone()) {
                 log::warn!("net: a peer's handshake from {remote} is refused: {why}");

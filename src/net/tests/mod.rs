@@ -128,6 +128,7 @@ fn known(peers: Vec<Member>) -> KnownMembers {
 
 fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: NetLimits) -> NetConfig {
     NetConfig {
+        tls: None,
         me: Me {
             id: node_id(id),
             instance: InstanceId(u128::from(id)),

@@ -46,6 +46,9 @@ fn complete_frame(buffer: &[u8], bytes_max: usize) -> Result<Option<usize>, BadF
         return Err(BadFrame::new("a frame announces 0 bytes; a frame has at least one"));
     }
     if announced > bytes_max && holds(Guard::FrameLengthChecked) {
+        if header == b"HTTP" {
+            return Err(BadFrame::new("this is an HTTP port; name the address of --listen"));
+        }
         let why = format!("a frame announces {announced} bytes, the limit is {bytes_max}; ask for less at once");
         return Err(BadFrame(why));
     }

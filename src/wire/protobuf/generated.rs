@@ -749,6 +749,8 @@ pub struct Storage {
     pub data_bytes: u64,
     #[prost(uint64, tag = "7")]
     pub data_bytes_max: u64,
+    #[prost(uint64, optional, tag = "8")]
+    pub certificate_expires_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredSnapshot {

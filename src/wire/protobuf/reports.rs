@@ -166,7 +166,16 @@ fn stage_from_proto(number: i32) -> Option<Stage> {
 }
 
 pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
-    let StoredData { snapshot, backup, log_bytes, disk_free, disk_total, data_bytes, data_bytes_max } = *storage;
+    let StoredData {
+        snapshot,
+        backup,
+        log_bytes,
+        disk_free,
+        disk_total,
+        data_bytes,
+        data_bytes_max,
+        certificate_expires_ms,
+    } = *storage;
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
         index: index.0,
         revision: revision.0,
@@ -179,11 +188,29 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         revision: revision.0,
         ended_ms,
     });
-    proto::Storage { snapshot, backup, log_bytes, disk_free, disk_total, data_bytes, data_bytes_max }
+    proto::Storage {
+        snapshot,
+        backup,
+        log_bytes,
+        disk_free,
+        disk_total,
+        data_bytes,
+        data_bytes_max,
+        certificate_expires_ms,
+    }
 }
 
 pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
-    let proto::Storage { snapshot, backup, log_bytes, disk_free, disk_total, data_bytes, data_bytes_max } = *said;
+    let proto::Storage {
+        snapshot,
+        backup,
+        log_bytes,
+        disk_free,
+        disk_total,
+        data_bytes,
+        data_bytes_max,
+        certificate_expires_ms,
+    } = *said;
     let snapshot = snapshot.map(|proto::StoredSnapshot { index, revision, keys, bytes, taken_ms }| StoredSnapshot {
         index: LogIndex(index),
         revision: Revision(revision),
@@ -196,7 +223,16 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         revision: Revision(revision),
         ended_ms,
     });
-    StoredData { snapshot, backup, log_bytes, disk_free, disk_total, data_bytes, data_bytes_max }
+    StoredData {
+        snapshot,
+        backup,
+        log_bytes,
+        disk_free,
+        disk_total,
+        data_bytes,
+        data_bytes_max,
+        certificate_expires_ms,
+    }
 }
 
 pub fn report_to_proto(report: &Report) -> proto::Report {

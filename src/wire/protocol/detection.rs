@@ -8,7 +8,7 @@
 //! | byte-order mark of UTF-8 | lines |
 //! | byte-order mark of UTF-16 or UTF-32 | none; the client gets the cause |
 //! | `*` | RESP, which is reserved; the client gets the cause |
-//! | `16` | TLS, which is reserved |
+//! | `16` | none; a node with certificates has taken TLS off before |
 //! | others | none |
 
 use bytes::{Bytes, BytesMut};

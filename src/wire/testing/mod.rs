@@ -230,6 +230,7 @@ fn storage(random: &mut Random) -> StoredData {
     (*snapshot, *backup) = (maybe(random, stored_snapshot), maybe(random, taken_backup));
     (*log_bytes, *data_bytes, *data_bytes_max) = (number(random), number(random), number(random));
     (*disk_free, *disk_total) = (maybe(random, number), maybe(random, number));
+    made.certificate_expires_ms = maybe(random, number);
     made
 }
 

@@ -11,6 +11,7 @@
 //! | `frames` | the size of the pieces in one byte, then the bytes of a connection |
 //! | `session` | a seed for the pieces and the order of answers in one byte, then the bytes of a connection |
 //! | `identity`, `suspect_mark` | one byte, odd if the target is to correct the checksum, then the file |
+//! | `http_request`, `http_transaction`, `config_file` | the bytes of a connection; a body; a file |
 //! | `term_slots` | flags, then both slots; see the function |
 //! | `image_chunk` | the kind of the chunk in one byte, then its payload |
 //! | `wal_damaged`, `wal_forged` | edits of a data directory; see `edits` |
@@ -26,6 +27,7 @@
 mod edits;
 mod lines;
 mod memory;
+mod operation;
 mod session;
 mod storage;
 mod wal;
@@ -34,6 +36,7 @@ mod wire;
 pub use edits::EDIT_BYTES;
 pub use lines::line;
 pub use memory::peak_bytes;
+pub use operation::{config_file, http_request, http_transaction};
 pub use session::session;
 pub use storage::{identity, image_chunk, suspect_mark, term_slots};
 pub use wal::{wal_damaged, wal_forged};

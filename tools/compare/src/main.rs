@@ -19,6 +19,7 @@ mod cost;
 mod grow;
 mod leader;
 mod machine;
+mod operation;
 mod plot;
 mod programs;
 mod soak;
@@ -72,6 +73,8 @@ enum Command {
     Leader(leader::Arguments),
     /// The delay from a write to its events, and the cost of idle watchers
     Watch(watch::Arguments),
+    /// The cost of TLS, of metrics and of open pages
+    Operation(operation::Arguments),
     /// Holds idle connections for `grow`
     #[command(hide = true)]
     Hold { address: std::net::SocketAddr, count: usize },
@@ -156,6 +159,7 @@ fn main() -> ExitCode {
         Some(Command::Soak(soak)) => soak::run(soak),
         Some(Command::Leader(leader)) => leader::run(leader),
         Some(Command::Watch(watch)) => watch::run(watch),
+        Some(Command::Operation(operation)) => operation::run(operation),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
     };
     match done {

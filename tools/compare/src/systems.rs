@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use limit::leftovers::Process;
 use raftkv::base::Stage;
 use raftkv::client::{Client, ClientSettings};
+use raftkv::tls::Certificates;
 
 use crate::machine;
 use crate::programs::Programs;
@@ -47,6 +48,8 @@ pub struct Running {
     pub system: System,
     /// Addresses for clients.
     pub addresses: Vec<String>,
+    /// For clients. `None`: no TLS.
+    pub certificates: Option<Certificates>,
     members: Vec<Member>,
 }
 
@@ -61,11 +64,11 @@ impl Running {
     pub fn start(system: System, programs: &Programs, directory: &Path) -> io::Result<Running> {
         let directory = directory.join(system.name().replace(' ', "-"));
         std::fs::create_dir_all(&directory)?;
-        let mut running = Running { system, addresses: Vec::new(), members: Vec::new() };
+        let mut running = Running { system, addresses: Vec::new(), members: Vec::new(), certificates: None };
         match system {
             System::Echo => running.start_echo(programs, &directory)?,
             System::Relay => running.start_relay(programs, &directory)?,
-            System::Raftkv => running.start_raftkv(programs, &directory, 3, &[])?,
+            System::Raftkv => running.start_raftkv(programs, &directory, &vec![Vec::new(); 3])?,
             System::Etcd => running.start_etcd(programs, &directory)?,
             System::Redis => running.start_redis(programs, &directory)?,
         }
@@ -75,9 +78,19 @@ impl Running {
     /// Starts a cluster of `nodes` raftkv nodes, each with the further `arguments`. Its data goes to `directory`
     /// itself.
     pub fn cluster(programs: &Programs, directory: &Path, nodes: usize, arguments: &[String]) -> io::Result<Running> {
+        Running::cluster_of(programs, directory, &vec![arguments.to_vec(); nodes], None)
+    }
+
+    /// Starts one node for each list of `arguments`.
+    pub fn cluster_of(
+        programs: &Programs,
+        directory: &Path,
+        arguments: &[Vec<String>],
+        certificates: Option<Certificates>,
+    ) -> io::Result<Running> {
         std::fs::create_dir_all(directory)?;
-        let mut running = Running { system: System::Raftkv, addresses: Vec::new(), members: Vec::new() };
-        running.start_raftkv(programs, directory, nodes, arguments)?;
+        let mut running = Running { system: System::Raftkv, addresses: Vec::new(), members: Vec::new(), certificates };
+        running.start_raftkv(programs, directory, arguments)?;
         Ok(running)
     }
 
@@ -86,6 +99,10 @@ impl Running {
         let process = Process::start(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))?;
         self.members.push(Member { process, command: Some(command) });
         Ok(())
+    }
+
+    pub fn client(&self) -> Client {
+        Client::with_tls(self.addresses.clone(), ClientSettings::default(), self.certificates.clone())
     }
 
     pub fn processes(&self) -> usize {
@@ -101,7 +118,7 @@ impl Running {
         match self.system {
             System::Relay => limit::children::syncs(&self.addresses[0]).ok(),
             System::Raftkv => {
-                let mut client = Client::new(self.addresses.clone(), ClientSettings::default());
+                let mut client = self.client();
                 let leader = client.census().leader()?.address.clone();
                 let latency = client.latency(&leader).ok()?;
                 let syncs = latency.stages.iter().find(|stage| stage.stage == Stage::Fsync)?;
@@ -160,14 +177,8 @@ impl Running {
         Ok(())
     }
 
-    fn start_raftkv(
-        &mut self,
-        programs: &Programs,
-        directory: &Path,
-        nodes: usize,
-        arguments: &[String],
-    ) -> io::Result<()> {
-        let ports = free_ports(nodes)?;
+    fn start_raftkv(&mut self, programs: &Programs, directory: &Path, arguments: &[Vec<String>]) -> io::Result<()> {
+        let ports = free_ports(arguments.len())?;
         for (at, port) in ports.iter().enumerate() {
             let mut command = Command::new(&programs.raftkv);
             command.args(["node", "--id", &(at + 1).to_string(), "--listen", &format!("127.0.0.1:{port}")]);
@@ -175,13 +186,12 @@ impl Running {
                 command.args(["--peer", &format!("{}=127.0.0.1:{port}", peer + 1)]);
             }
             command.arg("--data-dir").arg(directory.join((at + 1).to_string()));
-            command.args(arguments).args(&programs.raftkv_arguments);
+            command.args(&arguments[at]).args(&programs.raftkv_arguments);
             self.spawn(command, directory.join(format!("{}.log", at + 1)))?;
         }
         self.addresses = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let begun = Instant::now();
-        let status = ["status", "--server", &self.addresses[0], "--wait", "--timeout-ms", "1000"];
-        while !Command::new(&programs.raftkv).args(status).output()?.status.success() {
+        while self.client().get("ready").is_err() {
             if begun.elapsed() > PATIENCE || self.members.iter().any(|member| member.process.ended().is_some()) {
                 return Err(io::Error::other(format!("the nodes of raftkv elect no leader; {}", self.logs(directory))));
             }
@@ -258,7 +268,7 @@ impl Drop for Running {
 }
 
 /// Ports that were free a moment ago. The servers must know their ports before they start.
-fn free_ports(count: usize) -> io::Result<Vec<u16>> {
+pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let listeners: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<_>>()?;
     listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()

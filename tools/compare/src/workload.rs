@@ -95,7 +95,16 @@ fn settings(on: &Running, protocol: Protocol, clients: usize, depth: usize, rate
     // raftkv's answers name the leader, and the connections move there.
     let leader = (on.system == System::Raftkv).then(|| on.addresses[0].clone());
     let (addresses, timeout) = (on.addresses.clone(), Duration::from_secs(10));
-    Settings { addresses, leader, connections: clients, depth, rate, protocol, timeout }
+    Settings {
+        addresses,
+        leader,
+        connections: clients,
+        depth,
+        rate,
+        protocol,
+        timeout,
+        certificates: on.certificates.clone(),
+    }
 }
 
 /// Runs loadgen's loop. Returns its report, even if requests failed, and the measured time.

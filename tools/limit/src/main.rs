@@ -207,6 +207,7 @@ fn drive(address: SocketAddr, load: &LoadArguments) -> io::Result<Value> {
         run: None,
     };
     let settings = Settings {
+        certificates: None,
         addresses: vec![address.to_string()],
         leader: None,
         connections: load.clients as usize,

@@ -39,6 +39,8 @@ pub struct Settings {
     /// Operations per second, over all connections; `None`: closed loop.
     pub rate: Option<f64>,
     pub protocol: Protocol,
+    /// `None`: no TLS.
+    pub certificates: Option<raftkv::tls::Certificates>,
     /// A connection is closed if one of its requests waits longer.
     pub timeout: Duration,
 }
@@ -400,7 +402,8 @@ impl<'a> Driver<'a> {
 
     fn dial(&mut self, at: usize, now: Instant) {
         let address = self.slots[at].address.clone();
-        let link = self.resolve(&address).and_then(|resolved| Link::connect(resolved, self.settings.protocol));
+        let tls = self.settings.certificates.as_ref().map(|certificates| certificates.dial(&address)).transpose();
+        let link = self.resolve(&address).and_then(|resolved| Link::connect(resolved, self.settings.protocol, tls?));
         let registered = link.and_then(|mut link| {
             let interest = Interest::READABLE | Interest::WRITABLE;
             self.poll.registry().register(&mut link.stream, Token(at), interest).map(|()| link)
@@ -471,6 +474,7 @@ mod tests {
 
     fn settings(addresses: Vec<String>, rate: Option<f64>) -> Settings {
         Settings {
+            certificates: None,
             addresses,
             leader: None,
             connections: 1,

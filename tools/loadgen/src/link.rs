@@ -12,6 +12,7 @@ use mio::net::TcpStream;
 use raftkv::api::{Applied, ErrorCode, Outcome, ReadBy, Request};
 use raftkv::base::Operation;
 use raftkv::client::Pipeline;
+use raftkv::tls::TlsSession;
 
 use crate::history::{Asked, Found};
 use crate::resp;
@@ -73,6 +74,7 @@ enum Codec {
 
 pub struct Link {
     pub stream: TcpStream,
+    tls: Option<TlsSession>,
     codec: Codec,
     waiting: VecDeque<Sent>,
     /// The connection is established.
@@ -83,14 +85,14 @@ pub struct Link {
 
 impl Link {
     /// Starts to connect. The first writable event shows whether that succeeded.
-    pub fn connect(address: SocketAddr, protocol: Protocol) -> io::Result<Link> {
+    pub fn connect(address: SocketAddr, protocol: Protocol, tls: Option<TlsSession>) -> io::Result<Link> {
         let stream = TcpStream::connect(address)?;
         let codec = match protocol {
             Protocol::Frames => Codec::Frames(Box::default()),
             Protocol::Lines => Codec::Lines { outgoing: BytesMut::new(), incoming: BytesMut::new() },
             Protocol::Resp => Codec::Resp { outgoing: BytesMut::new(), incoming: BytesMut::new() },
         };
-        Ok(Link { stream, codec, waiting: VecDeque::new(), writable: false, is_ended: false })
+        Ok(Link { stream, tls, codec, waiting: VecDeque::new(), writable: false, is_ended: false })
     }
 
     pub fn waiting(&self) -> usize {
@@ -157,7 +159,11 @@ impl Link {
             Codec::Lines { outgoing, .. } | Codec::Resp { outgoing, .. } => outgoing,
         };
         while self.writable && !outgoing.is_empty() {
-            match self.stream.write(outgoing) {
+            let written = match &mut self.tls {
+                Some(tls) => tls.write(&mut self.stream, &[io::IoSlice::new(outgoing)]),
+                None => self.stream.write(outgoing),
+            };
+            match written {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(written) => outgoing.advance(written),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
@@ -173,18 +179,24 @@ impl Link {
     pub fn on_readable(&mut self, buffer: &mut Vec<u8>, answers: &mut Vec<Answered>) -> io::Result<bool> {
         buffer.resize(READ_BYTES, 0);
         for _ in 0..READS_MAX {
-            match self.stream.read(buffer) {
+            let read = match &mut self.tls {
+                Some(tls) => tls.read(&mut self.stream, buffer),
+                None => self.stream.read(buffer),
+            };
+            let has_more = self.tls.as_ref().is_some_and(TlsSession::may_have_input);
+            match read {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(read) => {
                     self.take_answers(&buffer[..read], answers)?;
                     // A short read has emptied the socket, and an event reports new bytes (epoll(7), on edge-triggered
                     // streams). Another read would find nothing, and its time would count as latency.
-                    if read < READ_BYTES && !self.is_ended {
+                    if read < READ_BYTES && !self.is_ended && !has_more {
                         return Ok(false);
                     }
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::NotConnected) => {
-                    return Ok(false);
+                    // Requests may have waited for the handshake.
+                    return self.flush().map(|()| has_more);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),

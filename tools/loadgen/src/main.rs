@@ -46,6 +46,9 @@ struct Arguments {
     #[arg(default_value = "127.0.0.1:5001")]
     servers: Vec<Address>,
 
+    #[command(flatten)]
+    tls: raftkv::cli::tls_args::ClientTlsArgs,
+
     /// Number of connections in total
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = positive())]
     connections: u64,
@@ -205,7 +208,7 @@ fn settings(arguments: &Arguments) -> Option<Settings> {
     if !arguments.protocol.has_leader() {
         return Some(settings_for(arguments, given, None));
     }
-    let mut client = Client::new(given, ClientSettings::default());
+    let mut client = Client::with_tls(given, ClientSettings::default(), arguments.tls.certificates());
     let census = client.census();
     let reached: Vec<String> =
         census.nodes.iter().filter(|seen| seen.status.is_ok()).map(|seen| seen.address.clone()).collect();
@@ -232,6 +235,7 @@ fn settings_for(arguments: &Arguments, addresses: Vec<String>, leader: Option<St
         depth: usize::try_from(arguments.depth).expect("at most a million"),
         rate: arguments.rate,
         protocol: arguments.protocol,
+        certificates: arguments.tls.certificates(),
         timeout: Duration::from_millis(arguments.timeout_ms),
     }
 }

@@ -21,7 +21,8 @@ use crate::net::peers::dial::{Resolved, resolve};
 use crate::net::peers::handshake;
 use crate::net::peers::link_queue::{LinkQueue, Urgency};
 use crate::net::peers::rivals::{self, ProcessIdentity};
-use crate::net::{ConnectionId, FromNet};
+use crate::net::{ConnectionId, FromNet, Socket};
+use crate::tls::TlsMode;
 use crate::wire::{self, BadFrame, HelloReply, Identity};
 
 const UNEXPECTED: &str = "it sent unexpected data";
@@ -103,9 +104,9 @@ impl Net {
         let mut why = why.to_string();
         while let Some(address) = addresses.pop_front() {
             let id = self.connections.next_id();
-            let connecting = Transport::connect(address).and_then(|mut transport| {
-                transport.register(self.poll.registry(), token_of(id))?;
-                Ok(transport)
+            let connecting = Socket::connect(address).and_then(|socket| {
+                socket.register(self.poll.registry(), token_of(id))?;
+                Ok(Transport::plain(socket))
             });
             match connecting {
                 Ok(transport) => {
@@ -179,6 +180,7 @@ impl Net {
             return;
         }
         match connection.read(&mut self.chunk) {
+            Ok(None) if connection.readable => self.make_ready(id),
             Ok(None) => {}
             Ok(Some(0)) => self.lose_link(peer, CloseReason::Broken, "it closed the connection"),
             Ok(Some(length)) => {
@@ -191,12 +193,17 @@ impl Net {
 
     fn maybe_greet(&mut self, id: ConnectionId, peer: NodeId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
-        match connection.transport.connected(self.limits.link_write_deadline) {
+        match connection.transport.socket.connected(self.limits.link_write_deadline) {
             Ok(false) => (connection.readable, connection.writable) = (false, false),
             Ok(true) => {
                 connection.writable = true;
                 let hello = self.me.hello(peer);
                 let Some(link) = self.links.get_mut(&peer) else { return };
+                let tls = self.gate.tls.as_ref().filter(|tls| tls.mode == TlsMode::Required || !link.has_tried_tls);
+                link.has_tried_tls = tls.is_some();
+                if let Some(Err(error)) = tls.map(|tls| connection.transport.encrypt(tls, peer)) {
+                    return self.on_connect_failed(peer, &error.to_string());
+                }
                 let until = self.now + self.limits.hello_deadline;
                 link.state = LinkState::Greeting { connection: id, until };
                 let queued = link.queue.push(Urgency::Control, |out| wire::encode_hello(&hello, out));

@@ -103,7 +103,7 @@ impl Net {
             return;
         }
         let bytes_max = self.limits.turn_peer_bytes_max;
-        let (written, result) = link.queue.write_to(bytes_max, |slices| connection.transport.write_vectored(slices));
+        let (written, result) = link.queue.write_to(bytes_max, |slices| connection.transport.write(slices));
         if written > 0 || link.queue.is_empty() {
             link.stalled_since = None;
         }

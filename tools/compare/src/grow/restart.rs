@@ -130,7 +130,16 @@ fn until(begun: Instant, is_so: impl Fn() -> bool) -> io::Result<f64> {
 fn is_read(address: &str, protocol: Protocol, keys: u64) -> io::Result<bool> {
     let plan = Plan { keys, value_bytes: 1, distribution: Distribution::Uniform, read_share: 1.0, seed: 1, run: None };
     let (addresses, timeout) = (vec![address.to_string()], Duration::from_secs(10));
-    let settings = Settings { addresses, leader: None, connections: 1, depth: 1, rate: None, protocol, timeout };
+    let settings = Settings {
+        certificates: None,
+        addresses,
+        leader: None,
+        connections: 1,
+        depth: 1,
+        rate: None,
+        protocol,
+        timeout,
+    };
     let (mut mixer, mut report) = (Mixer::new(plan), Report::default());
     let elapsed = Driver::new(settings, &mut mixer, &mut report, Until::Count(1))?.run(|_| ())?;
     Ok(report.json(Value::Null, elapsed)["reads"]["count"] == 1)

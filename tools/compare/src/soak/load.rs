@@ -32,6 +32,7 @@ pub struct Load {
 impl Load {
     pub fn new(arguments: &Arguments, addresses: Vec<String>) -> Load {
         let settings = Settings {
+            certificates: None,
             leader: Some(addresses[0].clone()),
             addresses,
             connections: usize::try_from(arguments.connections).expect("at most 10,000"),

@@ -6,8 +6,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 
-use crate::common::commands::succeed;
-use crate::common::{PATIENCE, Processes, RAFTKV};
+use super::commands::succeed;
+use super::{PATIENCE, Processes, RAFTKV};
 
 pub struct Talk<S>(pub BufReader<S>);
 

@@ -1,0 +1,153 @@
+//! `raftkv certs`: its arguments and its messages. `authority` writes the files.
+
+mod authority;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use self::authority::{Authority, Subject};
+use super::Exit;
+use super::common::number_within;
+use super::output::{complain, emit, shell_word};
+use super::peers::{Servers, parse_id};
+use crate::tls::{NODE_DOMAIN, node_name};
+
+/// Makes, renews and revokes the certificates of a cluster
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv certs new-cluster certs --nodes 1=db1,2=db2,3=db3
+  raftkv node --id 1 --certs certs/node1 ...
+  raftkv status --server db1 --certs certs/client
+  raftkv certs add certs 4=db4 billing        a further node, and a further client")]
+pub struct CertsArgs {
+    #[command(subcommand)]
+    verb: CertsVerb,
+}
+
+#[derive(Subcommand, Debug)]
+enum CertsVerb {
+    /// Makes an authority, a folder for each node, and one for clients
+    NewCluster {
+        #[command(flatten)]
+        issuing: IssuingArgs,
+        /// The nodes, with the names or IP addresses that clients dial. Repeat an id for further names
+        #[arg(long, required = true, value_name = "ID=HOST,...", value_delimiter = ',', value_parser = node)]
+        nodes: Vec<Subject>,
+    },
+    /// Makes a folder for a further node or client, or adds a host to a node
+    Add {
+        #[command(flatten)]
+        issuing: IssuingArgs,
+        /// ID=HOST for a node, or the name of a client
+        #[arg(required = true, value_name = "ID=HOST|NAME", value_delimiter = ',', value_parser = node_or_client)]
+        subjects: Vec<Subject>,
+    },
+    /// Replaces each cert.pem with one that lasts from now on. A folder without its key.pem gets a new key
+    Renew(IssuingArgs),
+    /// Revokes all certificates of a node or client, in the crl.pem of each folder
+    Revoke {
+        /// The folder of raftkv certs new-cluster
+        dir: PathBuf,
+        /// The name of its folder, such as node3
+        name: String,
+    },
+}
+
+#[derive(Args, Debug)]
+struct IssuingArgs {
+    /// The folder for the authority and all certificates
+    dir: PathBuf,
+    /// How long the certificates last, in days
+    #[arg(long, default_value_t = 730, value_parser = number_within(1..=3650))]
+    days: u64,
+}
+
+fn node(text: &str) -> Result<Subject, String> {
+    let (id, hosts) = text.split_once('=').ok_or("write ID=HOST, as in 1=db1.example.com")?;
+    let id = parse_id(id.trim())?;
+    let hosts: Vec<String> = match hosts.trim().parse::<std::net::IpAddr>() {
+        Ok(address) => vec![address.to_string()],
+        Err(_) => hosts.parse::<Servers>()?.hosts().map(|host| host.trim_end_matches('.').to_lowercase()).collect(),
+    };
+    let is_usable = |host: &str| rustls::pki_types::ServerName::try_from(host).is_ok() && !host.ends_with(NODE_DOMAIN);
+    if let Some(host) = hosts.iter().find(|host| !is_usable(host) || ["0.0.0.0", "::"].contains(&host.as_str())) {
+        return Err(format!("a certificate can't name {host}; use the IP address or the ASCII name that clients dial"));
+    }
+    let always = [&node_name(id), "localhost", "127.0.0.1", "::1"].map(String::from);
+    Ok(Subject { name: format!("node{id}"), hosts: hosts.into_iter().chain(always).collect() })
+}
+
+fn node_or_client(text: &str) -> Result<Subject, String> {
+    if text.contains('=') {
+        return node(text);
+    }
+    let name = text.trim().to_lowercase();
+    let is_word =
+        name.starts_with(char::is_alphabetic) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    let is_reserved = name == "authority" || name.strip_prefix("node").is_some_and(|id| parse_id(id).is_ok());
+    match is_word && name.len() <= 64 && !is_reserved {
+        true => Ok(Subject { name, hosts: Default::default() }),
+        false => Err(
+            "write ID=HOST for a node. A client's name has a letter and up to 63 further letters, digits, - and _, \
+                      and is not authority or nodeID"
+                .to_string(),
+        ),
+    }
+}
+
+pub fn run(args: CertsArgs) -> Exit {
+    match perform(args.verb) {
+        Ok(report) => emit(report.as_bytes()),
+        Err(error) => {
+            complain(&error.to_string());
+            Exit::Refused
+        }
+    }
+}
+
+fn perform(verb: CertsVerb) -> io::Result<String> {
+    match verb {
+        CertsVerb::NewCluster { issuing, mut nodes } => {
+            nodes.push(Subject { name: "client".to_string(), hosts: Default::default() });
+            let issued = issue(&mut Authority::create(&issuing.dir)?, nodes, &issuing)?;
+            let secret = issuing.dir.join("authority");
+            Ok(format!(
+                "{issued}Give each machine only its own folder. Keep {} secret: it makes further certificates.\n",
+                secret.display()
+            ))
+        }
+        CertsVerb::Add { issuing, subjects } => issue(&mut Authority::open(&issuing.dir)?, subjects, &issuing),
+        CertsVerb::Renew(issuing) => {
+            let authority = &mut Authority::open(&issuing.dir)?;
+            let issued = issue(authority, authority.subjects(), &issuing)?;
+            Ok(format!("{issued}Copy each folder to its machine. Running nodes and clients need no restart.\n"))
+        }
+        CertsVerb::Revoke { dir, name } => {
+            let name = parse_id(&name).map_or(name.trim_end_matches('/').to_lowercase(), |id| format!("node{id}"));
+            Authority::open(&dir)?.revoke(&name)?;
+            Ok(format!(
+                "{name} is revoked. Copy crl.pem to all nodes and clients. A running node applies it within 2 s.\n"
+            ))
+        }
+    }
+}
+
+fn issue(
+    authority: &mut Authority,
+    subjects: Vec<Subject>,
+    IssuingArgs { dir, days }: &IssuingArgs,
+) -> io::Result<String> {
+    let mut merged = BTreeMap::new();
+    for subject in subjects {
+        merged.entry(subject.name.clone()).or_insert(subject.clone()).hosts.extend(subject.hosts);
+    }
+    let issue_one = |(name, subject): (String, Subject)| {
+        authority.issue(subject, *days)?;
+        Ok(format!("{name}: valid for {days} days, with --certs {}\n", shell_word(&dir.join(&name).to_string_lossy())))
+    };
+    merged.into_iter().map(issue_one).collect()
+}

@@ -1,0 +1,55 @@
+//! The options of a node's HTTP port.
+
+use clap::Args;
+
+use super::peers::{Address, Servers};
+use crate::base::limits::HTTP_CONNECTIONS_MAX;
+use crate::http::{HttpServer, HttpSettings};
+use crate::node::descriptors::effective_connections;
+use crate::node::listen;
+use crate::node::settings::Settings;
+use crate::node::start::{Node, NodeError};
+
+/// An HTTP connection has its own socket, and a pair of sockets to the node.
+const DESCRIPTORS_EACH: usize = 3;
+
+#[derive(Args, Clone, Debug)]
+pub struct HttpArgs {
+    /// Serve the page, the metrics and the keys over HTTP at this address [default: off]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub http: Option<Address>,
+
+    /// Further host names of the HTTP port, such as that of a proxy [default: only the node's own names]
+    #[arg(long, value_name = "NAME,...")]
+    http_host: Vec<Servers>,
+}
+
+impl HttpArgs {
+    /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
+    pub fn bind(&self, settings: &mut Settings) -> Result<Option<HttpSettings>, NodeError> {
+        let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
+        let descriptors = effective_connections(usize::MAX, &mut Vec::new())?;
+        let connections_max = (descriptors / 2 / DESCRIPTORS_EACH).clamp(1, HTTP_CONNECTIONS_MAX);
+        let left = descriptors.saturating_sub(connections_max * DESCRIPTORS_EACH);
+        if left < settings.net.connections_max {
+            settings.warnings.push(format!(
+                "with --http, the limit on open files leaves {left} connections for other clients; raise it (ulimit -n)"
+            ));
+        }
+        settings.net.connections_max = left.clamp(1, settings.net.connections_max);
+        let listener = listen::bind("--http", &address)?;
+        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let names = [vec![address, settings.advertise.clone(), machine], Servers::addresses(&self.http_host)].concat();
+        Ok(Some(HttpSettings { listener, names, connections_max, request_timeout: settings.tuning.request_timeout }))
+    }
+}
+
+pub fn serve(settings: HttpSettings, node: &Node) -> Result<HttpServer, NodeError> {
+    let failed = |source| NodeError::Io { what: "the HTTP thread can't be started".to_string(), source };
+    let (bound, tls) = (settings.listener.local_addr().map_err(failed)?, node.access.tls.as_ref());
+    if let Some(warning) = listen::about_open_port("--http", &bound.to_string(), bound, tls) {
+        log::warn!("{warning}");
+    }
+    log::info!("the page is at {}://{bound}/", if tls.is_some() { "https" } else { "http" });
+    HttpServer::start(settings, node.access.clone()).map_err(failed)
+}

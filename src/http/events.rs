@@ -1,0 +1,74 @@
+//! `/v1/watch`: a watch as server-sent events. Pure.
+//!
+//! The `id` of the stream is the last complete revision. A browser sends it back after a broken connection.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use super::query::{self, Query};
+use super::request::HttpRequest;
+use super::response::{HttpError, HttpResponse};
+use super::routes::{Handled, HttpStep, Site, ask, unexpected};
+use crate::api::{self, ChangePage, ErrorCode, KeyRange, Order, Outcome, Watch, WatchCursor};
+use crate::base::Revision;
+use crate::json::change_json;
+
+/// Each poll ends with an `id`, which also keeps proxies from closing a quiet stream.
+const POLL_WAIT: Duration = Duration::from_secs(10);
+
+pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
+    if site.is_full_of_watches {
+        return Err(
+            api::Error::new(ErrorCode::Busy, "this port has no room for a further watch; ask another node").into()
+        );
+    }
+    let query = Query::parse(&request.query, &["prefix", "key", "start", "before", "from", "previous"])?;
+    let mut range = match (query.bytes("key"), query.bytes("prefix")) {
+        (Some(key), None) => api::check_key(&key).map(|()| KeyRange::key(key))?,
+        (None, prefix) => KeyRange::prefix(prefix.unwrap_or_default()),
+        (Some(_), Some(_)) => return Err(HttpError::bad("a watch has either a key or a prefix")),
+    };
+    range = query.bytes("start").iter().fold(range, |range, key| range.starting_at(key, Order::Ascending));
+    range = query.bytes("before").iter().fold(range, |range, key| range.before(key, Order::Ascending));
+    let last = request.header("last-event-id").map(|id| query::number("Last-Event-ID", id)).transpose()?;
+    let from = last.map(|last| last + 1).or(query.number("from")?).map(Revision);
+    let mut head = BytesMut::new();
+    HttpResponse::without_body(200)
+        .with("Content-Type", "text/event-stream")
+        .with("X-Accel-Buffering", "no")
+        .with("Connection", "close")
+        .write_head(&mut head);
+    poll(WatchCursor::new(Watch { range, from, with_previous: query.flag("previous")? }), Some(head))
+}
+
+/// The `head` waits for the first page, so that an error at the start gets its own status.
+fn poll(mut cursor: WatchCursor, head: Option<BytesMut>) -> Handled {
+    ask(cursor.request(POLL_WAIT), move |outcome, _| match outcome {
+        Ok(Outcome::Changes { revision, page }) => {
+            let mut out = head.unwrap_or_default();
+            write_events(&page, &mut out).expect("the buffer grows");
+            cursor.advance(revision, &page);
+            Ok(HttpStep::Stream(out.into(), Some(Box::new(poll(cursor, None)?))))
+        }
+        Ok(_) => unexpected(),
+        Err(error) if head.is_some() => Err(error.into()),
+        // An election can fail a read. A waiting poll fails only if the node stays without a leader.
+        Err(error) if error.code == ErrorCode::NoLeader && cursor.skip_confirmation() => poll(cursor, None),
+        Err(error) => {
+            Ok(HttpStep::Stream(format!("event: end\ndata: {}\n\n", HttpError::from(error).json()).into(), None))
+        }
+    })
+}
+
+fn write_events(ChangePage { changes, next, .. }: &ChangePage, out: &mut BytesMut) -> std::fmt::Result {
+    for (at, change) in changes.iter().enumerate() {
+        let more = changes.get(at + 1).map_or(*next, |following| following.revision) == change.revision;
+        if !more {
+            writeln!(out, "id: {}", change.revision)?;
+        }
+        writeln!(out, "data: {}\n", change_json(change, more))?;
+    }
+    if changes.is_empty() { writeln!(out, "id: {}\n", next.prev()) } else { Ok(()) }
+}

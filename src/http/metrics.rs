@@ -1,0 +1,150 @@
+//! The metrics of a node in the text format of Prometheus. Units are seconds and bytes. An unknown figure has no sample.
+
+use std::fmt::{Display, Write};
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::routes::Site;
+use crate::api::{ErrorCode, Status, StoredData};
+use crate::base::{CloseReason, Role};
+use crate::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
+
+pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String {
+    let mut out = Exposition::default();
+    out.consensus(status);
+    out.clients(&site.counters);
+    stored.into_iter().for_each(|stored| out.storage(stored));
+    site.stages.iter().for_each(|stages| out.stages(stages));
+    out.0
+}
+
+#[derive(Default)]
+struct Exposition(String);
+
+fn label(name: &str, value: impl Display) -> String {
+    format!("{name}=\"{}\"", value.to_string().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+}
+
+fn snake_case(name: &str) -> String {
+    let words =
+        name.chars().flat_map(|letter| letter.is_uppercase().then_some('_').into_iter().chain(letter.to_lowercase()));
+    words.skip(1).collect()
+}
+
+impl Exposition {
+    fn head(&mut self, name: &str, kind: &str, help: &str) {
+        writeln!(self.0, "# HELP raftkv_{name} {help}\n# TYPE raftkv_{name} {kind}").expect("a string grows");
+    }
+
+    fn sample(&mut self, name: &str, labels: &str, value: impl Display) {
+        let (open, close) = if labels.is_empty() { ("", "") } else { ("{", "}") };
+        writeln!(self.0, "raftkv_{name}{open}{labels}{close} {value}").expect("a string grows");
+    }
+
+    /// A name that ends in `_total` makes a counter, any other a gauge.
+    fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
+        self.head(name, if name.ends_with("_total") { "counter" } else { "gauge" }, help);
+        samples.into_iter().for_each(|(labels, value)| self.sample(name, &labels, value));
+    }
+
+    fn one(&mut self, name: &str, help: &str, value: impl Into<Option<u64>>) {
+        self.family(name, help, value.into().map(|value| (String::new(), value)));
+    }
+
+    fn consensus(&mut self, status: &Status) {
+        let about = [label("id", status.id), label("cluster_name", &status.cluster), label("version", &status.version)];
+        self.family("node_info", "The node, its cluster and its version.", [(about.join(","), 1)]);
+        let roles = [Role::Leader, Role::Follower, Role::PreCandidate, Role::Candidate, Role::Uncounted];
+        self.family(
+            "role",
+            "1 for the role of this node.",
+            roles.map(|role| (label("role", role.as_str()), (role == status.role).into())),
+        );
+        self.one("has_leader", "1 if this node knows a leader.", u64::from(status.leader.is_some()));
+        self.one("term", "The term. Each election raises it.", status.term.0);
+        self.one("uptime_seconds", "Time since the start of this node.", status.uptime.as_secs());
+        self.one("problems", "Problems that raftkv status shows for this node.", status.problems.len() as u64);
+        self.one("revision", "The revision of this node's data.", status.revision.0);
+        self.one("keys", "Stored keys.", status.keys);
+        self.one("commit_index", "The last committed log entry.", status.commit.0);
+        self.one(
+            "apply_lag_entries",
+            "Committed entries that are not applied.",
+            status.commit.0.saturating_sub(status.applied.0),
+        );
+        let peers = || status.peers.iter().map(|peer| (label("peer", peer.id), peer));
+        self.family(
+            "peer_up",
+            "1 if this node has a link to the peer.",
+            peers().map(|(id, peer)| (id, peer.down_because.is_empty().into())),
+        );
+        let lags = peers().filter_map(|(id, peer)| Some((id, status.commit.0.saturating_sub(peer.matched?.0))));
+        self.family("peer_lag_entries", "On the leader: committed entries that the peer lacks.", lags);
+        self.one("scrub_passes_total", "Complete checks of the disk.", status.scrub.passes);
+        self.one("damage_found_total", "Damaged places on the disk.", status.scrub.damaged);
+    }
+
+    fn clients(&mut self, counters: &NetCounters) {
+        let requests = [("read", &counters.reads), ("write", &counters.writes)];
+        self.family(
+            "requests_total",
+            "Requests of this node's clients.",
+            requests.map(|(kind, count)| (label("kind", kind), count.load(Relaxed))),
+        );
+        let errors = ErrorCode::ALL.iter().map(|code| (label("code", code), counters.errors(*code)));
+        self.family("request_errors_total", "Admitted requests that got an error.", errors);
+        self.one("watchers", "Watches that wait for a change.", counters.watchers.load(Relaxed) as u64);
+        self.one("connections", "Open connections of clients and peers.", counters.open.load(Relaxed) as u64);
+        self.one("connections_accepted_total", "Accepted connections.", counters.accepted.load(Relaxed));
+        let closed = CloseReason::ALL
+            .iter()
+            .map(|reason| (label("reason", snake_case(&format!("{reason:?}"))), counters.closed(*reason)));
+        self.family("connections_closed_total", "Closed connections.", closed);
+        self.one("buffered_bytes", "Memory of the connections' buffers.", counters.buffered_bytes.load(Relaxed) as u64);
+    }
+
+    fn storage(&mut self, stored: &StoredData) {
+        let seconds = |ms: Option<u64>| ms.filter(|ms| *ms > 0).map(|ms| ms / 1000);
+        self.one("data_bytes", "Memory of the keys and values.", stored.data_bytes);
+        self.one(
+            "data_limit_bytes",
+            "Memory that the keys and values may take.",
+            Some(stored.data_bytes_max).filter(|bytes| *bytes > 0),
+        );
+        self.one("log_bytes", "Size of the log.", stored.log_bytes);
+        self.one("disk_free_bytes", "Free space on the disk of the data.", stored.disk_free);
+        self.one("disk_size_bytes", "Size of that disk.", stored.disk_total);
+        self.one("snapshot_bytes", "Size of the newest snapshot.", stored.snapshot.map(|snapshot| snapshot.bytes));
+        self.one(
+            "snapshot_timestamp_seconds",
+            "Date of the newest snapshot.",
+            seconds(stored.snapshot.map(|snapshot| snapshot.taken_ms)),
+        );
+        self.one(
+            "backup_timestamp_seconds",
+            "Date of the last backup from this node.",
+            seconds(stored.backup.map(|backup| backup.ended_ms)),
+        );
+        self.one(
+            "certificate_expiry_timestamp_seconds",
+            "Date at which this node's certificate expires.",
+            seconds(stored.certificate_expires_ms),
+        );
+    }
+
+    fn stages(&mut self, stages: &Stages) {
+        self.head("stage_duration_seconds", "histogram", "Time in each stage of a request.");
+        for (stage, peer, buckets) in stages.buckets() {
+            let mut labels = label("stage", stage.name().replace(' ', "_"));
+            labels.extend(peer.map(|peer| format!(",{}", label("peer", peer))));
+            let bounds = BUCKET_BOUNDS_US
+                .iter()
+                .map(|bound_us| label("le", *bound_us as f64 / 1e6))
+                .chain([label("le", "+Inf")]);
+            for (bound, count) in bounds.zip(&buckets.cumulative) {
+                self.sample("stage_duration_seconds_bucket", &format!("{labels},{bound}"), count);
+            }
+            self.sample("stage_duration_seconds_sum", &labels, buckets.sum.as_secs_f64());
+            self.sample("stage_duration_seconds_count", &labels, buckets.cumulative[BUCKET_BOUNDS_US.len()]);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Keeps the pages of other sites out. A browser sends their requests to loopback too, and adds its user's certificate.
+//!
+//! | a foreign page | is stopped by |
+//! |---|---|
+//! | points its own DNS name at this node | `Host`, which must be an IP address or one of this node's names |
+//! | sends a request by script, or embeds an answer | `Origin` and `Sec-Fetch-Site` |
+//! | submits a form in an old browser | the header `X-Raftkv`, which each write needs |
+
+use std::net::IpAddr;
+
+use super::request::HttpRequest;
+use super::response::HttpError;
+use super::routes::Site;
+use crate::guard::{Guard, holds};
+
+pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
+    let forbidden = |message: &str| Err(HttpError::new(403, "forbidden", message));
+    // Browsers always send the header. The probes of some load balancers do not.
+    let authority = request.header("host").unwrap_or("localhost");
+    if !is_own(host_of(authority), site) && holds(Guard::HostChecked) {
+        return forbidden(&format!(
+            "{:.255} is no name of this node; use its IP address, or start it with --http-host NAME",
+            host_of(authority)
+        ));
+    }
+    let is_same =
+        |origin: &str| origin.split_once("://").is_some_and(|(_, other)| other.eq_ignore_ascii_case(authority));
+    // Other sites may link to the page.
+    let is_direct = |from: &str| from == "same-origin" || from == "none" || request.path == "/";
+    let is_own_page =
+        request.header("origin").is_none_or(is_same) && request.header("sec-fetch-site").is_none_or(is_direct);
+    if !is_own_page && holds(Guard::OriginChecked) {
+        return forbidden("the pages of other sites can't use this port");
+    }
+    if !request.only_reads() && request.header("x-raftkv").is_none() && holds(Guard::WriteHeaderRequired) {
+        return forbidden("a write needs the header X-Raftkv, which no web form can send: add -H 'X-Raftkv: 1'");
+    }
+    Ok(())
+}
+
+fn host_of(authority: &str) -> &str {
+    let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    with_port.map_or(authority, |(host, _)| host).trim_matches(['[', ']']).trim_end_matches('.')
+}
+
+fn is_own(host: &str, site: &Site) -> bool {
+    let mut names = site.names.iter().map(|name| host_of(name)).chain(["localhost"]);
+    host.parse::<IpAddr>().is_ok()
+        || names.any(|name| name.eq_ignore_ascii_case(host))
+        || site.certificates.as_ref().is_some_and(|certificates| certificates.trust().names(host))
+}

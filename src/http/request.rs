@@ -1,0 +1,180 @@
+//! Finds the requests in the input of a connection (RFC 9112). Pure.
+//!
+//! A proxy in front of the node may read an ambiguous length in another way. So each doubtful length is an error, and the
+//! connection ends after each error.
+
+use bytes::{Buf, BytesMut};
+use httparse::Status;
+
+use super::response::HttpError;
+use crate::base::limits::{HTTP_BODY_BYTES_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX};
+
+/// Longest line with the size of a chunk.
+const CHUNK_LINE_BYTES_MAX: usize = 256;
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct HttpRequest {
+    pub method: String,
+    pub path: String,
+    pub query: String,
+    /// The names are in lower case. A repeated header is one list.
+    headers: Vec<(String, String)>,
+    pub body: BytesMut,
+    /// The connection ends after the answer.
+    pub is_last: bool,
+}
+
+impl HttpRequest {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    pub fn only_reads(&self) -> bool {
+        self.method == "GET" || self.method == "HEAD"
+    }
+
+    fn has_token(&self, name: &str, token: &str) -> bool {
+        self.header(name).is_some_and(|list| list.split(',').any(|item| item.trim().eq_ignore_ascii_case(token)))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct RequestParser {
+    /// The head does not end before this place.
+    scanned: usize,
+    begun: Option<(HttpRequest, BodyLength)>,
+    /// The client waits for `100 Continue`. The caller resets this flag.
+    pub owes_continue: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum BodyLength {
+    Bytes(usize),
+    Chunked,
+}
+
+impl RequestParser {
+    pub fn has_begun(&self) -> bool {
+        self.begun.is_some()
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.begun.as_ref().map_or(0, |(request, _)| HTTP_HEAD_BYTES_MAX + request.body.capacity())
+    }
+
+    /// Takes the next request from `input`, if it is complete.
+    pub fn take(&mut self, input: &mut BytesMut) -> Result<Option<HttpRequest>, HttpError> {
+        if self.begun.is_none()
+            && let Some(head) = self.take_head(input)?
+        {
+            let request = parse_head(&head)?;
+            let length = body_length(&request)?;
+            self.owes_continue = request.has_token("expect", "100-continue");
+            self.begun = Some((request, length));
+        }
+        match &mut self.begun {
+            Some((request, BodyLength::Bytes(length))) if input.len() >= *length => {
+                request.body = input.split_to(*length)
+            }
+            Some((request, BodyLength::Chunked)) => {
+                if !take_chunks(input, &mut request.body)? {
+                    return Ok(None);
+                }
+            }
+            _ => return Ok(None),
+        }
+        self.owes_continue = false;
+        Ok(self.begun.take().map(|(request, _)| request))
+    }
+
+    fn take_head(&mut self, input: &mut BytesMut) -> Result<Option<BytesMut>, HttpError> {
+        input.advance(input.iter().take_while(|byte| b"\r\n".contains(byte)).count());
+        if input.first().is_some_and(|byte| !byte.is_ascii_alphabetic()) {
+            return Err(HttpError::bad(
+                "this port speaks HTTP; TLS needs --certs on the node, and frames need the node's other port",
+            ));
+        }
+        let searched = input.len().min(HTTP_HEAD_BYTES_MAX);
+        let end = (self.scanned..=searched)
+            .find(|end| input[..*end].ends_with(b"\n\r\n") || input[..*end].ends_with(b"\n\n"));
+        if end.is_none() && searched == HTTP_HEAD_BYTES_MAX {
+            return Err(HttpError::bad(format!("the head has more than {HTTP_HEAD_BYTES_MAX} bytes")).with_status(431));
+        }
+        self.scanned = if end.is_some() { 0 } else { searched };
+        Ok(end.map(|end| input.split_to(end)))
+    }
+}
+
+fn parse_head(head: &[u8]) -> Result<HttpRequest, HttpError> {
+    let mut fields = [httparse::EMPTY_HEADER; HTTP_HEADERS_MAX];
+    let mut parsed = httparse::Request::new(&mut fields);
+    let status =
+        parsed.parse(head).map_err(|error| HttpError::bad(format!("this is no request of HTTP/1: {error}")))?;
+    let (Status::Complete(_), Some(method), Some(target)) = (status, parsed.method, parsed.path) else {
+        return Err(HttpError::bad("the head of the request is incomplete"));
+    };
+    let mut headers: Vec<(String, String)> = Vec::new();
+    for field in parsed.headers {
+        let (name, value) = (field.name.to_ascii_lowercase(), String::from_utf8_lossy(field.value));
+        match headers.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, list)) => list.extend([", ", &value]),
+            None => headers.push((name, value.into_owned())),
+        }
+    }
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let mut request = HttpRequest {
+        method: method.to_ascii_uppercase(),
+        path: path.into(),
+        query: query.into(),
+        headers,
+        body: BytesMut::new(),
+        is_last: false,
+    };
+    request.is_last = parsed.version == Some(0) || request.has_token("connection", "close");
+    Ok(request)
+}
+
+fn body_length(request: &HttpRequest) -> Result<BodyLength, HttpError> {
+    match (request.header("content-length"), request.header("transfer-encoding")) {
+        (None, None) => Ok(BodyLength::Bytes(0)),
+        (None, Some(coding)) if coding.eq_ignore_ascii_case("chunked") => Ok(BodyLength::Chunked),
+        (Some(digits), None) if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) => {
+            within_limit(digits.parse().unwrap_or(u64::MAX)).map(BodyLength::Bytes)
+        }
+        _ => Err(HttpError::bad("send either one Content-Length, or Transfer-Encoding: chunked")),
+    }
+}
+
+fn within_limit(bytes: u64) -> Result<usize, HttpError> {
+    let too_large = || {
+        HttpError::bad(format!("the body has more than {HTTP_BODY_BYTES_MAX} bytes; a value has at most 1 MiB"))
+            .with_status(413)
+    };
+    usize::try_from(bytes).ok().filter(|bytes| *bytes <= HTTP_BODY_BYTES_MAX).ok_or_else(too_large)
+}
+
+/// Moves complete chunks to `body`. Returns whether the last one has come.
+fn take_chunks(input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, HttpError> {
+    let malformed = || HttpError::bad("a chunk of the body is malformed, or trailers follow the body");
+    loop {
+        let (start, size) = match httparse::parse_chunk_size(&input[..input.len().min(CHUNK_LINE_BYTES_MAX)]) {
+            Ok(Status::Complete((start, size)))
+                if input[0].is_ascii_hexdigit() && !input[..start - 1].contains(&b'\n') =>
+            {
+                (start, size)
+            }
+            Ok(Status::Partial) if input.len() < CHUNK_LINE_BYTES_MAX => return Ok(false),
+            _ => return Err(malformed()),
+        };
+        let end = start + within_limit(size.saturating_add(body.len() as u64))? - body.len();
+        match input.get(end..end + 2) {
+            None => return Ok(false),
+            Some(b"\r\n") => body.extend_from_slice(&input[start..end]),
+            Some(_) => return Err(malformed()),
+        }
+        input.advance(end + 2);
+        if size == 0 {
+            return Ok(true);
+        }
+    }
+}

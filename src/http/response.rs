@@ -1,0 +1,116 @@
+//! Answers and errors in HTTP. Pure.
+
+use std::fmt::Write;
+
+use bytes::{Bytes, BytesMut};
+use serde_json::Value;
+
+use crate::api::{Applied, Error, ErrorCode};
+use crate::json::failure_json;
+
+/// No browser may run a user's value, keep it, or show it inside another page.
+const ALWAYS: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: DENY\r\n\
+                      Cross-Origin-Resource-Policy: same-origin\r\n";
+
+#[derive(Debug)]
+pub struct HttpResponse {
+    status: u16,
+    /// Whole lines. They never contain a client's text.
+    headers: String,
+    /// `None`: the body lasts until the connection ends, or the status has none.
+    pub body: Option<Bytes>,
+}
+
+impl HttpResponse {
+    pub fn without_body(status: u16) -> HttpResponse {
+        HttpResponse { status, headers: String::new(), body: None }
+    }
+
+    pub fn new(status: u16, content_type: &str, body: impl Into<Bytes>) -> HttpResponse {
+        let body = body.into();
+        let head =
+            HttpResponse::without_body(status).with("Content-Type", content_type).with("Content-Length", body.len());
+        HttpResponse { body: Some(body), ..head }
+    }
+
+    pub fn json(status: u16, value: &Value) -> HttpResponse {
+        HttpResponse::new(status, "application/json", format!("{value}\n"))
+    }
+
+    pub fn with(mut self, name: &str, value: impl std::fmt::Display) -> HttpResponse {
+        write!(self.headers, "{name}: {value}\r\n").expect("a string grows");
+        self
+    }
+
+    pub fn write_head(&self, out: &mut BytesMut) {
+        write!(out, "HTTP/1.1 {} {}\r\n{}{ALWAYS}\r\n", self.status, phrase(self.status), self.headers)
+            .expect("the buffer grows");
+    }
+}
+
+fn phrase(status: u16) -> &'static str {
+    match status {
+        200 => "OK",
+        304 => "Not Modified",
+        400 => "Bad Request",
+        403 => "Forbidden",
+        404 => "Not Found",
+        405 => "Method Not Allowed",
+        409 => "Conflict",
+        410 => "Gone",
+        412 => "Precondition Failed",
+        413 => "Content Too Large",
+        431 => "Request Header Fields Too Large",
+        503 => "Service Unavailable",
+        504 => "Gateway Timeout",
+        507 => "Insufficient Storage",
+        _ => "",
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct HttpError {
+    status: u16,
+    code: &'static str,
+    pub message: String,
+    applied: Applied,
+}
+
+impl HttpError {
+    pub fn new(status: u16, code: &'static str, message: impl Into<String>) -> HttpError {
+        HttpError { status, code, message: message.into(), applied: Applied::No }
+    }
+
+    pub fn bad(message: impl Into<String>) -> HttpError {
+        Error::new(ErrorCode::BadArguments, message).into()
+    }
+
+    pub fn with_status(self, status: u16) -> HttpError {
+        HttpError { status, ..self }
+    }
+
+    pub fn json(&self) -> Value {
+        failure_json(self.code, &self.message, self.applied)
+    }
+
+    pub fn response(&self) -> HttpResponse {
+        HttpResponse::json(self.status, &self.json())
+    }
+}
+
+impl From<Error> for HttpError {
+    fn from(Error { code, message }: Error) -> HttpError {
+        use ErrorCode::*;
+        let status = match code {
+            UnknownCommand | BadArguments | BadFrame | KeyTooLarge | RevisionFuture => 400,
+            TlsRequired => 403,
+            NotANumber | Overflow | SessionExpired | LeaseExpired | UpgradeNeeded | NoSnapshot => 409,
+            RevisionCompacted => 410,
+            ValueTooLarge | LineTooLong | ResultTooLarge | TooManyKeys | TransactionTooLarge => 413,
+            Busy | NoLeader | NotLeader | Timeout | ShuttingDown => 503,
+            OutcomeUnknown => 504,
+            NoSpace | TooManyLeases => 507,
+        };
+        HttpError { status, code: code.as_str(), message, applied: code.applied() }
+    }
+}

@@ -1,0 +1,99 @@
+//! Finds the handler of a request. Handlers return steps, and the connection performs them.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::request::HttpRequest;
+use super::response::{HttpError, HttpResponse};
+use super::{events, keys, monitoring, origin, transaction};
+use crate::api::{Error, ErrorCode, Outcome, Request};
+use crate::metrics::{NetCounters, Stages};
+use crate::tls::Certificates;
+
+/// The last rule makes the browser refuse each text that a script would insert as markup.
+const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
+                           img-src data:; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'";
+
+/// The state that all handlers share.
+#[derive(Default)]
+pub struct Site {
+    /// The host names of this node, with or without a port.
+    pub names: Vec<String>,
+    pub certificates: Option<Certificates>,
+    pub counters: Arc<NetCounters>,
+    pub stages: Option<Arc<Stages>>,
+    /// When the last write of `/ready` has succeeded.
+    pub ready_at: Option<Instant>,
+    /// Watches are never idle, so they must leave slots for the probes.
+    pub is_full_of_watches: bool,
+}
+
+/// The rights of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    Trusted,
+    /// It lacks the required certificate, and may ask only for the node's health.
+    Stranger,
+}
+
+pub type Handled = Result<HttpStep, HttpError>;
+pub type Continuation = Box<dyn FnOnce(Result<Outcome, Error>, &mut Site) -> Handled>;
+
+pub enum HttpStep {
+    Respond(HttpResponse),
+    Ask(Request, Continuation),
+    /// Sends a part of an answer that lasts until the connection ends. The next step follows after the client has taken it.
+    Stream(Vec<u8>, Option<Box<HttpStep>>),
+}
+
+pub fn ask(request: Request, then: impl FnOnce(Result<Outcome, Error>, &mut Site) -> Handled + 'static) -> Handled {
+    request.check()?;
+    Ok(HttpStep::Ask(request, Box::new(then)))
+}
+
+pub fn respond(response: HttpResponse) -> Handled {
+    Ok(HttpStep::Respond(response))
+}
+
+/// A leader with a fault could send this, so it is no assertion.
+pub fn unexpected() -> Handled {
+    Err(Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request").into())
+}
+
+pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
+    let path = request.path.as_str();
+    if caller == Caller::Stranger && path != "/health" && path != "/ready" {
+        let message =
+            "this node requires https and a client's certificate: curl --cacert ca.pem --cert cert.pem --key key.pem";
+        return Err(Error::new(ErrorCode::TlsRequired, message).into());
+    }
+    origin::check(&request, site)?;
+    let (methods, handler): (&str, fn(HttpRequest, &Site) -> Handled) = match path {
+        "/" => ("GET, HEAD", |_, _| page()),
+        "/health" => ("GET, HEAD", |_, _| monitoring::health()),
+        "/ready" if caller == Caller::Stranger => ("GET, HEAD", |_, site| monitoring::ready(site, Caller::Stranger)),
+        "/ready" => ("GET, HEAD", |_, site| monitoring::ready(site, Caller::Trusted)),
+        "/metrics" => ("GET, HEAD", |_, _| monitoring::metrics()),
+        "/v1/status" => ("GET, HEAD", |_, _| monitoring::status()),
+        "/v1/keys" => ("GET, HEAD", |request, _| keys::list(&request)),
+        "/v1/watch" => ("GET", |request, site| events::watch(&request, site)),
+        "/v1/txn" => ("POST", |request, _| transaction::run(&request)),
+        _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", |request, _| keys::one(request)),
+        _ => {
+            let known = "/, /health, /ready, /metrics, /v1/status, /v1/kv/KEY, /v1/keys, /v1/watch and /v1/txn";
+            return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
+        }
+    };
+    if methods.split(", ").all(|method| method != request.method) {
+        let error = HttpError::new(405, "unknown_command", format!("this path takes only {methods}"));
+        return respond(error.response().with("Allow", methods));
+    }
+    handler(request, site)
+}
+
+fn page() -> Handled {
+    respond(
+        HttpResponse::new(200, "text/html; charset=utf-8", include_str!("page.html"))
+            .with("Content-Security-Policy", PAGE_POLICY),
+    )
+}

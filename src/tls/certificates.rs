@@ -1,0 +1,106 @@
+//! The current certificates of a process. The threads of a node's ports never wait for the files; a client does.
+
+use std::fmt;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Instant, SystemTime};
+
+use super::files::PemFiles;
+use super::trust::check_lists_stay;
+use super::{CertificateError, TlsFiles, TlsSession, Trust};
+use crate::base::limits::{CERTIFICATE_WARNING, TLS_RELOAD_INTERVAL};
+use crate::base::{NodeId, counted};
+
+/// A certificate, its key, and the authorities to trust. New connections follow changes of the files. Clones share all this.
+#[derive(Clone)]
+pub struct Certificates(Arc<CertificateSource>);
+
+struct CertificateSource {
+    files: TlsFiles,
+    node: Option<NodeId>,
+    /// The content of the files in use, and the time of the last look at them.
+    read: Mutex<(PemFiles, Instant)>,
+    trust: Mutex<Arc<Trust>>,
+    /// Why the present files are not in use.
+    failure: Mutex<Option<CertificateError>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of this lock panics")
+}
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.files.fmt(f)
+    }
+}
+
+impl Certificates {
+    /// Reads the files of a client.
+    pub fn load(files: TlsFiles) -> Result<Certificates, CertificateError> {
+        Certificates::load_as(files, None)
+    }
+
+    pub(crate) fn load_as(files: TlsFiles, node: Option<NodeId>) -> Result<Certificates, CertificateError> {
+        let read = files.read(None)?;
+        let trust = Trust::new(&read, node)?;
+        if trust.is_revoked {
+            return Err(read.certificate.error("it is revoked; raftkv certs add makes a new certificate"));
+        }
+        let trust = Mutex::new(Arc::new(trust));
+        let read = Mutex::new((read, Instant::now()));
+        Ok(Certificates(Arc::new(CertificateSource { files, node, read, trust, failure: Mutex::default() })))
+    }
+
+    /// The time at which the certificate or one of its authorities expires.
+    pub fn expires(&self) -> SystemTime {
+        self.trust().expires
+    }
+
+    /// Begins a client's session with the node at `HOST:PORT`.
+    #[doc(hidden)]
+    pub fn dial(&self, address: &str) -> io::Result<TlsSession> {
+        if locked(&self.0.read).1.elapsed() >= TLS_RELOAD_INTERVAL {
+            self.reload();
+        }
+        self.trust().dial(address.rsplit_once(':').map_or(address, |(host, _)| host))
+    }
+
+    pub(crate) fn trust(&self) -> Arc<Trust> {
+        locked(&self.0.trust).clone()
+    }
+
+    /// Takes changed files into use. Faulty files leave the earlier ones in use, because a copy may be half done.
+    pub(crate) fn reload(&self) {
+        let (in_use, looked_at) = &mut *locked(&self.0.read);
+        *looked_at = Instant::now();
+        let reloaded = self.0.files.read(Some(in_use)).and_then(|read| {
+            if read != *in_use {
+                check_lists_stay(in_use, &read)?;
+                let trust = Arc::new(Trust::new(&read, self.0.node)?);
+                (*locked(&self.0.trust), *in_use) = (trust, read);
+            }
+            Ok(())
+        });
+        *locked(&self.0.failure) = reloaded.err();
+    }
+
+    /// The problems of the own certificates, with their solutions.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let when = match self.expires().duration_since(SystemTime::now()) {
+            Ok(left) if left > CERTIFICATE_WARNING => None,
+            Ok(left) => Some(format!("expires within {}", counted(left.as_secs() / 86_400 + 1, "day", "days"))),
+            Err(_) => Some("has expired".to_string()),
+        };
+        let trust = self.trust();
+        let expiry = when.map(|when| match trust.authority_ends_first {
+            true => format!("the authority of its certificate {when}: change the authority (raftkv manual tls)"),
+            false => format!("its certificate {when}: renew it (raftkv certs renew), and replace the file"),
+        });
+        let revoked = trust.is_revoked.then(|| "its certificate is revoked: stop it, or replace the files".to_string());
+        let failure = locked(&self.0.failure).clone();
+        let failure = failure
+            .map(|error| format!("it keeps its earlier certificates and revocations until this is fixed: {error}"));
+        expiry.into_iter().chain(revoked).chain(failure).collect()
+    }
+}

@@ -1,0 +1,55 @@
+//! Sentences for the errors of rustls.
+
+use std::io;
+
+use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
+
+/// The error of a connection. No socket returns its kind for a read or a write.
+pub fn refusal(error: &Error) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {}", reason(error)))
+}
+
+pub fn reason(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(fault) => format!("its certificate {}", of_fault(fault)),
+        Error::AlertReceived(Alert::CertificateRevoked) => {
+            "it refuses this side's certificate, which is revoked".into()
+        }
+        Error::AlertReceived(Alert::CertificateExpired) => {
+            "it refuses this side's certificate, which has expired".into()
+        }
+        Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
+            "it does not trust the authority of this side's certificate".into()
+        }
+        Error::AlertReceived(Alert::BadCertificate) => {
+            "it refuses this side's certificate; its own message names the cause".into()
+        }
+        Error::NoCertificatesPresented => "it has shown no certificate".into(),
+        Error::PeerIncompatible(what) => format!("it does not speak TLS 1.3 with a common cipher ({what:?})"),
+        other => other.to_string(),
+    }
+}
+
+fn of_fault(fault: &Fault) -> String {
+    match fault {
+        Fault::Revoked => "is revoked".into(),
+        Fault::Expired | Fault::ExpiredContext { .. } => "has expired; renew it".into(),
+        Fault::NotValidYet | Fault::NotValidYetContext { .. } => "is not valid yet; check the clocks".into(),
+        Fault::UnknownIssuer | Fault::BadSignature => "is from another authority".into(),
+        Fault::NotValidForNameContext { expected, presented } => {
+            // rustls writes DnsName("a") and IpAddress(::1).
+            let names: Vec<_> = presented
+                .iter()
+                .filter_map(|name| name.trim_end_matches(['"', ')']).rsplit(['"', '(']).next())
+                .collect();
+            format!("lacks the name {}; its names are [{}]", expected.to_str(), names.join(", "))
+        }
+        Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. } => {
+            "is for another purpose; a node needs serverAuth and clientAuth, a client needs clientAuth".into()
+        }
+        Fault::Other(other) if other.to_string() == "UnsupportedCertVersion" => {
+            "needs version 3; give it extensions, as with openssl x509 -extfile".into()
+        }
+        other => format!("is refused: {other}"),
+    }
+}

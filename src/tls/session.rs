@@ -1,0 +1,142 @@
+//! Encrypts one connection. The caller owns the socket, which may block or not.
+//!
+//! A session differs from its socket in three ways:
+//!
+//! 1. A read can leave input that no event reports, also after `WouldBlock`: see [`TlsSession::may_have_input`].
+//! 2. Reads drive the handshake. Until its end, each write returns `WouldBlock`.
+//! 3. A write counts bytes only after the socket has taken them. After `WouldBlock`, the next write must begin with the same
+//!    bytes. So a caller without output of its own has no output here either.
+
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+
+use bytes::{Buf, BytesMut};
+use rustls::pki_types::CertificateDer;
+
+use super::reasons::refusal;
+
+#[derive(Debug)]
+pub struct TlsSession {
+    connection: rustls::Connection,
+    /// Decrypted input that the caller had no room for.
+    input: BytesMut,
+    /// Bytes of the caller's output that are encrypted, but not counted yet.
+    uncounted_bytes: usize,
+    /// The last read of the socket has filled the buffer.
+    socket_has_more: bool,
+    has_ended: bool,
+    received_bytes: usize,
+}
+
+impl TlsSession {
+    pub(super) fn new(connection: rustls::Connection) -> TlsSession {
+        TlsSession {
+            connection,
+            input: BytesMut::new(),
+            uncounted_bytes: 0,
+            socket_has_more: false,
+            has_ended: false,
+            received_bytes: 0,
+        }
+    }
+
+    pub fn is_handshaking(&self) -> bool {
+        self.connection.is_handshaking()
+    }
+
+    /// Whether the other side has proved that it owns a trusted certificate.
+    pub fn is_authenticated(&self) -> bool {
+        !self.is_handshaking() && !self.chain().is_empty()
+    }
+
+    pub(super) fn chain(&self) -> &[CertificateDer<'static>] {
+        self.connection.peer_certificates().unwrap_or_default()
+    }
+
+    /// Whether the next read returns without the socket.
+    pub fn holds_input(&self) -> bool {
+        !self.input.is_empty() || self.has_ended
+    }
+
+    /// Whether the caller must read again before it waits for an edge-triggered event.
+    pub fn may_have_input(&self) -> bool {
+        self.holds_input() || self.socket_has_more
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.input.capacity() + self.uncounted_bytes
+    }
+
+    /// All bytes that the socket has delivered.
+    pub fn received_bytes(&self) -> usize {
+        self.received_bytes
+    }
+
+    /// Reads the socket once at most. An end without `close_notify` counts as an end, because all protocols of raftkv notice
+    /// an incomplete request.
+    pub fn read(&mut self, socket: &mut (impl Read + Write), into: &mut [u8]) -> io::Result<usize> {
+        if !self.holds_input() {
+            self.socket_has_more = false;
+            let received = socket.read(into).and_then(|length| {
+                (self.socket_has_more, self.has_ended) = (length == into.len(), length == 0);
+                self.received_bytes = self.received_bytes.saturating_add(length);
+                self.decrypt(&into[..length])
+            });
+            // This sends the handshake and alerts. The next write reports a failure.
+            let _ = self.flush(socket);
+            received?;
+        }
+        if self.has_ended && self.is_handshaking() {
+            return Err(io::Error::new(
+                ErrorKind::UnexpectedEof,
+                "it has ended the TLS handshake; does it run without certificates?",
+            ));
+        }
+        let length = self.input.len().min(into.len());
+        self.input.copy_to_slice(&mut into[..length]);
+        if self.input.is_empty() {
+            self.input = BytesMut::new();
+        }
+        if length > 0 || self.has_ended { Ok(length) } else { Err(ErrorKind::WouldBlock.into()) }
+    }
+
+    fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
+        while !received.is_empty() && !self.has_ended {
+            self.connection.read_tls(&mut received)?;
+            let state = self.connection.process_new_packets().map_err(|error| refusal(&error))?;
+            let start = self.input.len();
+            self.input.resize(start + state.plaintext_bytes_to_read(), 0);
+            self.connection.reader().read_exact(&mut self.input[start..])?;
+            self.has_ended = state.peer_has_closed();
+        }
+        Ok(())
+    }
+
+    pub fn write(&mut self, socket: &mut impl Write, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.flush(socket)?;
+        if self.is_handshaking() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        if self.uncounted_bytes == 0 {
+            self.uncounted_bytes = self.connection.writer().write_vectored(slices)?;
+            self.flush(socket)?;
+        }
+        let counted = self.uncounted_bytes.min(slices.iter().map(|slice| slice.len()).sum());
+        self.uncounted_bytes -= counted;
+        Ok(counted)
+    }
+
+    /// Announces the end of the output, if the socket has room for that.
+    pub fn end_output(&mut self, socket: &mut impl Write) {
+        self.connection.send_close_notify();
+        let _ = self.flush(socket);
+    }
+
+    fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
+        while self.connection.wants_write() {
+            if self.connection.write_tls(socket)? == 0 {
+                return Err(ErrorKind::WriteZero.into());
+            }
+        }
+        Ok(())
+    }
+}

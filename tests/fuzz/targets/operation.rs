@@ -1,0 +1,42 @@
+//! Targets for HTTP and for the configuration file. rustls has its own fuzzers for TLS and PEM.
+
+use std::path::Path;
+
+use bytes::BytesMut;
+use raftkv::api::IfNotLeading;
+use raftkv::http::request::{HttpRequest, RequestParser};
+use raftkv::http::response::HttpError;
+use raftkv::http::routes::{Caller, HttpStep, Site, route};
+use raftkv::wire;
+
+use super::within_memory;
+
+fn first_request(bytes: &[u8], piece_bytes: usize) -> Option<Result<HttpRequest, HttpError>> {
+    let (mut parser, mut input) = (RequestParser::default(), BytesMut::new());
+    bytes.chunks(piece_bytes).find_map(|piece| {
+        input.extend_from_slice(piece);
+        parser.take(&mut input).transpose()
+    })
+}
+
+/// The request must not depend on the pieces, and the node must be able to read the frame for it.
+pub fn http_request(bytes: &[u8]) -> bool {
+    let whole = within_memory(bytes, || first_request(bytes, usize::MAX));
+    assert_eq!(whole, first_request(bytes, 1));
+    let handled = within_memory(bytes, || route(whole?.ok()?, Caller::Trusted, &Site::default()).ok());
+    let Some(HttpStep::Ask(request, _)) = handled else { return false };
+    let mut frame = BytesMut::new();
+    wire::encode_request(1, &request, IfNotLeading::Forward, &mut frame);
+    assert_eq!(wire::take_request(&mut frame).unwrap().unwrap().request, Ok(request));
+    true
+}
+
+pub fn http_transaction(bytes: &[u8]) -> bool {
+    let head = format!("POST /v1/txn HTTP/1.1\r\nX-Raftkv: 1\r\nContent-Length: {}\r\n\r\n", bytes.len());
+    http_request(&[head.as_bytes(), bytes].concat())
+}
+
+pub fn config_file(bytes: &[u8]) -> bool {
+    let parsed = raftkv::cli::config::parse_file(bytes, Path::new("node.toml"));
+    parsed.inspect_err(|why| assert!(why.starts_with("node.toml:"), "{why}")).is_ok()
+}
