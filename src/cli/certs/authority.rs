@@ -57,7 +57,7 @@ impl Authority {
         if fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(about(folder, "it is not empty; name a new folder, or use raftkv certs add"));
         }
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = new_key()?;
         let mut params = params(
             &format!("raftkv authority {}", hex::encode(&key.public_key_raw()[1..9])),
             Vec::new(),
@@ -96,7 +96,7 @@ impl Authority {
         let earlier = self.subjects().into_iter().rfind(|earlier| earlier.name == subject.name);
         let key = match earlier.is_some() && folder.join("key.pem").exists() {
             true => read_key(&folder.join("key.pem"))?,
-            false => KeyPair::generate().map_err(io::Error::other)?,
+            false => new_key()?,
         };
         subject.hosts.extend(earlier.into_iter().flat_map(|earlier| earlier.hosts));
         let mut params = params(&subject.name, subject.hosts.iter().cloned().collect(), days)?;
@@ -167,6 +167,11 @@ impl Issued {
         let hosts: String = self.subject.hosts.iter().flat_map(|host| [" ", host]).collect();
         format!("{} {}{hosts}\n", if self.is_valid { "valid" } else { "revoked" }, self.subject.name)
     }
+}
+
+/// The default of rcgen is P-384, whose handshakes hold the net thread several times as long.
+fn new_key() -> io::Result<KeyPair> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)
 }
 
 fn in_days(days: u64) -> SystemTime {
