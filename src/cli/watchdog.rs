@@ -25,12 +25,12 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
-use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, getppid, kill_process_group};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process_group};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2};
 
 use super::Exit;
-use super::process_groups::with_descendants;
+use super::process_groups::{group_of, with_descendants};
 use crate::base::Moment;
 use crate::threads::clock;
 
@@ -129,7 +129,7 @@ impl Watchdog {
     /// Lets the command read the terminal. In a pipeline, the terminal stays with the other programs, such as a pager.
     pub fn lend_terminal(&mut self) {
         let is_piped = fstat(io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
-        if !is_piped && tcgetpgrp(io::stdin()) == Ok(getpgrp()) {
+        if !is_piped && tcgetpgrp(io::stdin()).is_ok_and(|group| Some(group) == group_of(getpid())) {
             // After a failure, the command runs like a job in the background.
             self.has_terminal = tcsetpgrp(io::stdin(), self.group()).is_ok();
         }
@@ -194,14 +194,14 @@ impl Watchdog {
 
 /// The watchdog's process. It returns only if `raftkv lock` has not started it.
 pub fn run() -> Exit {
-    let (parent_group, keys) = (getpgid(getppid()), PressedKeys::default());
-    if getpgrp() != getpid() || survive_signals(&keys).is_err() {
+    let (parent_group, keys) = (getppid().and_then(group_of), PressedKeys::default());
+    if group_of(getpid()).is_some_and(|group| group != getpid()) || survive_signals(&keys).is_err() {
         return Exit::Usage;
     }
     report();
     let mut supervised = Supervised::new(getpid());
     watch(&mut supervised, &keys);
-    if let (Ok(terminal), Ok(parent_group)) = (File::open("/dev/tty"), parent_group)
+    if let (Ok(terminal), Some(parent_group)) = (File::open("/dev/tty"), parent_group)
         && tcgetpgrp(&terminal) == Ok(supervised.group)
     {
         let _ = tcsetpgrp(&terminal, parent_group);

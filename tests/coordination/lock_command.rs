@@ -1,5 +1,7 @@
 //! `raftkv lock` with holders that are killed, frozen or cut off.
 
+use std::process::Command;
+
 use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 
 use crate::common::talk::Running;
@@ -129,4 +131,20 @@ fn ctrl_c_reaches_the_command_and_the_script_around_the_lock() {
     terminal.expect("held");
     terminal.type_in("\x03");
     terminal.expect("script ends");
+}
+
+/// The process group and the session of `raftkv lock` have no id in a new namespace.
+#[test]
+fn a_lock_works_in_a_container_that_has_no_session_of_its_own() {
+    let contained = |words: &[&str]| Command::new("unshare").args(["--pid", "--kill-child"]).args(words).output();
+    if !contained(&["--mount-proc", "true"]).is_ok_and(|output| output.status.success()) {
+        return skip("a_lock_works_in_a_container_that_has_no_session_of_its_own", "only root can create namespaces");
+    }
+    let cluster = Processes::start(1);
+    let line = format!("{RAFTKV} lock --server {} a -- echo held; exit $?", cluster.address(1));
+    // Without the first option, /proc shows the ids from outside.
+    for option in ["--mount-proc", "--fork"] {
+        let output = contained(&[option, "sh", "-c", &line]).unwrap();
+        assert!(output.status.success() && output.stdout == b"held\n", "{output:?}");
+    }
 }
