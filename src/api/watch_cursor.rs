@@ -1,4 +1,4 @@
-//! A watch as a series of polls. The line protocol and the client share it.
+//! A watch as a series of polls. The line protocol, the HTTP port and the client share it.
 //!
 //! | last poll | its page | next poll |
 //! |---|---|---|
@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::{ChangePage, Request, Watch, WatchPoll};
+use super::{ChangePage, Error, ErrorCode, Request, Watch, WatchPoll};
 use crate::base::Revision;
 use crate::guard::{Guard, holds};
 
@@ -45,9 +45,10 @@ impl WatchCursor {
         self.waits = false;
     }
 
-    /// Goes on without the answer to a read. Returns false if the last poll was no read.
-    pub fn skip_confirmation(&mut self) -> bool {
-        !std::mem::replace(&mut self.waits, true)
+    /// Returns whether a watch that has begun goes on after `error`, on the same node. An election or a burst of requests can
+    /// fail a read. A waiting poll fails only if the node stays without a leader.
+    pub fn survive(&mut self, error: &Error) -> bool {
+        matches!(error.code, ErrorCode::NoLeader | ErrorCode::Busy) && !std::mem::replace(&mut self.waits, true)
     }
 
     /// Whether the watcher may have a part of [`WatchCursor::next_revision`].

@@ -54,8 +54,7 @@ fn poll(mut cursor: WatchCursor, head: Option<BytesMut>) -> Handled {
         }
         Ok(_) => unexpected(),
         Err(error) if head.is_some() => Err(error.into()),
-        // An election can fail a read. A waiting poll fails only if the node stays without a leader.
-        Err(error) if error.code == ErrorCode::NoLeader && cursor.skip_confirmation() => poll(cursor, None),
+        Err(error) if cursor.survive(&error) => poll(cursor, None),
         Err(error) => {
             Ok(HttpStep::Stream(format!("event: end\ndata: {}\n\n", HttpError::from(error).json()).into(), None))
         }

@@ -89,6 +89,26 @@ fn all_watchers_get_a_value_although_their_pages_exceed_the_buffers() {
 }
 
 #[test]
+fn a_watcher_that_is_closed_for_full_buffers_learns_where_to_resume() {
+    let (cluster, value) = (Processes::start_with(1, &["--buffered-mib", "64"]), "v".repeat(10_000));
+    let mut client = cluster.client();
+    let puts =
+        (0..100).fold(Transaction::new(), |puts, key| puts.then(Action::put(format!("k{key:02}"), value.clone())));
+    (0..12).for_each(|_| assert!(client.call(&puts.clone().into()).is_ok()));
+    let mut watchers: Vec<_> = (0..150).map(|_| netcat(&cluster, 1)).collect();
+    watchers.iter_mut().for_each(|talk| _ = talk.say("WATCH FROM 1"));
+    cluster.await_log(1, "with the largest buffers are closed", 1);
+    let ended = watchers.into_iter().find_map(|mut talk| {
+        let mut lines = (0..1200).map(|at| (at / 100 + 1, at % 100, talk.line()));
+        lines
+            .find(|(revision, key, line)| *line != format!("{revision} PUT k{key:02} {value}"))
+            .filter(|(.., line)| line.starts_with("ERR"))
+    });
+    let (revision, _, line) = ended.expect("a watcher gets an error");
+    assert!(line.starts_with("ERR busy") && line.ends_with(&format!("resume from revision {revision}")), "{line}");
+}
+
+#[test]
 fn a_watcher_leaves_a_frozen_node() {
     let mut cluster = Processes::start(3);
     let leader = cluster.leader();

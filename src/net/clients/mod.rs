@@ -276,9 +276,9 @@ impl Net {
         if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
             self.admission.waiting_polls -= 1;
         }
-        match reply_cost_bytes(&reply) >= COUNTED_AT_ONCE_BYTES {
-            true => self.pass_or_postpone(origin, reply, ready),
-            false => self.pass_reply(origin, reply, ready),
+        match reply_cost_bytes(&reply) {
+            bytes @ COUNTED_AT_ONCE_BYTES.. => self.pass_or_postpone(origin, reply, bytes, ready),
+            _ => self.pass_reply(origin, reply, ready),
         }
     }
 
@@ -359,13 +359,32 @@ impl Net {
         }
     }
 
+    /// Frees the buffers of a client. A watcher on a line keeps the rest of its current line, and learns where to resume.
+    pub(in crate::net) fn end_for_memory(&mut self, id: ConnectionId) {
+        // TLS may have encrypted the first bytes of the output already.
+        if let Some(OpenConnection { role: ConnectionRole::Client(session), transport, .. }) =
+            self.connections.get_mut(id)
+            && let Some(output) = session.cut_watch(transport.held_bytes())
+        {
+            self.end_wait(id);
+            self.linger(id, output, CloseReason::Jam);
+            return self.account(id);
+        }
+        self.close(id, CloseReason::Jam);
+    }
+
     /// Writes `output`, then waits until the client ends the connection too. A close with unread input would reset the
     /// connection, and the client could lose the last answer.
     pub(in crate::net) fn linger(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let is_in_reserve = connection.must_be_peer_by.take().is_some();
         let limits = &self.limits;
-        let until = self.now + if is_in_reserve { limits.reserve_hello_deadline } else { limits.linger_deadline };
+        let wait = match reason {
+            _ if is_in_reserve => limits.reserve_hello_deadline,
+            CloseReason::Jam => limits.write_deadline,
+            _ => limits.linger_deadline,
+        };
+        let until = self.now + wait;
         connection.role = ConnectionRole::Lingering { output, reason, ended_output: false, ended_input: false, until };
         self.touch(id);
         self.make_ready(id);

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use crate::api::{ChangePage, Outcome, Reply};
 use crate::base::Moment;
 use crate::net::Origin;
-use crate::net::event::reply_cost_bytes;
 use crate::net::event_loop::Net;
 
 /// Pages fill this fraction of the buffers at most. Escapes on a line can multiply their size.
@@ -48,8 +47,7 @@ impl Net {
     }
 
     /// Passes a large answer to its connection, unless it is a page that finds no room.
-    pub(super) fn pass_or_postpone(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
-        let bytes = reply_cost_bytes(&reply);
+    pub(super) fn pass_or_postpone(&mut self, origin: Origin, mut reply: Reply, bytes: usize, ready: Moment) {
         if let Ok(Outcome::Changes { page, .. }) = &mut reply.result
             && let Some(first) = page.changes.first()
             && self.room_for_pages_bytes() == 0
@@ -63,10 +61,8 @@ impl Net {
         self.account(origin.connection);
     }
 
+    /// Each turn calls this, so that a later shortage begins its own wait.
     pub(in crate::net) fn resume_pages(&mut self) {
-        if self.postponed.queue.is_empty() {
-            return;
-        }
         let mut room = self.room_for_pages_bytes();
         while room > 0
             && let Some((origin, reply, bytes)) = self.postponed.queue.pop_front()

@@ -121,6 +121,11 @@ impl Session {
         self.protocol.is_watching()
     }
 
+    /// See [`Protocol::cut_watch`]. Don't use the session after a result.
+    pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
+        self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
+    }
+
     /// Whether the poll with this `sequence` may go on waiting. It must delay neither a later answer nor the end.
     pub fn may_wait(&self, sequence: u64) -> bool {
         self.requests.is_last(sequence) && (self.ending.is_none() || self.is_watching())

@@ -15,7 +15,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use crate::base::CloseReason;
 use crate::base::limits::{PEER_CREDIT_RETRY, WARNING_PAUSE};
 use crate::guard::{Guard, holds};
 use crate::net::event_loop::Net;
@@ -159,7 +158,7 @@ impl Net {
             if self.memory.buffered_bytes <= self.limits.scarce_from_bytes() / 4 * 3 {
                 break;
             }
-            self.close(id, CloseReason::Jam);
+            self.end_for_memory(id);
             closed += 1;
         }
         if closed > 0 && self.memory.closing_warnings.allows(self.now) {

@@ -14,20 +14,31 @@ use crate::guard::{Guard, holds};
 pub(super) struct Expiring {
     /// The last entry that this node has proposed. The next one waits until that entry is applied.
     proposed: (Term, LogIndex),
-    /// The log had no room for the last entry.
-    was_refused: bool,
-    /// The last entry may leave due keys for a further piece.
-    is_unchecked: bool,
+    last: LastExpiry,
+}
+
+#[derive(Debug, Default)]
+enum LastExpiry {
+    #[default]
+    Settled,
+    /// The log had no room for the entry.
+    Refused,
+    /// The entry may leave due keys for a further piece.
+    Proposed,
 }
 
 impl Replica {
     /// Gives a refused entry the next room in the log, before the clients' writes. A backlog waits for no tick.
     pub(super) fn retry_expiry(&mut self, now: Moment, effects: &mut Effects) {
-        let is_applied = self.expiring.proposed.1 <= self.applied && self.expiring.is_unchecked;
-        self.expiring.is_unchecked &= !is_applied;
-        let has_backlog = is_applied
-            && self.served.store().view().next_deadline_ms().is_some_and(|due_ms| due_ms <= self.applied_time_ms);
-        if std::mem::take(&mut self.expiring.was_refused) || has_backlog {
+        let is_due = match self.expiring.last {
+            LastExpiry::Refused => true,
+            LastExpiry::Proposed if self.expiring.proposed.1 <= self.applied => {
+                self.served.store().view().next_deadline_ms().is_some_and(|due_ms| due_ms <= self.applied_time_ms)
+            }
+            LastExpiry::Proposed | LastExpiry::Settled => return,
+        };
+        self.expiring.last = LastExpiry::Settled;
+        if is_due {
             self.maybe_expire(now, effects);
         }
     }
@@ -46,9 +57,9 @@ impl Replica {
         }
         match self.propose_own(now, CommandKind::Expire, effects) {
             Ok(proposed) => {
-                (self.expiring.proposed, self.expiring.is_unchecked) = ((proposed.term, proposed.index), true)
+                self.expiring = Expiring { proposed: (proposed.term, proposed.index), last: LastExpiry::Proposed }
             }
-            Err(_) => self.expiring.was_refused = true,
+            Err(_) => self.expiring.last = LastExpiry::Refused,
         }
     }
 

@@ -181,6 +181,13 @@ impl Protocol for Lines {
         matches!(self.open.newest(), Some(OpenAnswer::Watch(watch)) if !watch.is_ending)
     }
 
+    fn cut_watch(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
+        match self.open.newest()? {
+            OpenAnswer::Watch(watch) if !watch.is_ending => watch.cut(unsent, kept_bytes_min),
+            _ => None,
+        }
+    }
+
     fn held_bytes(&self) -> usize {
         self.open.held_bytes() + self.open_answers_bytes + self.reader.held_bytes()
     }

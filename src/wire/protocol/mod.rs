@@ -93,6 +93,11 @@ pub trait Protocol: fmt::Debug + Send {
         false
     }
 
+    /// Replaces the `unsent` output of a watcher with a short end, which tells the watcher where to resume.
+    fn cut_watch(&self, _unsent: &[u8], _kept_bytes_min: usize) -> Option<BytesMut> {
+        None
+    }
+
     /// Memory of the open answers.
     fn held_bytes(&self) -> usize;
 

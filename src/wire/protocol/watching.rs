@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
+use super::lines;
 use crate::api::{Error, ErrorCode, Outcome, Reply, Request, Watch, WatchCursor};
+use crate::base::Revision;
 use crate::base::limits::POLL_WAIT_MAX;
 use crate::wire;
 
@@ -14,11 +16,12 @@ pub struct WatchAnswer {
     /// Another command follows. The watch ends as soon as it has delivered all changes so far.
     pub is_ending: bool,
     has_begun: bool,
+    written_bytes: usize,
 }
 
 impl WatchAnswer {
     pub fn new(watch: Watch) -> WatchAnswer {
-        WatchAnswer { cursor: WatchCursor::new(watch), is_ending: false, has_begun: false }
+        WatchAnswer { cursor: WatchCursor::new(watch), is_ending: false, has_begun: false, written_bytes: 0 }
     }
 
     pub fn next_poll(&self) -> Request {
@@ -29,19 +32,16 @@ impl WatchAnswer {
     pub fn write_page(&mut self, reply: &Reply, out: &mut BytesMut) -> bool {
         match &reply.result {
             Ok(Outcome::Changes { revision, page }) => {
+                let start = out.len();
                 wire::write_reply(reply, out);
+                self.written_bytes += out.len() - start;
                 self.cursor.advance(*revision, page);
                 self.has_begun = true;
                 let ends = self.is_ending && page.next > *revision;
                 out.extend_from_slice(if ends { b"END\n" } else { b"" });
                 !ends
             }
-            // An election can fail a read. A waiting poll fails only if the node stays without a leader.
-            Err(Error { code: ErrorCode::NoLeader | ErrorCode::Busy, .. })
-                if self.has_begun && self.cursor.skip_confirmation() =>
-            {
-                true
-            }
+            Err(error) if self.has_begun && self.cursor.survive(error) => true,
             Err(error) => {
                 wire::write_reply(&Reply::refused(error.code, self.with_way_out(error), None), out);
                 false
@@ -53,13 +53,25 @@ impl WatchAnswer {
         }
     }
 
+    /// See [`super::Protocol::cut_watch`]. Only whole lines stay, because half a value would pass for a whole one.
+    pub fn cut(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
+        let earlier_answers_bytes = unsent.len().saturating_sub(self.written_bytes);
+        let from = kept_bytes_min.max(earlier_answers_bytes);
+        let (kept, dropped) = unsent.split_at(from + unsent.get(from..)?.iter().position(|byte| *byte == b'\n')? + 1);
+        let next = str::from_utf8(dropped.split(|byte| *byte == b' ').next()?).ok()?.parse().ok()?;
+        let message = within_revision("the node's buffers are full, and this watcher reads too slowly", Revision(next));
+        Some([kept, &lines::error(Error::new(ErrorCode::Busy, message))].concat().as_slice().into())
+    }
+
     fn with_way_out(&self, Error { code, message }: &Error) -> String {
         match self.cursor.next_revision().filter(|_| *code != ErrorCode::RevisionCompacted) {
-            Some(next) if self.cursor.is_within_revision() => {
-                format!("{message}; drop the lines of revision {next}; a watch can resume from revision {next}")
-            }
+            Some(next) if self.cursor.is_within_revision() => within_revision(message, next),
             Some(next) => format!("{message}; a watch can resume from revision {next}"),
             None => message.clone(),
         }
     }
+}
+
+fn within_revision(message: &str, next: Revision) -> String {
+    format!("{message}; drop the lines of revision {next}; a watch can resume from revision {next}")
 }
