@@ -357,6 +357,8 @@ guards! {
     PollFollowsRevision,
     /// 29. While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
     TimeInLog,
+    /// 29. The leader proposes an expiry as soon as it is due, and not with the next routine stamp.
+    ExpiryWhenDue,
     /// 69. Keys expire by the leader's entry, and never by a member's own clock.
     ExpiryByEntry,
     /// 70. One command ends a bounded number of keys.
@@ -393,8 +395,12 @@ guards! {
     StrangerDeadline,
     /// 74. The connections without a certificate from one address have a share of the slots.
     StrangerShare,
+    /// 74. A turn of the net thread takes only a few steps of handshakes.
+    TurnHandshakesBounded,
     /// 75. A peer's certificate comes from the nodes' authority, and names the id in its hello.
     PeerCertified,
+    /// 75. A node that was removed under TLS gets no link, whatever its hello claims.
+    RetiredIdRefused,
     /// 76. Input that the TLS layer holds keeps a connection ready.
     HeldInputRemembered,
     /// 77. No message repeats a key that was given in place of a file's name.

@@ -48,7 +48,12 @@ impl WatchCursor {
     /// Returns whether a watch that has begun goes on after `error`, on the same node. An election or a burst of requests can
     /// fail a read. A waiting poll fails only if the node stays without a leader.
     pub fn survive(&mut self, error: &Error) -> bool {
-        matches!(error.code, ErrorCode::NoLeader | ErrorCode::Busy) && !std::mem::replace(&mut self.waits, true)
+        matches!(error.code, ErrorCode::NoLeader | ErrorCode::Busy) && self.skip_confirmation()
+    }
+
+    /// Goes on without the answer to a read. Returns false if the last poll was no read.
+    pub fn skip_confirmation(&mut self) -> bool {
+        !std::mem::replace(&mut self.waits, true)
     }
 
     /// Whether the watcher may have a part of [`WatchCursor::next_revision`].

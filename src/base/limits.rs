@@ -23,7 +23,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        EXPIRY_LEVEL.. => 5,
+        RETIRED_IDS_LEVEL.. => 6,
+        EXPIRY_LEVEL => 5,
         TRANSACTIONS_LEVEL => 4,
         _ => 3,
     }
@@ -43,7 +44,7 @@ pub const EXPIRY_ENVELOPE_VERSION: u32 = 3;
 pub const ENVELOPE_VERSION_MAX: u32 = EXPIRY_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 7;
+pub const PEER_PROTOCOL_LEVEL: u32 = 8;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -60,6 +61,8 @@ pub const MEMBER_CHANGES_LEVEL: u32 = 5;
 pub const TRANSACTIONS_LEVEL: u32 = 6;
 /// The first level with lifetimes of keys, clients' leases and forwarded polls.
 pub const EXPIRY_LEVEL: u32 = 7;
+/// The first level whose members list retired ids.
+pub const RETIRED_IDS_LEVEL: u32 = 8;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
@@ -128,6 +131,8 @@ pub const ADDRESS_BYTES_MAX: usize = 512;
 /// Most voters of a cluster, and also most learners. The scenarios and quorums are tested up to this size. Reached: a new
 /// cluster does not start, and a running one refuses the change with `bad_arguments`.
 pub const CLUSTER_MEMBERS_MAX: usize = 7;
+/// Most retired ids that a cluster remembers. Reached: it forgets the oldest one.
+pub const RETIRED_IDS_MAX: usize = 1024;
 
 // ---- wire --------------------------------------------------------------------------------------------------
 

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! data of a Members entry, big-endian:
-//!   u8 version | u128 cluster id | set voters | set outgoing | set learners | joining, from version 2 | moved, in version 3
+//!   u8 version | u128 cluster id | set voters | set outgoing | set learners
+//!              | joining, from version 2 | moved, from version 3 | retired, in version 4
 //!   set:     u16 count, then count members ordered by id
 //!   member:  u32 node id | u8 known (0 or 1) | u128 instance id | u16 length | address (UTF-8)
 //!   joining: u16 count, then count times: u32 node id | u32 id of the replaced voter, or 0
 //!   moved:   u16 count, then count times: u32 node id | u64 index of an entry | u16 length | address (UTF-8)
+//!   retired: u16 count, then count times: u32 node id
 //! ```
 //!
 //! Each entry has the lowest version that suffices. Nodes before feature level 5 can read version 1.
@@ -22,6 +24,7 @@ use super::{ClusterId, InstanceId, LogIndex, NodeId};
 const VERSION: u8 = 1;
 const VERSION_WITH_JOINING: u8 = 2;
 const VERSION_WITH_MOVED: u8 = 3;
+const VERSION_WITH_RETIRED: u8 = 4;
 
 /// A member: its address, and the data directory with which it started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +48,9 @@ pub struct Members {
     pub joining: Vec<Joining>,
     /// The members whose address has changed.
     pub moved: Vec<Moved>,
+    /// The ids of the members that were removed under TLS, oldest first. Their certificates may be valid still, so no node
+    /// gets such an id again.
+    pub retired: Vec<NodeId>,
 }
 
 /// A member whose address has changed. Its directory may have been copied to the new address, and then the old one lacks
@@ -69,7 +75,8 @@ pub struct Joining {
 impl Members {
     /// A cluster that has only voters.
     pub fn of(cluster: ClusterId, voters: Vec<Member>) -> Members {
-        Members { cluster, voters, outgoing: Vec::new(), learners: Vec::new(), joining: Vec::new(), moved: Vec::new() }
+        let (outgoing, learners, joining, moved, retired) = Default::default();
+        Members { cluster, voters, outgoing, learners, joining, moved, retired }
     }
 
     /// Whether a change of the voters is in progress, which needs majorities of the old and the new ones.
@@ -98,6 +105,7 @@ impl Members {
 
     fn version(&self) -> u8 {
         match (self.joining.is_empty(), self.moved.is_empty()) {
+            _ if !self.retired.is_empty() => VERSION_WITH_RETIRED,
             (true, true) => VERSION,
             (false, true) => VERSION_WITH_JOINING,
             (_, false) => VERSION_WITH_MOVED,
@@ -133,6 +141,10 @@ impl Members {
                 put_address(&mut out, &moved.from);
             }
         }
+        if version >= VERSION_WITH_RETIRED {
+            out.put_u16(count(self.retired.len()));
+            self.retired.iter().for_each(|id| out.put_u32(id.get()));
+        }
         out.into()
     }
 
@@ -140,10 +152,10 @@ impl Members {
     pub fn decode(mut data: &[u8]) -> Result<Members, String> {
         let short = |_| "the membership entry ends early".to_string();
         let version = data.try_get_u8().map_err(short)?;
-        if !(VERSION..=VERSION_WITH_MOVED).contains(&version) {
+        if !(VERSION..=VERSION_WITH_RETIRED).contains(&version) {
             return Err(format!(
                 "the membership entry has version {version}, and this program knows only versions up to \
-                 {VERSION_WITH_MOVED}"
+                 {VERSION_WITH_RETIRED}"
             ));
         }
         let cluster = ClusterId(data.try_get_u128().map_err(short)?);
@@ -172,11 +184,17 @@ impl Members {
                 moved.push(Moved { id, from: take_address(&mut data)?, after });
             }
         }
+        let mut retired = Vec::new();
+        if version >= VERSION_WITH_RETIRED {
+            for _ in 0..data.try_get_u16().map_err(short)? {
+                retired.push(node_id(data.try_get_u32().map_err(short)?)?);
+            }
+        }
         if !data.is_empty() {
             return Err(format!("the membership entry has {} bytes too many", data.len()));
         }
         let [voters, outgoing, learners] = sets;
-        Ok(Members { cluster, voters, outgoing, learners, joining, moved })
+        Ok(Members { cluster, voters, outgoing, learners, joining, moved, retired })
     }
 }
 
@@ -213,6 +231,7 @@ mod tests {
             learners: vec![member(9)],
             joining: vec![],
             moved: vec![],
+            retired: vec![],
         }
     }
 
@@ -228,9 +247,13 @@ mod tests {
         }
     }
 
+    fn with_retired() -> Members {
+        Members { retired: NodeId::new(4).into_iter().collect(), ..members() }
+    }
+
     #[test]
     fn what_is_encoded_decodes_to_the_same() {
-        for members in [members(), with_joining(), with_moved()] {
+        for members in [members(), with_joining(), with_moved(), with_retired()] {
             assert_eq!(Members::decode(&members.encode()), Ok(members));
         }
         assert_eq!(members().encode()[0], VERSION, "older nodes read entries without joining nodes");
@@ -238,7 +261,7 @@ mod tests {
 
     #[test]
     fn every_prefix_and_every_extension_is_refused() {
-        for data in [members().encode(), with_joining().encode(), with_moved().encode()] {
+        for data in [members().encode(), with_joining().encode(), with_moved().encode(), with_retired().encode()] {
             for length in 0..data.len() {
                 assert!(Members::decode(&data[..length]).is_err(), "a prefix of {length} bytes was accepted");
             }

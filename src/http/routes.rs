@@ -68,17 +68,16 @@ pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
         return Err(Error::new(ErrorCode::TlsRequired, message).into());
     }
     origin::check(&request, site)?;
-    let (methods, handler): (&str, fn(HttpRequest, &Site) -> Handled) = match path {
-        "/" => ("GET, HEAD", |_, _| page()),
-        "/health" => ("GET, HEAD", |_, _| monitoring::health()),
-        "/ready" if caller == Caller::Stranger => ("GET, HEAD", |_, site| monitoring::ready(site, Caller::Stranger)),
-        "/ready" => ("GET, HEAD", |_, site| monitoring::ready(site, Caller::Trusted)),
-        "/metrics" => ("GET, HEAD", |_, _| monitoring::metrics()),
-        "/v1/status" => ("GET, HEAD", |_, _| monitoring::status()),
-        "/v1/keys" => ("GET, HEAD", |request, _| keys::list(&request)),
-        "/v1/watch" => ("GET", |request, site| events::watch(&request, site)),
-        "/v1/txn" => ("POST", |request, _| transaction::run(&request)),
-        _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", |request, _| keys::one(request)),
+    let (methods, handler): (&str, &dyn Fn(HttpRequest) -> Handled) = match path {
+        "/" => ("GET, HEAD", &|_| page()),
+        "/health" => ("GET, HEAD", &|_| monitoring::health()),
+        "/ready" => ("GET, HEAD", &|_| monitoring::ready(site, caller)),
+        "/metrics" => ("GET, HEAD", &|_| monitoring::metrics()),
+        "/v1/status" => ("GET, HEAD", &|_| monitoring::status()),
+        "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),
+        "/v1/watch" => ("GET", &|request| events::watch(&request, site)),
+        "/v1/txn" => ("POST", &|request| transaction::run(&request)),
+        _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
         _ => {
             let known = "/, /health, /ready, /metrics, /v1/status, /v1/kv/KEY, /v1/keys, /v1/watch and /v1/txn";
             return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
@@ -88,7 +87,7 @@ pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
         let error = HttpError::new(405, "unknown_command", format!("this path takes only {methods}"));
         return respond(error.response().with("Allow", methods));
     }
-    handler(request, site)
+    handler(request)
 }
 
 fn page() -> Handled {

@@ -1,6 +1,6 @@
 //! The HTTP thread: its poll, its connections, and the limits that they share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
 use std::thread::JoinHandle;
@@ -10,7 +10,9 @@ use mio::{Events, Poll, Token, Waker};
 
 use super::connection::{AfterStep, HttpConnection, Services};
 use super::routes::Site;
-use crate::base::limits::{ACCEPT_RETRY, HTTP_BUFFERED_BYTES_MAX, LINGER_DEADLINE, READ_CHUNK_BYTES, TURN_ACCEPTS_MAX};
+use crate::base::limits::{
+    ACCEPT_RETRY, HTTP_BUFFERED_BYTES_MAX, LINGER_DEADLINE, READ_CHUNK_BYTES, TURN_ACCEPTS_MAX, TURN_HANDSHAKES_MAX,
+};
 use crate::net::{Accepted, ConnectionId, Gate, Listener, LocalAccess, Slots};
 use crate::tls::Anonymous;
 
@@ -72,6 +74,7 @@ impl HttpServer {
                 streams: BTreeSet::new(),
                 streams_max: connections_max - connections_max / 8,
                 ready,
+                handshakes: VecDeque::new(),
                 held_bytes: 0,
                 sweep_at: now,
                 stop_at: None,
@@ -103,6 +106,8 @@ struct HttpLoop {
     streams: BTreeSet<ConnectionId>,
     streams_max: usize,
     ready: BTreeSet<ConnectionId>,
+    /// The ready connections that wait for a step of their handshake.
+    handshakes: VecDeque<ConnectionId>,
     held_bytes: usize,
     sweep_at: Instant,
     stop_at: Option<Instant>,
@@ -122,7 +127,7 @@ impl HttpLoop {
             events.iter().for_each(|event| self.on_event(event));
             self.recheck_certificates();
             self.sweep();
-            std::mem::take(&mut self.ready).into_iter().for_each(|id| self.serve(id));
+            self.serve_ready();
             self.accept();
         }
         Ok(())
@@ -137,7 +142,8 @@ impl HttpLoop {
 
     fn next_turn(&self) -> Instant {
         let now = self.services.now;
-        let has_work = !self.ready.is_empty() || self.listener.may_accept(now, self.room > 0);
+        let has_work =
+            !self.ready.is_empty() || !self.handshakes.is_empty() || self.listener.may_accept(now, self.room > 0);
         if has_work { now } else { self.gate.deadline(now).map_or(self.sweep_at, |at| at.min(self.sweep_at)) }
     }
 
@@ -182,7 +188,7 @@ impl HttpLoop {
 
     fn accept(&mut self) {
         for _ in 0..TURN_ACCEPTS_MAX {
-            if !self.listener.may_accept(self.services.now, true) || !self.make_room() {
+            if !self.listener.may_accept(self.services.now, true) || (self.room == 0 && self.longest_idle().is_none()) {
                 return;
             }
             let Accepted::Connection(stream, remote) = self.listener.accept(self.services.now, ACCEPT_RETRY) else {
@@ -194,23 +200,36 @@ impl HttpLoop {
         }
     }
 
-    /// Returns whether a slot is free.
-    fn make_room(&mut self) -> bool {
-        if self.room == 0 {
-            let longest_idle =
-                self.all().filter(|(_, open, _)| open.is_idle()).map(|(id, open, _)| (open.deadline(), id)).min();
-            longest_idle.into_iter().for_each(|(_, id)| self.close(id));
-        }
-        self.room > 0
+    fn longest_idle(&self) -> Option<ConnectionId> {
+        self.all().filter(|(_, open, _)| open.is_idle()).min_by_key(|(_, open, _)| open.deadline()).map(|(id, ..)| id)
     }
 
     fn open(&mut self, stream: mio::net::TcpStream, remote: SocketAddr) -> io::Result<()> {
-        let (transport, token) = (self.gate.admit(stream, remote)?, crate::net::token_of(self.connections.next_id()));
+        let transport = self.gate.admit(stream, remote)?;
+        if self.room == 0 {
+            self.close(self.longest_idle().expect("the loop accepts only with room, or with an idle connection"));
+        }
+        let token = crate::net::token_of(self.connections.next_id());
         transport.socket.register(self.poll.registry(), token)?;
         let open = HttpConnection::new(transport, remote, Token(token.0 | UPSTREAM), self.services.now);
         self.ready.insert(self.connections.insert((open, 0)));
         self.room -= 1;
         Ok(())
+    }
+
+    /// Handshakes take turns, so that a burst of new connections delays no answer for long.
+    fn serve_ready(&mut self) {
+        for id in std::mem::take(&mut self.ready) {
+            match self.connections.get(id).is_some_and(|(open, _)| open.client.transport.is_handshaking()) {
+                true if self.handshakes.contains(&id) => {}
+                true => self.handshakes.push_back(id),
+                false => self.serve(id),
+            }
+        }
+        for _ in 0..TURN_HANDSHAKES_MAX {
+            let Some(id) = self.handshakes.pop_front() else { return };
+            self.serve(id);
+        }
     }
 
     fn serve(&mut self, id: ConnectionId) {

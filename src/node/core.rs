@@ -114,6 +114,7 @@ impl OpenedCore {
             on_role_change,
         };
         let config = ReplicaConfig {
+            retires_ids: more.tls.is_some(),
             raft: tuning.raft_config(id, data_dir.instance(), bootstrap, seed),
             cluster_name: data_dir.cluster_name(),
             cluster: data_dir.cluster_id(),

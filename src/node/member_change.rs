@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::api::MemberChange;
-use crate::base::limits::CLUSTER_MEMBERS_MAX;
+use crate::base::limits::{CLUSTER_MEMBERS_MAX, RETIRED_IDS_MAX};
 use crate::base::{InstanceId, Joining, LogIndex, Member, Members, Moved, NodeId, is_same_address};
 
 /// The members after `change`, or the reason why it is impossible. `None`: the members are like that already.
@@ -60,6 +60,16 @@ pub fn note_moves(before: &Members, index: LogIndex, next: &mut Members) {
     next.moved.append(&mut moved);
 }
 
+/// Retires the ids of the members that `next` lacks. A learner that the cluster has never reached keeps its id.
+pub fn retire_removed(before: &Members, next: &mut Members) {
+    for member in before.all().filter(|member| member.instance.is_some()) {
+        if next.get(member.id).is_none() {
+            next.retired.push(member.id);
+        }
+    }
+    next.retired.drain(..next.retired.len().saturating_sub(RETIRED_IDS_MAX));
+}
+
 /// `Ok(None)`: the member has this address already.
 pub fn moved(members: &Members, id: NodeId, address: &Arc<str>) -> Result<Option<Members>, String> {
     let known = members.get(id).ok_or_else(|| stranger(members, id))?;
@@ -90,7 +100,7 @@ fn add(
         (Some(_), Some(instance)) => {
             return Err(format!(
                 "the cluster knows node {id} by another data directory than {instance}; if that one is lost for good, run \
-                 raftkv member remove {id}, and this node joins by itself"
+                 raftkv member remove {id}, and this node joins by itself; with TLS, it needs a new id"
             ));
         }
         (Some(known), None) if is_same_address(&known.address, address) => {
@@ -124,6 +134,12 @@ fn with_learner(
     replaces: Option<NodeId>,
 ) -> Result<Members, String> {
     check_address(members, id, address)?;
+    if members.retired.contains(&id) {
+        return Err(format!(
+            "node {id} was removed, and a cluster with TLS never uses an id again; give the node a new id, and a certificate \
+             from raftkv certs add"
+        ));
+    }
     if members.learners.len() >= CLUSTER_MEMBERS_MAX {
         return Err(format!("the cluster has {CLUSTER_MEMBERS_MAX} learners, which is the limit; remove one first"));
     }
@@ -285,7 +301,10 @@ mod tests {
     #[test]
     fn an_id_returns_with_another_directory_only_after_its_removal() {
         let text = why(&members(), join(3, 33));
-        assert!(text.contains("run raftkv member remove 3, and this node joins by itself"), "{text}");
+        assert!(
+            text.contains("run raftkv member remove 3, and this node joins by itself; with TLS, it needs a new id"),
+            "{text}"
+        );
         let without = done(&members(), MemberChange::Remove { id: node(3) });
         assert_eq!(ids(&without.voters), [1, 2, 4, 5]);
         let returned = done(&without, join(3, 33));

@@ -99,6 +99,8 @@ pub struct ReplicaConfig {
     pub request_timeout: Duration,
     /// The highest feature level that this program can read: `limits::PEER_PROTOCOL_LEVEL`, or less in tests.
     pub level: u32,
+    /// Whether the id of a removed member is never used again: see [`Members::retired`].
+    pub retires_ids: bool,
     /// The state of a snapshot, up to [`raft::Recovered::applied`].
     pub state: Option<LoadedState>,
     /// The replica publishes the applied state here, for readers on other threads.
@@ -170,6 +172,7 @@ pub struct Replica {
     known: KnownMembers,
     /// Clients that wait for changes of the members.
     changes: Vec<PendingChange>,
+    retires_ids: bool,
     levels: Levels,
     /// Since when the admitted writes wait until this leader knows the feature level.
     level_awaited_since: Option<Moment>,
@@ -228,6 +231,7 @@ impl Replica {
             guests: BTreeMap::new(),
             known: KnownMembers::default(),
             changes: Vec::new(),
+            retires_ids: config.retires_ids,
             levels: Levels::new(config.level),
             level_awaited_since: None,
             budget: Budget::default(),

@@ -144,29 +144,9 @@ impl Node {
         let opened = opened.map_err(|error| error.in_directory(&settings.data_dir))?;
         opening.announce();
         if !joins {
-            // The options of a node that has joined name no peers.
-            let expected = opened.members().filter(|_| flags.is_empty() && !join.is_empty());
-            let named = expected.map_or_else(|| flags.clone(), |members| peers_of(settings, members));
-            warnings.extend(about_the_log(settings, &opened, cluster, &named));
-            let alone = opened.members().filter(|members| !join.is_empty() && peers_of(settings, members).is_empty());
-            warnings.extend(alone.map(|members| {
-                format!(
-                    "--join has no effect: this directory is a cluster of its own ({}), and joins no other. If it holds nothing \
-                     that you need, start the node with an empty directory",
-                    members.cluster
-                )
-            }));
+            warnings.extend(about_the_options(settings, &opened, cluster, &flags, &join));
         }
-        for warning in warnings {
-            log::warn!("{warning}");
-        }
-        log::info!("log: {}", opened.report());
-        log::info!("{memory}");
-        log::info!(
-            "TLS is {}",
-            tls.as_ref().map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str())
-        );
-        log::info!("{}", opened.wakes);
+        log_start(&opened, &warnings, &memory, tls.as_ref());
         let known = opened.known_members();
         let (cluster_name, advertise): (_, Arc<str>) =
             (settings.cluster_name.clone(), settings.advertise.as_str().into());
@@ -339,6 +319,42 @@ fn check_help(settings: &Settings, opened: OpenedCore) -> Result<OpenedCore, Ope
     let way_out = "if the cluster has other nodes, name them with --peer, and this node gets the data from them; if this \
                    node is alone, restore a backup (raftkv restore), or put back a copy of the whole directory";
     Err(Damage { file: "snapshot".into(), offset: None, index: None, what, way_out }.into())
+}
+
+fn log_start(opened: &OpenedCore, warnings: &[String], memory: &str, tls: Option<&NodeTls>) {
+    for warning in warnings {
+        log::warn!("{warning}");
+    }
+    log::info!("log: {}", opened.report());
+    log::info!("{memory}");
+    log::info!(
+        "TLS is {}",
+        tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str())
+    );
+    log::info!("{}", opened.wakes);
+}
+
+/// Warns about `--peer` and `--join`, if the log contradicts them.
+fn about_the_options(
+    settings: &Settings,
+    opened: &OpenedCore,
+    cluster: Option<ClusterId>,
+    flags: &[(NodeId, Arc<str>)],
+    join: &[String],
+) -> Vec<String> {
+    // The options of a node that has joined name no peers.
+    let expected = opened.members().filter(|_| flags.is_empty() && !join.is_empty());
+    let named = expected.map_or_else(|| flags.to_vec(), |members| peers_of(settings, members));
+    let mut warnings = about_the_log(settings, opened, cluster, &named);
+    let alone = opened.members().filter(|members| !join.is_empty() && peers_of(settings, members).is_empty());
+    warnings.extend(alone.map(|members| {
+                format!(
+                    "--join has no effect: this directory is a cluster of its own ({}), and joins no other. If it holds nothing \
+                     that you need, start the node with an empty directory",
+                    members.cluster
+                )
+            }));
+    warnings
 }
 
 /// Warnings about the opened log.

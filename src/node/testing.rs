@@ -64,6 +64,7 @@ pub fn members() -> Members {
 
 pub fn config(seed: u64, served: Arc<Served>) -> ReplicaConfig {
     ReplicaConfig {
+        retires_ids: false,
         raft: Tuning::default().raft_config(node(1), instance(1), members(), seed),
         cluster_name: "test".to_string(),
         cluster: None,

@@ -37,6 +37,7 @@ mod tests {
             learners: set(learners),
             joining: Vec::new(),
             moved: Vec::new(),
+            retired: Vec::new(),
         }
     }
 

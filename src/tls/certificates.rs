@@ -44,6 +44,7 @@ impl Certificates {
     pub(crate) fn load_as(files: TlsFiles, node: Option<NodeId>) -> Result<Certificates, CertificateError> {
         let read = files.read(None)?;
         let trust = Trust::new(&read, node)?;
+        trust.expired.clone().map_or(Ok(()), Err)?;
         if trust.is_revoked {
             return Err(read.certificate.error("it is revoked; raftkv certs add makes a new certificate"));
         }
@@ -78,6 +79,7 @@ impl Certificates {
             if read != *in_use {
                 check_lists_stay(in_use, &read)?;
                 let trust = Arc::new(Trust::new(&read, self.0.node)?);
+                trust.expired.clone().filter(|_| read.certificate != in_use.certificate).map_or(Ok(()), Err)?;
                 (*locked(&self.0.trust), *in_use) = (trust, read);
             }
             Ok(())

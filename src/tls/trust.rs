@@ -55,6 +55,8 @@ pub struct Trust {
     pub(super) authority_ends_first: bool,
     /// A running node takes a list that revokes itself. Otherwise it would miss the other revocations in that list.
     pub(super) is_revoked: bool,
+    /// The error for an expired own certificate. A running node still takes new lists beside that certificate.
+    pub(super) expired: Option<CertificateError>,
 }
 
 impl Trust {
@@ -78,6 +80,7 @@ impl Trust {
         let mut trust = Trust {
             authority_ends_first: expires < first_expiry(&own.cert[..1], &[]),
             is_revoked: false,
+            expired: None,
             dialing: dialing(&provider, &own, nodes.clone()),
             accepting: [clients.clone(), anybody].map(|verifier| accepting(&provider, &own, verifier)),
             expires: expires.ok_or_else(|| files.certificate.error("a certificate in it is malformed"))?,
@@ -87,12 +90,14 @@ impl Trust {
         };
         if let Some(id) = node {
             let checked = trust.verify(&trust.own.cert, node).and_then(|()| trust.verify(&trust.own.cert, None));
+            let unusable = |error| files.certificate.error(format_args!("node {id} can't use it: {}", reason(&error)));
             match checked {
                 Ok(()) => {}
                 Err(Error::InvalidCertificate(rustls::CertificateError::Revoked)) => trust.is_revoked = true,
-                Err(error) => {
-                    return Err(files.certificate.error(format_args!("node {id} can't use it: {}", reason(&error))));
+                Err(error @ Error::InvalidCertificate(rustls::CertificateError::ExpiredContext { .. })) => {
+                    trust.expired = Some(unusable(error))
                 }
+                Err(error) => return Err(unusable(error)),
             }
         }
         Ok(trust)

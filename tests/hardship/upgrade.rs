@@ -6,7 +6,7 @@ use crate::common::Processes;
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The log line about the new feature level.
-const LEVEL: &str = "feature level 7";
+const LEVEL: &str = "feature level 8";
 
 /// The node runs the old program from its next start on.
 fn use_old_program(cluster: &mut Processes, node: usize) {
@@ -84,7 +84,7 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     use_old_program(cluster, first);
     cluster.spawn(first);
     assert_eq!(cluster.end(first), Some(10), "{}", cluster.log(first));
-    let sentence = "format version 5 (use a raftkv whose --version shows data format 5)";
+    let sentence = "format version 6 (use a raftkv whose --version shows data format 6)";
     assert!(cluster.log(first).contains(sentence), "{}", cluster.log(first));
     cluster.run_old_program(first, None);
     cluster.spawn(first);

@@ -5,6 +5,7 @@ mod browser;
 mod common;
 mod config;
 mod http;
+mod http_limits;
 mod monitoring;
 mod page;
 mod site;

@@ -4,26 +4,26 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use bytes::BytesMut;
-use raftkv::base::{InstanceId, LogIndex};
-use raftkv::wire::{self, Hello, Identity};
+use raftkv::base::{ClusterId, InstanceId, LogIndex};
+use raftkv::wire::{self, Hello, HelloReply, Identity};
 use socket2::{Domain, Socket, Type};
 
 use crate::common::id;
 use crate::common::talk::netcat;
 use crate::site::{Site, connect};
 
-/// Greets node 1 as node 2, and returns the refusal.
-fn greet_as_node_2(mut stream: impl Read + Write) -> Option<String> {
+/// Greets node 1 as node 2, and claims to know the latest members of `cluster`.
+fn greet_as_node_2(mut stream: impl Read + Write, cluster: Option<ClusterId>) -> HelloReply {
     let from = Identity {
         id: id(2),
         level: 7,
         level_min: 1,
         cluster_name: "raftkv".into(),
-        cluster: None,
+        cluster,
         instance: InstanceId(2),
         address: "".into(),
         data_bytes_max: 0,
-        members_index: LogIndex::ZERO,
+        members_index: LogIndex(1 << 40),
         founders: Vec::new(),
     };
     let (mut hello, mut length) = (BytesMut::new(), [0; 4]);
@@ -31,7 +31,7 @@ fn greet_as_node_2(mut stream: impl Read + Write) -> Option<String> {
     stream.write_all(&hello).and_then(|()| stream.read_exact(&mut length)).unwrap();
     let mut reply = vec![0; u32::from_be_bytes(length) as usize];
     stream.read_exact(&mut reply).unwrap();
-    wire::decode_hello_reply(reply.into()).unwrap().refusal
+    wire::decode_hello_reply(reply.into()).unwrap()
 }
 
 fn is_closed(mut stream: TcpStream) -> bool {
@@ -48,15 +48,36 @@ fn only_the_certificate_of_a_node_passes_as_that_node() {
     site.cluster.spawn(1);
     site.cluster.await_log(1, "ready on", 1);
     let address = site.cluster.address(1);
-    let greet = |folder| greet_as_node_2(site.talk_as(folder, &address).0.into_inner());
+    let greet = |folder| greet_as_node_2(site.talk_as(folder, &address).0.into_inner(), None).refusal;
     for (folder, why) in
         [("certs/client", "another purpose"), ("certs/node3", "lacks the name"), ("clients/node2", "another authority")]
     {
         site.talk_as(folder, &address).say("PING").hear("PONG");
         assert!(greet(folder).is_some_and(|refusal| refusal.contains(why)), "{folder}");
     }
-    assert!(greet_as_node_2(connect(&address)).unwrap().contains("without TLS"));
+    assert!(greet_as_node_2(connect(&address), None).refusal.unwrap().contains("without TLS"));
     assert_eq!(greet("certs/node2"), None);
+}
+
+#[test]
+fn a_removed_node_stays_out_although_its_certificate_is_valid() {
+    let mut site = Site::prepare(2).secured().start(&[]);
+    site.cluster.await_log(1, "feature level", 1);
+    site.expect("raftkv member remove 2 --force --certs certs/client", 0, "certs revoke DIR node2");
+    site.cluster.kill(2);
+    site.succeed("raftkv put k v --certs certs/client; raftkv snapshot --server $NODE --certs certs/client");
+    site.cluster.kill(1);
+    site.cluster.start_all();
+    site.cluster.await_log(2, "no member", 1);
+    site.cluster.kill(2);
+
+    let greet =
+        |cluster| greet_as_node_2(site.talk_as("certs/node2", &site.cluster.address(1)).0.into_inner(), cluster);
+    let cluster = greet(None).from.cluster;
+    assert!(cluster.is_some() && greet(cluster).refusal.is_some());
+    site.cluster.join_again(2, 1);
+    site.cluster.spawn(2);
+    site.cluster.await_log(2, "never uses an id again", 1);
 }
 
 #[test]

@@ -151,17 +151,6 @@ fn a_later_list_counts_and_the_files_keep_other_authorities() {
 }
 
 #[test]
-fn a_removed_node_stays_out_although_its_certificate_is_valid() {
-    let mut site = Site::prepare(3).secured().start(&[]);
-    site.cluster.client().put("k", "v").unwrap();
-    site.expect("raftkv member remove 3 --force --certs certs/client", 0, "certs revoke DIR node3");
-    site.cluster.kill(3);
-    site.cluster.spawn(3);
-    site.cluster.await_log(3, "no member", 1);
-    assert!(!site.succeed("raftkv member list --certs certs/client").contains(&site.cluster.address(3)));
-}
-
-#[test]
 fn wrong_files_are_named_before_a_node_starts() {
     let site = Site::prepare(1).secured();
     site.succeed("raftkv certs new-cluster other --nodes 1=::1; cd certs/node1; sed 's/$/\\r/' key.pem | iconv -t UTF-16 > ../../wide

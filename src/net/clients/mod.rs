@@ -110,7 +110,7 @@ impl Net {
             if self.memory.must_client_wait(id, connection, &self.limits) {
                 return;
             }
-            if connection.transport.is_handshaking() {
+            if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
                 self.spent_bytes += self.limits.turn_client_bytes_max / TURN_HANDSHAKES_MAX;
             }
             match connection.read(&mut self.chunk) {

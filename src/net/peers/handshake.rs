@@ -108,7 +108,9 @@ impl Me {
         // A new node records its cluster only when its log names it as a member.
         let in_log = (self.known.index > LogIndex::ZERO).then_some(self.known.members.cluster);
         let is_same = other.cluster.is_some() && (other.cluster == self.cluster.or(in_log) || self.is_joining());
-        is_same && other.members_index > self.known.committed
+        // A removed node can claim any index, but its certificate fixes its id.
+        let is_retired = self.known.members.retired.contains(&other.id) && holds(Guard::RetiredIdRefused);
+        is_same && other.members_index > self.known.committed && !is_retired
     }
 
     fn identity(&self) -> Identity {

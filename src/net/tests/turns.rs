@@ -5,7 +5,9 @@ use bytes::BytesMut;
 use super::links::{heartbeat, identity};
 use super::*;
 use crate::base::CloseReason;
+use crate::base::limits::TURN_HANDSHAKES_MAX;
 use crate::net::event_loop::connection::ConnectionRole;
+use crate::tls::{Certificates, TlsFiles, TlsMode};
 use crate::wire::{self, Hello, HelloReply, PeerFrame};
 
 const CLIENTS: usize = 20;
@@ -266,4 +268,26 @@ fn what_an_answer_sets_free_is_followed_by_the_end_of_a_turn() {
     let get = heard.iter().position(|heard| matches!(heard, Heard::Event(FromNet::Request { .. })));
     assert!(get.is_some(), "the GET was not delivered");
     assert!(heard[get.unwrap()..].iter().any(|heard| matches!(heard, Heard::TurnEnds)));
+}
+
+#[test]
+fn a_turn_takes_only_a_few_handshakes() {
+    let (folder, own) = (tempfile::tempdir().unwrap(), rcgen::generate_simple_self_signed([]).unwrap());
+    for (name, text) in
+        [("ca.pem", own.cert.pem()), ("cert.pem", own.cert.pem()), ("key.pem", own.signing_key.serialize_pem())]
+    {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
+    let certificates = Certificates::load(TlsFiles::in_directory(folder.path())).unwrap();
+    let mut node = Stepped::start(NetLimits::default());
+    node.net.gate.tls = Some(NodeTls { certificates, mode: TlsMode::Required });
+    // Each handshake fails in its first step, so the counter shows the steps.
+    let mut clients: Vec<_> = (0..CLIENTS).map(|_| Client::connect(node.address)).collect();
+    clients.iter_mut().for_each(|client| client.write("\x16 no handshake"));
+    let mut failed = 0;
+    while failed < CLIENTS {
+        node.turn_with_heartbeat(failed as u64);
+        let before = std::mem::replace(&mut failed, node.net.counters().closed(CloseReason::Unauthenticated) as usize);
+        assert!(failed - before <= TURN_HANDSHAKES_MAX, "{before} to {failed}");
+    }
 }

@@ -68,6 +68,9 @@ impl Replica {
         if !holds(Guard::TimeInLog) {
             return deadline_ms;
         }
+        if !holds(Guard::ExpiryWhenDue) {
+            return self.applied_time_ms + whole_ms(STAMP_INTERVAL_MAX);
+        }
         let left_ms = deadline_ms.saturating_sub(self.applied_time_ms);
         let interval_ms = (left_ms / 8).clamp(whole_ms(STAMP_INTERVAL_MIN), whole_ms(STAMP_INTERVAL_MAX));
         deadline_ms.min(self.applied_time_ms.saturating_add(interval_ms))

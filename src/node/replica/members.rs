@@ -14,13 +14,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::member_change::{changed, identified, moved, note_moves, promoted};
+use super::super::member_change::{changed, identified, moved, note_moves, promoted, retire_removed};
 use super::super::reply;
 use super::super::waiting::Waiter;
 use super::problems::nodes;
 use super::{Effects, Replica};
 use crate::api::{ErrorCode, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, Reply, Request};
-use crate::base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
+use crate::base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL, RETIRED_IDS_LEVEL};
 use crate::base::{
     Joining, LogIndex, Member, Members, Moment, NodeId, Role, Space, Term, is_dialable, is_same_address,
 };
@@ -103,6 +103,9 @@ impl Replica {
     ) -> Result<Proposed, ProposeRefused> {
         if self.level() >= MEMBER_CHANGES_LEVEL {
             note_moves(&self.raft.view().members, self.raft.members_index(), &mut wanted);
+        }
+        if self.retires_ids && self.level_in_log() >= RETIRED_IDS_LEVEL {
+            retire_removed(&self.raft.view().members, &mut wanted);
         }
         self.raft.step(now, Input::ChangeMembers(Arc::new(wanted)), &mut effects.raft);
         effects.raft.proposed.take().expect("a change is answered in its own step")

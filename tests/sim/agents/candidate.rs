@@ -19,6 +19,7 @@ use bytes::Bytes;
 use raftkv::api::{KeyRange, LeaseCommand, Lifetime, Outcome, Request, Scan, ScanPage, Transaction, Watch};
 use raftkv::base::limits::LEASE_DRIFT_PERCENT;
 use raftkv::base::{LeaseId, Revision};
+use raftkv::guard::{Guard, holds};
 
 use super::super::checkers::Violation;
 use super::super::checkers::lifetimes::Mortal;
@@ -65,6 +66,9 @@ impl Claim {
             return;
         }
         self.until = call.by_slowest_clock + ttl / 100 * Time::from(100 - LEASE_DRIFT_PERCENT);
+        if !holds(Guard::LeaseFromSending) {
+            self.until = now + ttl;
+        }
         self.keep_alive_due = now + ttl / 5;
         world.checks.locks.on_deadline(self.lease, self.until);
         match (&self.step, world.random.below(6)) {

@@ -107,6 +107,7 @@ impl World {
             served.clone(),
         );
         let config = ReplicaConfig {
+            retires_ids: false,
             raft: self.raft_config(id, instance, bootstrap, seed),
             cluster_name: CLUSTER_NAME.to_string(),
             cluster: data_dir.cluster_id(),
