@@ -335,6 +335,8 @@ guards! {
     CommandsAfterLevel,
     /// 67. Conditions are decided when their entry is applied.
     ConditionAtApply,
+    /// 67. Redis's `WATCH` notices a key that was deleted, also if the key was created meanwhile.
+    WatchedDeleteNoticed,
     /// 68. A write of an unknown session is refused.
     UnknownSessionRefused,
     /// 68. A write whose result the session has forgotten is refused.
@@ -349,6 +351,8 @@ guards! {
     EntryKeysBounded,
     /// 70. A turn applies a bounded number of keys in ranges.
     TurnKeysBounded,
+    /// 70. The routines that are not applied yet can copy only a bounded amount of values.
+    CopiesBounded,
 
     // ---- expiry, watches and locks -----------------------------------------------------------------------------
     /// 28. A watch goes on with the revision after its last page, and repeats none.

@@ -190,6 +190,18 @@ fn directories_of_format_5_open_with_their_leases_and_lifetimes() {
     open_from_either_snapshot(nodes, [89, 110], |cluster| check_answers(cluster, questions, answers));
 }
 
+#[test]
+fn directories_of_format_6_open_with_their_routines_and_their_retired_id() {
+    let nodes = [(1, include_str!("golden/format-6/node1.txt")), (3, include_str!("golden/format-6/node3.txt"))];
+    let (questions, answers) =
+        (include_str!("golden/format-6/questions.txt"), include_str!("golden/format-6/answers.jsonl"));
+    open_from_either_snapshot(nodes, [87, 98], |cluster| {
+        check_answers(cluster, questions, answers);
+        let refused = run(cluster, &["member", "add", "4=127.0.0.1:4"], "");
+        assert!(text(&refused.stderr).contains("never uses an id again"), "{refused:?}");
+    });
+}
+
 /// Starts a cluster from a golden backup. Returns it with its first revision.
 fn restored(backup: &str) -> (Processes, u64) {
     let mut cluster = Processes::prepare(1);

@@ -9,10 +9,11 @@ use super::{
     Transaction, WriteId,
 };
 use crate::base::limits::{
-    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, TTL_MAX, TTL_MIN, VALUE_BYTES_MAX,
-    WRITES_BYTES_MAX, WRITES_MAX,
+    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX, TRANSACTION_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, TTL_MAX, TTL_MIN, VALUE_BYTES_MAX, WRITES_BYTES_MAX, WRITES_MAX,
 };
-use crate::base::{Operation, time_text};
+use crate::base::routine::{Demands, Operand};
+use crate::base::{Operation, Routine, time_text};
 
 impl Request {
     /// Refuses requests that no node would accept, for example an empty key or a value that is too large.
@@ -25,6 +26,7 @@ impl Request {
             Request::Changes(poll) => check_range(&poll.watch.range).and_then(|()| check_length("key", &poll.from_key)),
             Request::Scan { scan, .. } => check_range(&scan.range),
             Request::Transaction(transaction) => check_transaction(transaction),
+            Request::Routine(routine) => check_routine(routine),
             Request::Once { id, write } => check_once(*id, write),
             Request::List { prefix, after, .. } => {
                 check_length("prefix", prefix)?;
@@ -77,6 +79,27 @@ pub(crate) fn check_transaction(transaction: &Transaction) -> Result<(), Error> 
     transaction.conditions.iter().try_for_each(check_condition)?;
     transaction.actions().try_for_each(check_action)?;
     check_size(transaction.parts(), transaction.cost_bytes())
+}
+
+/// Every node repeats this check when it applies a routine. So the check must never become stricter.
+pub(crate) fn check_routine(routine: &Routine) -> Result<(), Error> {
+    routine.operands().into_iter().try_for_each(|operand| match operand {
+        Operand::Key(key) => check_key(key),
+        Operand::Value(value) => check_value(value),
+        Operand::Range(range) => check_range(range),
+    })?;
+    let &Demands { parts, depth, cost_bytes, .. } = routine.demands();
+    for (count, what, limit) in [
+        (parts, "steps", ROUTINE_PARTS_MAX),
+        (depth, "nested levels", ROUTINE_DEPTH_MAX),
+        (cost_bytes, "bytes", TRANSACTION_BYTES_MAX),
+    ] {
+        if count > limit {
+            let message = format!("the command has {count} {what}, the limit is {limit}; split it");
+            return Err(Error::new(ErrorCode::TransactionTooLarge, message));
+        }
+    }
+    Ok(())
 }
 
 /// Checks the number of a transaction's conditions and actions, and its bytes.

@@ -27,7 +27,7 @@ pub use crate::base::{
 pub use check::check_key;
 #[cfg(feature = "node")]
 pub(crate) use check::{check_condition, check_length, check_size};
-pub(crate) use check::{check_lease, check_transaction};
+pub(crate) use check::{check_lease, check_routine, check_transaction};
 pub use error::{Applied, Error, ErrorCode};
 pub use image::ImageChunk;
 pub use into_bytes::IntoBytes;

@@ -10,8 +10,14 @@ use super::{
     ActionResult, ChangePage, Error, ErrorCode, Found, ImageChunk, Latency, LeaseCommand, LeaseResult, MemberChange,
     MemberList, Report, Scan, ScanPage, StoredData, TimeLeft, Transaction, TransactionResult, WatchPoll,
 };
-use crate::base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX, TRANSACTIONS_LEVEL};
-use crate::base::{LeaseId, LogIndex, NodeId, Operation, Revision, Role, SessionId, Term, Written};
+use crate::base::limits::{
+    EXPIRY_LEVEL, POLL_WAIT_MAX, ROUTINES_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
+    TRANSACTIONS_LEVEL, TURN_SCANS_MAX,
+};
+use crate::base::routine::Demands;
+use crate::base::{
+    Instruction, LeaseId, LogIndex, NodeId, Operation, Revision, Role, Routine, RoutineResult, SessionId, Term, Written,
+};
 
 /// A client's request to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +91,15 @@ pub enum Request {
     KeyTimeLeft(Bytes),
     /// One poll of a watch.
     Changes(Box<WatchPoll>),
+    /// A command of Redis or etcd.
+    #[doc(hidden)]
+    Routine(Arc<Routine>),
+}
+
+impl From<Instruction> for Request {
+    fn from(root: Instruction) -> Request {
+        Request::Routine(Arc::new(Routine::new(root)))
+    }
 }
 
 impl Request {
@@ -101,7 +116,19 @@ impl Request {
                 | Request::Once { .. }
                 | Request::ChangeMembers { .. }
                 | Request::Transfer { .. }
-        )
+        ) || self.demands().is_some_and(|demands| demands.writes)
+    }
+
+    pub(crate) fn demands(&self) -> Option<&Demands> {
+        if let Request::Routine(routine) = self { Some(routine.demands()) } else { None }
+    }
+
+    /// The most bytes of keys and values in the answer to a write.
+    pub(crate) fn answer_bytes_max(&self) -> usize {
+        match self.transaction().is_some_and(Transaction::reads) {
+            true => TRANSACTION_ANSWER_BYTES_MAX,
+            false => self.demands().map_or(0, |demands| demands.answer_bytes),
+        }
     }
 
     /// Whether this asks for the members, or changes them or their leader. Only the leader can answer.
@@ -117,6 +144,7 @@ impl Request {
             }
             Request::Transaction(transaction) if transaction.has_lifetimes() => EXPIRY_LEVEL,
             Request::Transaction(_) | Request::Scan { .. } | Request::OpenSession => TRANSACTIONS_LEVEL,
+            Request::Routine(_) => ROUTINES_LEVEL,
             Request::Once { write, .. } => write.level().max(TRANSACTIONS_LEVEL),
             _ => 0,
         }
@@ -131,6 +159,9 @@ impl Request {
     /// Whether the answer comes from a scan, which may visit many more keys than it returns.
     pub(crate) fn scans(&self) -> bool {
         matches!(self, Request::Scan { .. } | Request::Changes(_) | Request::List { revision: Some(_), .. })
+            || self
+                .demands()
+                .is_some_and(|demands| !demands.writes && demands.keys() > TRANSACTION_KEYS_MAX / TURN_SCANS_MAX)
     }
 
     /// Whether [`Request::Once`] can carry this request.
@@ -220,6 +251,7 @@ impl ReadBy {
                 ReadBy::Any,
                 Request::Get { .. } | Request::GetAt { .. } | Request::List { .. } | Request::Scan { .. },
             ) => IfNotLeading::Read,
+            (ReadBy::Any, _) if request.demands().is_some_and(Demands::needs_only_store) => IfNotLeading::Read,
             (_, Request::Image { .. } | Request::Changes(_)) => IfNotLeading::Read,
             _ => IfNotLeading::Forward,
         }
@@ -319,6 +351,8 @@ pub enum Outcome {
         revision: Revision,
         page: Box<ChangePage>,
     },
+    #[doc(hidden)]
+    Routine(Box<RoutineResult>),
 }
 
 impl Outcome {

@@ -27,6 +27,11 @@ impl WatchCursor {
         WatchCursor { poll: WatchPoll { watch, ..WatchPoll::default() }, waits: false }
     }
 
+    pub fn with_leases(mut self) -> WatchCursor {
+        self.poll.with_leases = true;
+        self
+    }
+
     /// The next poll, which waits for `wait` at most.
     pub fn request(&self, wait: Duration) -> Request {
         let wait = if self.waits { wait } else { Duration::ZERO };

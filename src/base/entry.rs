@@ -11,9 +11,10 @@ use smallvec::{SmallVec, smallvec};
 
 use super::limits::{
     COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION,
-    EXPIRY_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
+    EXPIRY_LEVEL, ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION,
+    TRANSACTIONS_LEVEL,
 };
-use super::{LeaseCommand, LogIndex, NodeId, Revision, SessionId, Term, Transaction};
+use super::{LeaseCommand, LogIndex, NodeId, Revision, Routine, SessionId, Term, Transaction};
 
 /// One entry of the replicated log. Cloning shares `data`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,6 +142,7 @@ pub enum CommandKind {
     },
     /// Ends a bounded number of the keys and leases whose time is over.
     Expire,
+    Routine(Arc<Routine>),
 }
 
 impl From<CommandKind> for Command {
@@ -161,6 +163,9 @@ impl Command {
         let operations: usize = self.operations.iter().map(Operation::cost_bytes).sum();
         match self.version() {
             ENVELOPE_VERSION => operations,
+            ROUTINES_ENVELOPE_VERSION => {
+                self.routine().map_or(0, |routine| routine.demands().cost_bytes) + SESSION_OVERHEAD_BYTES
+            }
             _ => operations + self.transaction().map_or(0, Transaction::cost_bytes) + SESSION_OVERHEAD_BYTES,
         }
     }
@@ -169,6 +174,7 @@ impl Command {
     pub fn version(&self) -> u32 {
         match (&self.kind, self.session) {
             (CommandKind::Plain, 0) => ENVELOPE_VERSION,
+            (CommandKind::Routine(_), _) => ROUTINES_ENVELOPE_VERSION,
             (CommandKind::Lease { .. } | CommandKind::Expire, _) => EXPIRY_ENVELOPE_VERSION,
             (CommandKind::Transaction(transaction), _) if transaction.has_lifetimes() => EXPIRY_ENVELOPE_VERSION,
             _ => TRANSACTIONS_ENVELOPE_VERSION,
@@ -180,7 +186,8 @@ impl Command {
         match self.version() {
             ENVELOPE_VERSION => 0,
             TRANSACTIONS_ENVELOPE_VERSION => TRANSACTIONS_LEVEL,
-            _ => EXPIRY_LEVEL,
+            EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,
+            _ => ROUTINES_LEVEL,
         }
     }
 
@@ -188,10 +195,15 @@ impl Command {
         if let CommandKind::Transaction(transaction) = &self.kind { Some(transaction) } else { None }
     }
 
+    pub fn routine(&self) -> Option<&Routine> {
+        if let CommandKind::Routine(routine) = &self.kind { Some(routine) } else { None }
+    }
+
     /// The share of an entry's limit on keys that the command takes.
     pub fn keys_max(&self) -> usize {
         match &self.kind {
             CommandKind::Transaction(transaction) => transaction.keys_max(),
+            CommandKind::Routine(routine) => routine.demands().keys(),
             CommandKind::Lease { command: LeaseCommand::End(_), .. } | CommandKind::Expire => EXPIRED_KEYS_MAX,
             _ => self.operations.len().max(1),
         }
@@ -203,7 +215,20 @@ impl Command {
             Operation::Put { key, value } => Some((&key[..], value.len())),
             Operation::Delete { .. } => None,
         });
-        puts.chain(self.transaction().into_iter().flat_map(Transaction::puts))
+        puts.chain(self.undecided_puts())
+    }
+
+    /// The puts that may depend on conditions.
+    pub fn undecided_puts(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.transaction()
+            .into_iter()
+            .flat_map(Transaction::puts)
+            .chain(self.routine().into_iter().flat_map(Routine::puts))
+    }
+
+    /// Growth of the data that [`Command::puts`] does not show.
+    pub fn further_bytes(&self) -> u64 {
+        self.routine().map_or(0, |routine| routine.demands().further_bytes as u64)
     }
 }
 

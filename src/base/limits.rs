@@ -40,8 +40,10 @@ pub const ENVELOPE_VERSION: u32 = 1;
 pub const TRANSACTIONS_ENVELOPE_VERSION: u32 = 2;
 /// Version of an envelope with a lifetime, a lease or an expiry.
 pub const EXPIRY_ENVELOPE_VERSION: u32 = 3;
+/// Version of an envelope with a routine.
+pub const ROUTINES_ENVELOPE_VERSION: u32 = 4;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = EXPIRY_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = ROUTINES_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
 pub const PEER_PROTOCOL_LEVEL: u32 = 8;
@@ -63,6 +65,8 @@ pub const TRANSACTIONS_LEVEL: u32 = 6;
 pub const EXPIRY_LEVEL: u32 = 7;
 /// The first level whose members list retired ids.
 pub const RETIRED_IDS_LEVEL: u32 = 8;
+/// The first level with routines, which the clients of Redis and etcd need.
+pub const ROUTINES_LEVEL: u32 = 8;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
@@ -93,6 +97,15 @@ pub const TRANSACTION_REPLACED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most bytes that the reads of a transaction return: keys, values, and [`FOUND_OVERHEAD_BYTES`] for each key. A session's
 /// copy of the answer must fit a chunk of a snapshot. Reached: `result_too_large`.
 pub const TRANSACTION_ANSWER_BYTES_MAX: usize = VALUE_BYTES_MAX + 16 * 1024;
+/// Most instructions and claims of a routine, and the deepest nesting of its branches. Reached: `transaction_too_large`.
+pub const ROUTINE_PARTS_MAX: usize = ENVELOPE_OPERATIONS_MAX;
+pub const ROUTINE_DEPTH_MAX: usize = 16;
+/// Most bytes that the reads of a routine return. Reached: `result_too_large`.
+pub const ROUTINE_ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Most bytes of new values that a routine stores. A short instruction can copy a large value. Reached: `transaction_too_large`.
+pub const ROUTINE_STORED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Most past versions that one instruction drops, apart from the rest of their last revision.
+pub const ROUTINE_TRIMMED_MAX: usize = 4096;
 /// The most that a key which was read takes in an answer in addition to the key and the value, in bytes.
 pub const FOUND_OVERHEAD_BYTES: usize = 64;
 /// Bytes of a value that the report of an unmet condition shows. Reached: the report has the beginning and the length.
@@ -259,6 +272,25 @@ pub const HTTP_DEADLINE: Duration = Duration::from_secs(30);
 /// The same from an answer until the next request.
 pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
 
+/// Most bytes of keys and values in one answer of etcd's `kv/range`. Reached: an error that asks for a limit.
+pub const GATEWAY_RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Most conditions or operations in one list of etcd's `kv/txn`, as in etcd. Also the most keep-alives in one body.
+pub const GATEWAY_OPERATIONS_MAX: usize = 128;
+/// Most messages in the body of etcd's `watch`.
+pub const GATEWAY_WATCHES_MAX: usize = 16;
+
+// ---- Redis's protocol --------------------------------------------------------------------------------------
+
+/// Longest command, and its most words. Reached: an error, then the node closes the connection.
+pub const RESP_COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const RESP_WORDS_MAX: usize = 64 * 1024;
+/// Most keys that one `SCAN` visits, whatever its `COUNT`.
+pub const RESP_SCAN_KEYS_MAX: u64 = 1000;
+/// Memory for the cursors of all unfinished scans of a node. Reached: the oldest cursor becomes invalid.
+pub const RESP_CURSORS_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Longest name of a connection.
+pub const RESP_NAME_BYTES_MAX: usize = 1024;
+
 // ---- connections (defaults of settings) --------------------------------------------------------------------
 
 /// Connections of clients. Reached: the node still accepts two more for each peer, and answers `busy` to clients there
@@ -422,6 +454,8 @@ pub const DATA_MEMORY_PERCENT: u64 = 40;
 /// The leader counts the memory of each write only while the data are within this distance of their limit. All writes in
 /// the log that are not applied yet need less: [`UNCOMMITTED_BYTES_MAX`], and ten times as much for the shortest keys.
 pub const DATA_NEAR_BYTES: u64 = 512 * 1024 * 1024;
+/// The most bytes that the routines in the log may copy before they are applied. Reached: further writes wait.
+pub const UNAPPLIED_COPIES_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// From this share of the budget for data on, `status` warns, in percent.
 pub const DATA_WARNING_PERCENT: u64 = 80;
 /// How often the log repeats this warning.

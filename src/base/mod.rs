@@ -16,6 +16,8 @@ pub mod chunked;
 #[doc(hidden)]
 pub mod close_reason;
 #[doc(hidden)]
+pub mod decimal;
+#[doc(hidden)]
 pub mod entry;
 #[doc(hidden)]
 pub mod expiry;
@@ -26,6 +28,8 @@ pub mod limits;
 pub mod members;
 #[doc(hidden)]
 pub mod moment;
+#[doc(hidden)]
+pub mod packing;
 pub(crate) mod prefetch;
 #[doc(hidden)]
 pub mod random;
@@ -35,6 +39,8 @@ pub mod range;
 pub mod record;
 #[doc(hidden)]
 pub mod role;
+#[doc(hidden)]
+pub mod routine;
 #[doc(hidden)]
 pub mod space;
 #[doc(hidden)]
@@ -68,6 +74,7 @@ pub use self::{
     random::Random,
     range::{KeyRange, Order, Scan, ScanContent, ScanPage},
     record::{Found, Record, RecordMaker, RecordParts},
+    routine::{Attribute, Claim, Fault, Instruction, NewEnd, Routine, RoutineResult, Yield},
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
     watch::{Change, ChangePage, Watch, WatchPoll},

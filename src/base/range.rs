@@ -65,6 +65,11 @@ impl KeyRange {
         KeyRange { end: self.end.into_iter().chain([end]).min(), ..self }
     }
 
+    /// The key of a range from [`KeyRange::key`].
+    pub(crate) fn only_key(&self) -> Option<&Bytes> {
+        (self.end.as_ref()?.strip_suffix(&[0])? == self.start).then_some(&self.start)
+    }
+
     pub fn contains(&self, key: &[u8]) -> bool {
         *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
     }

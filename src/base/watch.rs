@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::limits::FOUND_OVERHEAD_BYTES;
-use super::{Found, KeyRange, Revision};
+use super::{Found, KeyRange, LeaseId, Revision};
 
 /// Selects the changes that a watcher gets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,11 +54,13 @@ pub struct Change {
     pub current: Option<Found>,
     /// `None`: the key was absent before, or the watch does not ask for previous values.
     pub previous: Option<Found>,
+    /// The lease of `current`, if the poll asks for it, and if no later change has replaced that version.
+    pub(crate) lease: Option<LeaseId>,
 }
 
 impl Change {
     pub fn new(revision: Revision, key: Bytes, current: Option<Found>, previous: Option<Found>) -> Change {
-        Change { revision, key, current, previous }
+        Change { revision, key, current, previous, lease: None }
     }
 
     /// The most bytes that the change takes in an answer.
@@ -77,6 +79,7 @@ pub struct WatchPoll {
     pub from_key: Bytes,
     /// How long the node may wait for a change. A further request on the connection ends the wait.
     pub wait: Duration,
+    pub(crate) with_leases: bool,
 }
 
 impl WatchPoll {

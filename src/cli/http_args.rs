@@ -7,8 +7,9 @@ use crate::base::limits::HTTP_CONNECTIONS_MAX;
 use crate::http::{HttpServer, HttpSettings};
 use crate::node::descriptors::effective_connections;
 use crate::node::listen;
-use crate::node::settings::Settings;
+use crate::node::settings::{MoreSettings, Settings};
 use crate::node::start::{Node, NodeError};
+use crate::tls::TlsMode;
 
 /// An HTTP connection has its own socket, and a pair of sockets to the node.
 const DESCRIPTORS_EACH: usize = 3;
@@ -22,9 +23,28 @@ pub struct HttpArgs {
     /// Further host names of the HTTP port, such as that of a proxy [default: only the node's own names]
     #[arg(long, value_name = "NAME,...")]
     http_host: Vec<Servers>,
+
+    /// The address of the HTTP port that etcd's clients learn from each node [default: --http, or the host of --advertise]
+    #[arg(long, value_name = "HOST:PORT")]
+    http_advertise: Option<Address>,
 }
 
 impl HttpArgs {
+    /// The address at which clients reach the port.
+    fn advertised(&self, settings: &Settings) -> Option<String> {
+        let address = self.http_advertise.as_ref().unwrap_or(self.http.as_ref()?);
+        let own_host = settings.advertise.rsplit_once(':').filter(|_| address.is_unspecified());
+        Some(own_host.map_or(address.to_string(), |(host, _)| format!("{host}:{}", address.port())))
+    }
+
+    /// `more`, with the URL that the node tells its peers.
+    pub fn announced_in(&self, settings: &Settings, more: &MoreSettings) -> MoreSettings {
+        // While TLS is optional, some clients have no certificate yet.
+        let scheme = if more.tls.is_some() && more.tls_mode == TlsMode::Required { "https" } else { "http" };
+        let http_url = self.advertised(settings).map_or(String::new(), |address| format!("{scheme}://{address}"));
+        MoreSettings { http_url, ..more.clone() }
+    }
+
     /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
     pub fn bind(&self, settings: &mut Settings) -> Result<Option<HttpSettings>, NodeError> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
@@ -39,7 +59,12 @@ impl HttpArgs {
         settings.net.connections_max = left.clamp(1, settings.net.connections_max);
         let listener = listen::bind("--http", &address)?;
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let names = [vec![address, settings.advertise.clone(), machine], Servers::addresses(&self.http_host)].concat();
+        let names = [
+            vec![address, settings.advertise.clone(), machine],
+            Vec::from_iter(self.advertised(settings)),
+            Servers::addresses(&self.http_host),
+        ]
+        .concat();
         Ok(Some(HttpSettings { listener, names, connections_max, request_timeout: settings.tuning.request_timeout }))
     }
 }

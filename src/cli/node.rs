@@ -76,7 +76,7 @@ fn start(
     more: &MoreSettings,
 ) -> Result<(Node, Option<HttpServer>), NodeError> {
     let http = args.http.bind(&mut settings)?;
-    let node = Node::start_when_room(&settings, more)?;
+    let node = Node::start_when_room(&settings, &args.http.announced_in(&settings, more))?;
     let http = http.map(|http| http_args::serve(http, &node)).transpose()?;
     Ok((node, http))
 }

@@ -353,6 +353,7 @@ impl NodeArgs {
     pub fn more_settings(&self) -> Result<MoreSettings, String> {
         let bytes = |mib: u64| mib.saturating_mul(MIB);
         Ok(MoreSettings {
+            http_url: String::new(),
             tls: self.tls.files()?,
             tls_mode: self.tls.tls_mode.unwrap_or_default(),
             snapshot_log_bytes_min: Some(bytes(self.snapshot_log_mib)).filter(|bytes| *bytes > 0),

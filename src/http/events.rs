@@ -16,14 +16,24 @@ use crate::base::Revision;
 use crate::json::change_json;
 
 /// Each poll ends with an `id`, which also keeps proxies from closing a quiet stream.
-const POLL_WAIT: Duration = Duration::from_secs(10);
+pub const POLL_WAIT: Duration = Duration::from_secs(10);
+
+pub fn check_room(site: &Site) -> Result<(), api::Error> {
+    match site.is_full_of_watches {
+        true => Err(api::Error::new(ErrorCode::Busy, "this port has no room for a further watch; ask another node")),
+        false => Ok(()),
+    }
+}
+
+pub fn stream_head(content_type: &str) -> HttpResponse {
+    HttpResponse::without_body(200)
+        .with("Content-Type", content_type)
+        .with("X-Accel-Buffering", "no")
+        .with("Connection", "close")
+}
 
 pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
-    if site.is_full_of_watches {
-        return Err(
-            api::Error::new(ErrorCode::Busy, "this port has no room for a further watch; ask another node").into()
-        );
-    }
+    check_room(site)?;
     let query = Query::parse(&request.query, &["prefix", "key", "start", "before", "from", "previous"])?;
     let mut range = match (query.bytes("key"), query.bytes("prefix")) {
         (Some(key), None) => api::check_key(&key).map(|()| KeyRange::key(key))?,
@@ -35,11 +45,7 @@ pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
     let last = request.header("last-event-id").map(|id| query::number("Last-Event-ID", id)).transpose()?;
     let from = last.map(|last| last + 1).or(query.number("from")?).map(Revision);
     let mut head = BytesMut::new();
-    HttpResponse::without_body(200)
-        .with("Content-Type", "text/event-stream")
-        .with("X-Accel-Buffering", "no")
-        .with("Connection", "close")
-        .write_head(&mut head);
+    stream_head("text/event-stream").write_head(&mut head);
     poll(WatchCursor::new(Watch { range, from, with_previous: query.flag("previous")? }), Some(head))
 }
 

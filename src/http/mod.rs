@@ -10,10 +10,12 @@
 //! | `origin` | keeps the pages of other sites out |
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
 //! | `keys`, `transaction`, `events` | keys and listings; transactions; watches |
+//! | `gateway` | the interface of etcd |
 //! | `monitoring`, `metrics`, `page.html` | health and status; the text for Prometheus; the page |
 
 mod connection;
 mod events;
+mod gateway;
 mod keys;
 mod metrics;
 mod monitoring;

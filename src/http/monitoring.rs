@@ -16,8 +16,9 @@ use crate::metrics::BUCKET_BOUNDS_US;
 /// A successful write counts this long, so that probes can't fill the log.
 const READY_FOR: Duration = Duration::from_secs(1);
 
+/// Probes for etcd look for the second field.
 fn ok() -> Handled {
-    respond(HttpResponse::json(200, &json!({ "ok": true })))
+    respond(HttpResponse::json(200, &json!({ "ok": true, "health": "true" })))
 }
 
 /// The answer shows that the net thread and the consensus thread run.

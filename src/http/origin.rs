@@ -4,7 +4,9 @@
 //! |---|---|
 //! | points its own DNS name at this node | `Host`, which must be an IP address or one of this node's names |
 //! | sends a request by script, or embeds an answer | `Origin` and `Sec-Fetch-Site` |
-//! | submits a form in an old browser | the header `X-Raftkv`, which each write needs |
+//! | submits a form in an old browser | the header `X-Raftkv`, which each write under `/v1/` needs |
+//!
+//! etcd's clients send no such header. Under `/v3/`, `Origin` stops a form; browsers have sent it with each `POST` since 2019.
 
 use std::net::IpAddr;
 
@@ -32,7 +34,8 @@ pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     if !is_own_page && holds(Guard::OriginChecked) {
         return forbidden("the pages of other sites can't use this port");
     }
-    if !request.only_reads() && request.header("x-raftkv").is_none() && holds(Guard::WriteHeaderRequired) {
+    let needs_header = !request.only_reads() && super::gateway::method_of(&request.path).is_none();
+    if needs_header && request.header("x-raftkv").is_none() && holds(Guard::WriteHeaderRequired) {
         return forbidden("a write needs the header X-Raftkv, which no web form can send: add -H 'X-Raftkv: 1'");
     }
     Ok(())

@@ -1,13 +1,16 @@
 //! Finds the handler of a request. Handlers return steps, and the connection performs them.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Instant;
 
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::{events, keys, monitoring, origin, transaction};
+use super::{events, gateway, keys, monitoring, origin, transaction};
 use crate::api::{Error, ErrorCode, Outcome, Request};
 use crate::metrics::{NetCounters, Stages};
+use crate::net::SharedRoster;
+use crate::reads::Served;
 use crate::tls::Certificates;
 
 /// The last rule makes the browser refuse each text that a script would insert as markup.
@@ -22,6 +25,11 @@ pub struct Site {
     pub certificates: Option<Certificates>,
     pub counters: Arc<NetCounters>,
     pub stages: Option<Arc<Stages>>,
+    pub roster: SharedRoster,
+    /// Only for the term. This thread must not lock the state.
+    pub served: Arc<Served>,
+    /// The memory of the gateway's ranges that wait for further pages.
+    pub gathered_bytes: Arc<AtomicUsize>,
     /// When the last write of `/ready` has succeeded.
     pub ready_at: Option<Instant>,
     /// Watches are never idle, so they must leave slots for the probes.
@@ -77,9 +85,12 @@ pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
         "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),
         "/v1/watch" => ("GET", &|request| events::watch(&request, site)),
         "/v1/txn" => ("POST", &|request| transaction::run(&request)),
+        "/version" => ("GET, HEAD", &|_| respond(gateway::version())),
+        _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, site))),
         _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
         _ => {
-            let known = "/, /health, /ready, /metrics, /v1/status, /v1/kv/KEY, /v1/keys, /v1/watch and /v1/txn";
+            let known =
+                "/, /health, /ready, /metrics, /v1/status, /v1/kv/KEY, /v1/keys, /v1/watch, /v1/txn, /version, /v3/";
             return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
         }
     };

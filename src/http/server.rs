@@ -44,13 +44,16 @@ impl HttpServer {
         let (poll, now) = (Poll::new()?, Instant::now());
         let registry = poll.registry().try_clone()?;
         let (stop, listener) = (Waker::new(&registry, STOP)?, Listener::new(listener, &registry, LISTENER)?);
-        let LocalAccess { counters, stages, tls, .. } = access.clone();
+        let LocalAccess { counters, stages, tls, roster, served, .. } = access.clone();
         let gate = Gate::new(tls.clone(), Anonymous::Admitted, connections_max);
         let site = Site {
             names,
             certificates: tls.map(|tls| tls.certificates),
             counters,
             stages,
+            roster,
+            served,
+            gathered_bytes: Default::default(),
             ready_at: None,
             is_full_of_watches: false,
         };

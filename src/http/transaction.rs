@@ -31,7 +31,7 @@ pub fn run(request: &HttpRequest) -> Handled {
 }
 
 fn parse_json(body: &[u8]) -> Result<Value, HttpError> {
-    if outside_strings(body).filter(|byte| b",:[{".contains(byte)).count() > HTTP_JSON_MARKS_MAX {
+    if has_too_many_values(body) {
         return Err(HttpError::bad("the body has too many values for one transaction").with_status(413));
     }
     let parsed = serde_json::from_slice(wire::without_mark(body));
@@ -41,6 +41,11 @@ fn parse_json(body: &[u8]) -> Result<Value, HttpError> {
         true => Ok(value),
         false => Err(HttpError::bad("an object has two fields with the same name")),
     }
+}
+
+pub fn has_too_many_values(json: &[u8]) -> bool {
+    json.len() > HTTP_JSON_MARKS_MAX
+        && outside_strings(json).filter(|byte| b",:[{".contains(byte)).count() > HTTP_JSON_MARKS_MAX
 }
 
 fn outside_strings(json: &[u8]) -> impl Iterator<Item = u8> {

@@ -55,6 +55,7 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         | Outcome::ImageChunk(_)
         | Outcome::Storage(_)
         | Outcome::Report(_)
+        | Outcome::Routine(_)
         | Outcome::Members(_) => {
             json!({ "ok": true })
         }

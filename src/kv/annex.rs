@@ -21,10 +21,10 @@ use super::builder::BadRecord;
 use super::digest::{self, Digest};
 use super::expiries::{ExpiryTrees, KeyEnd, LeaseHead};
 use super::history::{PastVersion, Replacement};
-use super::packing::{Pack, Unpacker};
 use super::result::CommandResult;
 use super::sessions::{KeptSession, SessionHead};
 use super::tree::Tree;
+use crate::base::packing::{Pack, Unpacker};
 use crate::base::{ChunkedQueue, LeaseId, RecordParts, Revision};
 
 const COUNTERS: u8 = 1;

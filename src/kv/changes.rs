@@ -40,7 +40,8 @@ impl<'a> View<'a> {
             }
             let current = history.record_at(&key, self.get(&key), revision, visits).map(Record::found);
             let previous = previous.filter(|_| watch.with_previous).map(Record::found);
-            let change = Change { revision, key, current, previous };
+            let lease = poll.with_leases.then(|| self.lease_of(&key, revision)).flatten();
+            let change = Change { revision, key, current, previous, lease };
             bytes += change.cost_bytes();
             changes.push(change);
         }

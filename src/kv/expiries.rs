@@ -20,6 +20,12 @@ pub enum KeyEnd {
     Lease(LeaseId),
 }
 
+impl KeyEnd {
+    pub fn lease(self) -> Option<LeaseId> {
+        if let KeyEnd::Lease(id) = self { Some(id) } else { None }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExpiringKey {
     pub end: KeyEnd,
@@ -90,6 +96,11 @@ impl Expiries {
 
     pub fn lease(&self, id: LeaseId) -> Option<&StoredLease> {
         self.trees.leases.get(&id.0.to_be_bytes())
+    }
+
+    /// The leases that last beyond `time_ms`, the earliest end first.
+    pub fn leases_after(&self, time_ms: u64) -> impl Iterator<Item = LeaseId> {
+        self.leases_by_deadline.range((time_ms.saturating_add(1), LeaseId(0))..).map(|(_, id)| *id)
     }
 
     pub fn end_of(&self, key: &[u8]) -> Option<KeyEnd> {

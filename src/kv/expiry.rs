@@ -19,7 +19,7 @@ use super::result::TransactionError;
 use super::store::Store;
 use super::view::View;
 use crate::base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX, TRANSACTION_REPLACED_BYTES_MAX};
-use crate::base::{LeaseCommand, LeaseId, LeaseResult, Lifetime, SessionId, TimeLeft, whole_ms};
+use crate::base::{LeaseCommand, LeaseId, LeaseResult, Lifetime, Revision, SessionId, TimeLeft, whole_ms};
 use crate::guard::{Guard, holds};
 
 #[derive(Default)]
@@ -87,8 +87,12 @@ impl Store {
         // The leases of a restored backup have ids of another series.
         let mut ids = std::iter::repeat_with(|| LeaseId(self.sessions.next_id(after)));
         let id = ids.find(|id| self.expiries.lease(*id).is_none()).expect("the series has no end");
-        self.expiries.set_lease(LeaseHead { id, ttl_ms, deadline_ms: deadline_ms(self.time_ms, ttl_ms) });
+        self.begin_lease(id, ttl_ms);
         Ok(id)
+    }
+
+    pub(super) fn begin_lease(&mut self, id: LeaseId, ttl_ms: u64) {
+        self.expiries.set_lease(LeaseHead { id, ttl_ms, deadline_ms: deadline_ms(self.time_ms, ttl_ms) });
     }
 
     /// Ends one piece of the keys and leases whose time is over, the earliest first.
@@ -160,7 +164,16 @@ impl View<'_> {
         self.time_left(KeyEnd::Lease(id), now_ms)
     }
 
-    fn time_left(self, end: KeyEnd, now_ms: u64) -> Option<TimeLeft> {
+    /// The lease of `key`, if `revision` has written its current value.
+    pub(super) fn lease_of(self, key: &[u8], revision: Revision) -> Option<LeaseId> {
+        self.store
+            .expiries
+            .end_of(key)?
+            .lease()
+            .filter(|_| self.get(key).is_some_and(|record| record.mod_revision() == revision))
+    }
+
+    pub(super) fn time_left(self, end: KeyEnd, now_ms: u64) -> Option<TimeLeft> {
         let (end_ms, lease, keys) = match end {
             KeyEnd::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
             KeyEnd::Lease(id) => {

@@ -5,10 +5,9 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::packing::Pack;
+use crate::base::packing::Pack;
 use crate::base::{
-    Action, Command, CommandKind, Condition, Expected, KeyRange, LeaseCommand, Lifetime, Operation, Scan, Transaction,
-    whole_ms,
+    Action, Command, CommandKind, Condition, Expected, LeaseCommand, Lifetime, Operation, Transaction, whole_ms,
 };
 
 /// The hash of each value is the seed for the next.
@@ -60,17 +59,11 @@ impl Hasher {
             Action::Add { key, amount } => self.tag(2).sized(key).number(amount.cast_unsigned()),
             Action::DeleteRange(range) => self.tag(3).range(range),
             Action::Get { key } => self.tag(4).sized(key),
-            Action::Scan(Scan { range, order, content, limit }) => {
-                self.tag(5).range(range).tag(*order as u8).tag(*content as u8).number(*limit)
-            }
+            Action::Scan(scan) => self.tag(5).scan(scan),
             Action::PutExpiring { key, value, lifetime } => match lifetime {
                 Lifetime::Ttl(ttl) => self.tag(6).sized(key).sized(value).number(whole_ms(*ttl)),
                 Lifetime::Lease(id) => self.tag(7).sized(key).sized(value).number(id.0),
             },
         }
-    }
-
-    fn range(&mut self, range: &KeyRange) -> &mut Hasher {
-        self.sized(&range.start).option(range.end.as_deref(), Pack::sized)
     }
 }

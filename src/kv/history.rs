@@ -241,6 +241,18 @@ impl History {
             .min()
     }
 
+    /// The revision up to which a trim drops `count` versions and creations at most, apart from those of that revision.
+    pub(super) fn trim_bound(&self, count: usize) -> Option<Revision> {
+        let version = self.versions.get(count).map(|version| version.replacement.revision);
+        version.into_iter().chain(self.creations.get(count).map(|creation| creation.revision)).min()
+    }
+
+    /// Whether `key`, which is absent now, was certainly absent from `revision` on.
+    pub(super) fn was_absent_since(&self, key: &[u8], revision: Revision) -> bool {
+        self.oldest <= revision
+            && self.index.get(key).and_then(VecDeque::back).is_none_or(|deleted| *deleted <= revision)
+    }
+
     /// Ascending keys in `range` that include all deleted keys of the history.
     pub(super) fn indexed_keys<'a>(&'a self, range: &KeyRange) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
         self.index.range::<[u8], _>(range.bounds()).map(|(key, _)| &**key)

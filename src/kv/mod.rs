@@ -12,12 +12,12 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `store`, `transaction`, `result` | run commands |
+//! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
 //! | `view`, `ranges` | read keys and ranges |
 //! | `history`, `changes` | the past versions of keys, and the pages of watches |
 //! | `expiry`, `expiries` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
-//! | `frozen`, `builder`, `annex`, `packing` | the way into a snapshot, and back |
+//! | `frozen`, `builder`, `annex` | the way into a snapshot, and back |
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `tree`, `keys`, `lists` | the ordered map |
 
@@ -25,6 +25,7 @@ mod annex;
 mod builder;
 mod changes;
 mod digest;
+mod draft;
 mod expiries;
 mod expiry;
 mod fingerprint;
@@ -32,9 +33,9 @@ mod frozen;
 mod history;
 mod keys;
 mod lists;
-mod packing;
 mod ranges;
 mod result;
+mod routine;
 mod sessions;
 mod size;
 mod store;
@@ -50,6 +51,7 @@ pub use digest::Digest;
 pub use frozen::Frozen;
 pub use history::History;
 pub use result::{Barred, CommandResult, TransactionError};
+pub use routine::RoutineError;
 pub use size::record_bytes;
 pub use store::Store;
 pub use view::{Page, RevisionError, View};

@@ -1,7 +1,7 @@
 //! The result of a command, and the bytes in which a session keeps it. Pure.
 //!
-//! Snapshots and the digest contain these bytes. So they hold no sentences, which could differ between versions. `packing`
-//! describes numbers, bytes, options and lists.
+//! Snapshots and the digest contain these bytes. So they hold no sentences, which could differ between versions.
+//! `base::packing` describes the single values.
 //!
 //! ```text
 //! result   | 1 written, 2 list | revision | list of: 0 put, 1 deleted, 2 absent |
@@ -11,8 +11,7 @@
 //!          | 9 lease expired | id |      | 10 too many leases |
 //!          | 11 lease | revision | 0 granted, 1 kept, 2 ended | id, time to live in ms, or number of keys |
 //! action   | 0 put |   | 1 deleted |   | 2 absent |   | 3 | number |   | 4 | deleted keys |   | 5 | option: found |
-//!          | 6 page | content, one byte | list of: key, found | count | option: next key |
-//! found    | value | create revision | mod revision | version |
+//!          | 6 | page |
 //! ```
 
 use std::time::Duration;
@@ -20,11 +19,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::packing::{Pack, Unpacker};
+use super::routine::RoutineError;
 use crate::base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
+use crate::base::packing::{Pack, Unpacker};
 use crate::base::{
-    ActionResult, Found, LeaseId, LeaseResult, Revision, ScanContent, ScanPage, SessionId, TransactionResult, Unmet,
-    Written, whole_ms,
+    ActionResult, LeaseId, LeaseResult, Revision, RoutineResult, SessionId, TransactionResult, Unmet, Written, whole_ms,
 };
 
 /// The result of one command. `revision` is the state's revision after the command. The result of a write does not contain
@@ -50,6 +49,7 @@ pub enum CommandResult {
         revision: Revision,
         result: LeaseResult,
     },
+    Routine(Box<Result<RoutineResult, RoutineError>>),
     /// The command has changed no key.
     Refused(Box<TransactionError>),
     /// The command's session did not let it run.
@@ -108,7 +108,7 @@ impl CommandResult {
                 TransactionError::TooManyLeases => out.tag(10),
             },
             CommandResult::Lease { revision, result } => pack_lease(out.tag(11).number(revision.0), *result),
-            CommandResult::Session { .. } | CommandResult::Barred { .. } => {
+            CommandResult::Session { .. } | CommandResult::Routine(_) | CommandResult::Barred { .. } => {
                 unreachable!("a session keeps only the results of writes that have run")
             }
         };
@@ -133,10 +133,9 @@ impl CommandResult {
 }
 
 fn unpack_refusal(tag: u8, from: &mut Unpacker<'_>) -> Option<TransactionError> {
-    let signed = |from: &mut Unpacker<'_>| from.number().map(u64::cast_signed);
     Some(match tag {
-        4 => TransactionError::NotANumber { key: unpack_bytes(from)?, value_start: unpack_bytes(from)? },
-        5 => TransactionError::Overflow { key: unpack_bytes(from)?, number: signed(from)?, amount: signed(from)? },
+        4 => TransactionError::NotANumber { key: from.bytes()?, value_start: from.bytes()? },
+        5 => TransactionError::Overflow { key: from.bytes()?, number: from.signed()?, amount: from.signed()? },
         6 => TransactionError::TooManyKeys,
         7 => TransactionError::ReadsTooMuch,
         8 => TransactionError::ReplacesTooMuch,
@@ -163,10 +162,6 @@ fn unpack_lease(from: &mut Unpacker<'_>) -> Option<LeaseResult> {
     }
 }
 
-fn unpack_bytes(from: &mut Unpacker<'_>) -> Option<Bytes> {
-    from.sized().map(Bytes::copy_from_slice)
-}
-
 fn pack_written<'o>(out: &'o mut Vec<u8>, written: &Written) -> &'o mut Vec<u8> {
     out.tag(written.to_byte())
 }
@@ -176,11 +171,11 @@ fn unpack_written(from: &mut Unpacker<'_>) -> Option<Written> {
 }
 
 fn pack_unmet<'o>(out: &'o mut Vec<u8>, unmet: &Unmet) -> &'o mut Vec<u8> {
-    out.number(unmet.condition as u64).option(unmet.found.as_ref(), pack_found).number(unmet.value_bytes as u64)
+    out.number(unmet.condition as u64).option(unmet.found.as_ref(), Pack::found).number(unmet.value_bytes as u64)
 }
 
 fn unpack_unmet(from: &mut Unpacker<'_>) -> Option<Unmet> {
-    let (condition, found) = (from.number()?.try_into().ok()?, from.option(unpack_found)?);
+    let (condition, found) = (from.number()?.try_into().ok()?, from.option(Unpacker::found)?);
     Some(Unmet { condition, found, value_bytes: from.number()?.try_into().ok()? })
 }
 
@@ -190,11 +185,8 @@ fn pack_action<'o>(out: &'o mut Vec<u8>, result: &ActionResult) -> &'o mut Vec<u
         ActionResult::Deleted { existed } => out.tag(if *existed { 1 } else { 2 }),
         ActionResult::Number(number) => out.tag(3).number(number.cast_unsigned()),
         ActionResult::DeletedRange { count } => out.tag(4).number(*count),
-        ActionResult::Value(found) => out.tag(5).option(found.as_ref(), pack_found),
-        ActionResult::Scanned(ScanPage { content, pairs, count, next }) => {
-            out.tag(6).tag(*content as u8).list(pairs, |out, (key, found)| pack_found(out.sized(key), found));
-            out.number(*count).option(next.as_deref(), Pack::sized)
-        }
+        ActionResult::Value(found) => out.tag(5).option(found.as_ref(), Pack::found),
+        ActionResult::Scanned(page) => out.tag(6).page(page),
     }
 }
 
@@ -204,26 +196,8 @@ fn unpack_action(from: &mut Unpacker<'_>) -> Option<ActionResult> {
         tag @ (1 | 2) => ActionResult::Deleted { existed: tag == 1 },
         3 => ActionResult::Number(from.number()?.cast_signed()),
         4 => ActionResult::DeletedRange { count: from.number()? },
-        5 => ActionResult::Value(from.option(unpack_found)?),
-        6 => ActionResult::Scanned(ScanPage {
-            content: ScanContent::from_number(from.tag()?.into())?,
-            pairs: from.list(TRANSACTION_KEYS_MAX, |from| Some((unpack_bytes(from)?, unpack_found(from)?)))?,
-            count: from.number()?,
-            next: from.option(unpack_bytes)?,
-        }),
+        5 => ActionResult::Value(from.option(Unpacker::found)?),
+        6 => ActionResult::Scanned(from.page()?),
         _ => return None,
-    })
-}
-
-fn pack_found<'o>(out: &'o mut Vec<u8>, found: &Found) -> &'o mut Vec<u8> {
-    out.sized(&found.value).number(found.create_revision.0).number(found.mod_revision.0).number(found.version)
-}
-
-fn unpack_found(from: &mut Unpacker<'_>) -> Option<Found> {
-    Some(Found {
-        value: from.sized()?.into(),
-        create_revision: Revision(from.number()?),
-        mod_revision: Revision(from.number()?),
-        version: from.number()?,
     })
 }

@@ -122,6 +122,7 @@ impl Store {
                 Ok(result) => CommandResult::Lease { revision: self.revision, result },
                 Err(refusal) => CommandResult::Refused(Box::new(refusal)),
             },
+            CommandKind::Routine(routine) => CommandResult::Routine(Box::new(self.run_routine(routine))),
             CommandKind::Expire => {
                 self.expire();
                 CommandResult::Written { revision: self.revision, written: Default::default() }

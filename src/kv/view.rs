@@ -119,17 +119,28 @@ impl<'a> View<'a> {
 
     /// One page of a scan as of revision `at`.
     pub fn scan(self, scan: &Scan, at: Revision) -> Result<ScanPage, RevisionError> {
+        self.scan_within(scan, at, SCAN_PAGE_BYTES_MAX, &mut 0)
+    }
+
+    /// Adds its work to `visits`.
+    pub(super) fn scan_within(
+        self,
+        scan: &Scan,
+        at: Revision,
+        bytes_max: usize,
+        visits: &mut usize,
+    ) -> Result<ScanPage, RevisionError> {
         self.check_revision(at)?;
         let history = self.history().filter(|_| at < self.revision());
         let indexed = history.map(|history| in_order(history.indexed_keys(&scan.range), scan.order));
         let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
-        let (mut page, mut visits) = (PageFiller::new(scan, SCAN_PAGE_BYTES_MAX), 0);
+        let mut page = PageFiller::new(scan, bytes_max);
         for (key, current, _) in merged(&self.store.records, scan, indexed) {
-            if visits >= SCAN_VISITS_MAX {
+            if *visits >= SCAN_VISITS_MAX {
                 return Ok(page.end_before(key));
             }
-            visits += 1;
-            let record = history.map_or(current, |history| history.record_at(key, current, at, &mut visits));
+            *visits += 1;
+            let record = history.map_or(current, |history| history.record_at(key, current, at, visits));
             if record.is_some_and(|record| !page.add(record)) {
                 return Ok(page.end_before(key));
             }

@@ -37,6 +37,7 @@ impl NetCounters {
             Request::Get { .. } | Request::GetAt { .. } | Request::List { .. } | Request::Scan { .. } => {
                 add(&self.reads, 1)
             }
+            Request::Routine(_) if !request.is_write() => add(&self.reads, 1),
             _ => add(&self.writes, request.is_write().into()),
         }
     }

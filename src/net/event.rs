@@ -9,7 +9,7 @@ use super::peers::dial::Resolved;
 use crate::api::{
     Action, ActionResult, Change, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult,
 };
-use crate::base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Operation, Term};
+use crate::base::{ClusterId, InstanceId, Instruction, LogIndex, Members, Moment, NodeId, Operation, Term};
 use crate::raft::Message;
 use crate::threads::InboxSender;
 
@@ -224,6 +224,7 @@ pub fn request_cost_bytes(request: &Request) -> usize {
         Request::Changes(poll) => poll.watch.range.bytes() + poll.from_key.len() + size_of_val(&**poll),
         Request::Scan { scan, .. } => scan.range.bytes() + size_of_val(&**scan),
         Request::Transaction(transaction) => transaction.cost_bytes() + transaction.parts() * size_of::<Action>(),
+        Request::Routine(routine) => routine.demands().cost_bytes + routine.demands().parts * size_of::<Instruction>(),
         Request::Once { write, .. } => request_cost_bytes(write),
         Request::List { prefix, after, .. } => prefix.len() + after.as_ref().map_or(0, Bytes::len),
         Request::Image { prefix } => prefix.len(),
@@ -254,6 +255,7 @@ pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
             page.changes.iter().map(Change::cost_bytes).sum::<usize>() + size_of_val(&page.changes[..])
         }
         Ok(Outcome::Transaction(result)) => result_held_bytes(result),
+        Ok(Outcome::Routine(result)) => result.yielded.read_bytes(),
         Ok(Outcome::Latency(latency)) => size_of_val(&latency.stages[..]),
         Ok(Outcome::Writes { written, .. }) => size_of_val(&written[..]),
         Ok(Outcome::ImageChunk(chunk)) => chunk.data.len(),

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use mio::net::UnixStream;
 
 use super::event::Letter;
-use super::{Mailbox, NodeTls, Socket};
+use super::{Mailbox, NodeTls, SharedRoster, Socket};
 use crate::metrics::{NetCounters, Stages};
+use crate::reads::Served;
 
 #[derive(Clone)]
 pub struct LocalAccess {
@@ -15,6 +16,8 @@ pub struct LocalAccess {
     pub counters: Arc<NetCounters>,
     pub stages: Option<Arc<Stages>>,
     pub tls: Option<NodeTls>,
+    pub roster: SharedRoster,
+    pub served: Arc<Served>,
 }
 
 impl LocalAccess {

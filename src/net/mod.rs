@@ -1,6 +1,6 @@
 //! Layer 4: all sockets of a node and all limits on connections, on one thread.
 //!
-//! One port serves clients and peers. The first byte of a connection decides its protocol: frames or lines. A peer
+//! One port serves clients and peers. The first byte of a connection decides its protocol: frames, lines or RESP. A peer
 //! sends frames too, and its first frame is a hello. Clients' requests go to consensus through one callback
 //! ([`Deliver`]). Answers come back through the inbox of this thread ([`Mailbox`]). While this node holds a lease, this
 //! thread answers reads itself from the applied state ([`crate::reads`]). Consensus and wal never see a socket. This
@@ -13,7 +13,7 @@
 //! | `clients` | reading requests and writing answers. `session` and `request_queue` do so without a socket |
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
-//! | `local` | connections from the HTTP thread |
+//! | `local`, `roster` | connections from the HTTP thread; the members for it |
 //! | `limits` | the limits of this thread, so that tests can lower them |
 //!
 //! **Limits.** No connection can make this thread wait. A turn does a limited amount of each kind of work, peers' work
@@ -37,6 +37,7 @@ mod event_loop;
 mod limits;
 mod local;
 mod peers;
+mod roster;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +46,7 @@ use std::sync::Arc;
 
 pub use clients::admission::Admission;
 pub use clients::request_queue::{Asked, RequestQueue};
+pub use clients::resp_host::resp_host;
 pub use clients::session::{OtherSide, Session};
 pub use event::{
     ConnectionId, Deliver, FromNet, KnownMembers, Mailbox, Origin, Outbox, PeerCredit, ToNet, no_link_to_leader,
@@ -61,6 +63,7 @@ pub use local::LocalAccess;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
+pub use roster::SharedRoster;
 
 use crate::base::{Moment, NodeId};
 use crate::metrics::Stages;

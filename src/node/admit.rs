@@ -24,7 +24,7 @@ pub enum Writes {
 }
 
 impl Writes {
-    fn commands(&self) -> &[Command] {
+    pub fn commands(&self) -> &[Command] {
         match self {
             Writes::One(command) => std::slice::from_ref(command),
             Writes::List(commands) => commands,
@@ -68,6 +68,7 @@ fn command_of(request: Request) -> Command {
         Request::Write(operation) => operation.into(),
         Request::Writes(operations) => Command { operations: operations.into(), ..CommandKind::List.into() },
         Request::Transaction(transaction) => CommandKind::Transaction(transaction).into(),
+        Request::Routine(routine) => CommandKind::Routine(routine).into(),
         // `Replica::prepare_commands` sets the id.
         Request::OpenSession => CommandKind::OpenSession { after: SessionId(0) }.into(),
         Request::Lease(command) => CommandKind::Lease { command, after: SessionId(0) }.into(),
@@ -84,6 +85,7 @@ fn request_of(Command { session, sequence, confirmed, kind, mut operations, .. }
         CommandKind::Plain => Request::Write(operations.pop().expect("it has one")),
         CommandKind::List => Request::Writes(operations.into_vec()),
         CommandKind::Transaction(transaction) => Request::Transaction(transaction),
+        CommandKind::Routine(routine) => Request::Routine(routine),
         CommandKind::OpenSession { .. } => Request::OpenSession,
         CommandKind::Lease { command, .. } => Request::Lease(command),
         CommandKind::Trim { .. } | CommandKind::Expire => unreachable!("only the leader proposes these"),
@@ -138,7 +140,9 @@ impl Admitted {
 
     /// The most memory that the keys and values of all writes may need, in bytes.
     pub fn bytes_max(&self) -> u64 {
-        self.commands().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes)).sum()
+        let puts =
+            self.commands().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes));
+        puts.chain(self.commands().map(Command::further_bytes)).sum()
     }
 
     pub fn commands(&self) -> impl Iterator<Item = &Command> {

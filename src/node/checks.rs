@@ -178,6 +178,7 @@ pub fn embedded(settings: &EmbeddedSettings) -> Result<(), String> {
 /// The pattern names every field, so that the compiler reports a new field without a check.
 pub fn more(more: &MoreSettings) -> Result<(), String> {
     let MoreSettings {
+        http_url: _,
         tls: _,
         tls_mode: _,
         snapshot_log_bytes_min: _, // with zero, the node takes one snapshot after the other

@@ -241,7 +241,11 @@ impl Consensus {
             self.end_turn(now);
         }
         self.measure(now);
-        if self.replica.has_more_to_apply() || self.replica.has_more_to_release() || self.replica.has_more_to_answer() {
+        if self.replica.has_more_to_apply()
+            || self.replica.has_more_to_release()
+            || self.replica.has_more_to_answer()
+            || self.replica.has_more_to_propose()
+        {
             self.tick_at = now;
         } else if let Some(at) = self.replica.wakes_at(now) {
             self.tick_at = self.tick_at.min(at);
@@ -406,6 +410,7 @@ fn commands_in(request: &Request) -> usize {
         Request::Once { write, .. } => commands_in(write),
         // `Polls` bounds the work for waiting polls.
         read if read.scans() && read.wait().is_none() => TURN_REQUESTS_MAX / TURN_SCANS_MAX,
+        Request::Routine(routine) => routine.demands().parts.min(TURN_REQUESTS_MAX),
         _ => 1,
     }
 }

@@ -22,6 +22,7 @@
 //! | `members` | changes of the members |
 //! | `levels` | which new features all members can read |
 //! | `budget` | how far the data may grow |
+//! | `copies` | how much the routines in the log may copy |
 //! | `freeze` | the state for a snapshot, and the state of one |
 //! | `snapshots` | clients' requests for a snapshot |
 //! | `node_requests` | clients' requests for images of the state, and about this node |
@@ -32,6 +33,7 @@
 mod budget;
 mod cluster_clock;
 mod commands;
+mod copies;
 mod expiring;
 mod freeze;
 mod handover;
@@ -77,6 +79,7 @@ use super::waiting::{Expired, Waiter, Waiting};
 use budget::Budget;
 pub use budget::MemoryUse;
 use cluster_clock::ClusterClock;
+use copies::UnappliedCopies;
 use expiring::Expiring;
 use handover::{PendingTransfer, Stopping};
 use levels::Levels;
@@ -177,6 +180,7 @@ pub struct Replica {
     /// Since when the admitted writes wait until this leader knows the feature level.
     level_awaited_since: Option<Moment>,
     budget: Budget,
+    copies: UnappliedCopies,
     trimming: Trimming,
     expiring: Expiring,
     polls: Polls,
@@ -235,6 +239,7 @@ impl Replica {
             levels: Levels::new(config.level),
             level_awaited_since: None,
             budget: Budget::default(),
+            copies: UnappliedCopies::default(),
             trimming: Trimming::default(),
             expiring: Expiring::default(),
             polls: Polls::default(),
@@ -320,6 +325,7 @@ impl Replica {
         let goes_on = !self.is_draining() && effects.fatal.is_none();
         let until = self.raft.lease_until(self.applied).filter(|_| goes_on);
         if until.is_some() || holds(Guard::LeaseGivenUp) {
+            self.served.publish_term(self.raft.term_and_leader().0);
             self.served.publish(until);
         }
     }

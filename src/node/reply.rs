@@ -3,14 +3,11 @@
 //! Every accepted request gets exactly one answer. Pure; runs on the consensus thread.
 
 use crate::api::{Error, ErrorCode, Leader, Outcome, Reply, Written};
-use crate::base::limits::{
-    LEASES_MAX, NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
-};
-use crate::base::{Moment, NodeId, Revision, SessionId, Shortage, Space, Step, mebibytes};
+use crate::base::{Moment, NodeId, Revision, SessionId, Shortage, Space, Step};
 use crate::guard::{Guard, holds};
-use crate::kv::{Barred, CommandResult, TransactionError};
+use crate::kv::{Barred, CommandResult};
 use crate::net::ToNet;
-use crate::wire::{Quotes, key_text};
+use crate::reads::{of_refusal, of_routine};
 
 use super::waiting::{ConfirmedBy, Share, Waiter};
 
@@ -47,49 +44,10 @@ fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::Transaction(result) => Ok(Outcome::Transaction(result)),
         CommandResult::Session { revision, id } => Ok(Outcome::Session { revision, id }),
         CommandResult::Lease { revision, result } => Ok(Outcome::Lease { revision, result }),
+        CommandResult::Routine(result) => of_routine(*result),
         CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
         CommandResult::Barred { session, number, why } => Err(of_barred(session, number, why)),
     }
-}
-
-fn of_refusal(refusal: &TransactionError) -> Error {
-    let (code, what, way_out) = match refusal {
-        TransactionError::NotANumber { key, value_start } => {
-            let (key, value) = (key_text(key, Quotes::IfNeeded), key_text(value_start, Quotes::Always));
-            let more = if value_start.len() > NUMBER_BYTES_MAX { "..." } else { "" };
-            let what = format!("the key {key} has the value {value}{more}, which is no whole number of 64 bits");
-            (ErrorCode::NotANumber, what, "store a number there, or delete the key")
-        }
-        TransactionError::Overflow { key, number, amount } => {
-            let (key, least, most) = (key_text(key, Quotes::IfNeeded), i64::MIN, i64::MAX);
-            let what =
-                format!("the key {key} has the value {number}, and adding {amount} leaves the range {least} to {most}");
-            (ErrorCode::Overflow, what, "add less, or reset the counter")
-        }
-        TransactionError::TooManyKeys => {
-            let what = format!("the command would touch more than {TRANSACTION_KEYS_MAX} keys, which is the limit");
-            (ErrorCode::TooManyKeys, what, "use several smaller ranges")
-        }
-        TransactionError::ReadsTooMuch => {
-            let what = format!(
-                "the transaction would read more than {TRANSACTION_ANSWER_BYTES_MAX} bytes, which is the limit"
-            );
-            (ErrorCode::ResultTooLarge, what, "read the keys outside the transaction, at one revision")
-        }
-        TransactionError::ReplacesTooMuch => {
-            let limit = mebibytes(TRANSACTION_REPLACED_BYTES_MAX as u64);
-            let what = format!("the command would replace or delete more than {limit} of values, which is the limit");
-            (ErrorCode::TransactionTooLarge, what, "change fewer keys at once")
-        }
-        TransactionError::LeaseExpired(id) => {
-            (ErrorCode::LeaseExpired, format!("lease {id} has ended, or never existed"), "ask for a new lease")
-        }
-        TransactionError::TooManyLeases => {
-            let what = format!("the cluster has {LEASES_MAX} leases, which is the limit");
-            (ErrorCode::TooManyLeases, what, "let keys share a lease, or give each key a time to live")
-        }
-    };
-    Error::new(code, format!("{what}; nothing was changed; {way_out}"))
 }
 
 fn of_barred(session: SessionId, number: u64, why: Barred) -> Error {

@@ -45,7 +45,16 @@ pub fn settings_of_network(settings: &Settings, net: &NetLimits) -> Vec<Fact> {
 }
 
 fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
-    let MoreSettings { snapshot_log_bytes_min, data_bytes_max, memory_bytes_max, join, history, tls, tls_mode } = more;
+    let MoreSettings {
+        http_url: _,
+        snapshot_log_bytes_min,
+        data_bytes_max,
+        memory_bytes_max,
+        join,
+        history,
+        tls,
+        tls_mode,
+    } = more;
     let shown = |bytes: &Option<u64>| bytes.map_or("none".to_string(), mebibytes);
     vec![
         fact("tuning", format!("{tuning:?}")),

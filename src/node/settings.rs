@@ -92,6 +92,8 @@ pub struct MoreSettings {
     /// The node's certificates. `None`: it has no TLS. Has no effect in an embedded cluster.
     pub tls: Option<TlsFiles>,
     pub tls_mode: TlsMode,
+    /// The URL of the HTTP port, which the node tells its peers. Empty: it has none.
+    pub(crate) http_url: String,
 }
 
 /// Past revisions stay readable as long as both limits allow.
@@ -119,6 +121,7 @@ impl Default for MoreSettings {
             join: Vec::new(),
             history: HistoryBudget::default(),
             tls: None,
+            http_url: String::new(),
             tls_mode: TlsMode::Required,
         }
     }

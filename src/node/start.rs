@@ -136,7 +136,7 @@ impl Node {
         let (keeps_nothing, on_role_change) = (false, Box::new(|| {}));
         let more = memory::with_limits(more);
         let (data_bytes_max, join) = (more.data_bytes_max.unwrap_or(0), more.join.clone());
-        let memory = memory::describe(&more);
+        let (memory, http_url) = (memory::describe(&more), more.http_url.clone());
         let network = settings_of_network(settings, &limits);
         let parts = CoreParts { tuning, more, data_dir, bootstrap, seed, keeps_nothing, on_role_change, network };
         let opened = OpenedCore::open(parts, &mut |read| opening.on_read(read));
@@ -152,7 +152,7 @@ impl Node {
             (settings.cluster_name.clone(), settings.advertise.as_str().into());
         let change = MemberChange::Join { id: settings.id, address: Arc::clone(&advertise), instance };
         let config = NetConfig {
-            me: Me { id: settings.id, instance, cluster_name, cluster, advertise, data_bytes_max, known },
+            me: Me { id: settings.id, instance, cluster_name, cluster, advertise, data_bytes_max, known, http_url },
             optional_addresses: flags,
             listener,
             tls: tls.clone(),
@@ -182,7 +182,7 @@ impl Node {
         let inbox = Box::new(ToConsensus { entrance: opened.inbox.clone(), delivered: false });
         let (net, mailbox) = Net::new(config, inbox, peer_credit.clone())
             .map_err(|source| io("the network loop can't be set up", source))?;
-        let counters = net.counters();
+        let (counters, roster, served) = (net.counters(), net.roster(), opened.served.clone());
         let core = opened
             .start(Arc::new(mailbox.clone()), peer_credit)
             .map_err(|source| io("a thread can't be started", source))?;
@@ -193,7 +193,7 @@ impl Node {
         };
         let net = spawn(format!("net-{id}"), core.ender.clone(), run)
             .map_err(|source| io("the network thread can't be started", source))?;
-        let access = LocalAccess { mailbox, counters, stages: core.stages.clone(), tls };
+        let access = LocalAccess { mailbox, counters, stages: core.stages.clone(), tls, roster, served };
         Ok(Node { core, access, net, address, joining: None, _reloading })
     }
 

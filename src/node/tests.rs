@@ -5,6 +5,7 @@ mod images;
 mod installing;
 mod members;
 mod problems;
+mod routines;
 mod snapshot_requests;
 mod snapshots;
 mod transactions;

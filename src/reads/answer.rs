@@ -1,6 +1,7 @@
 //! Builds the answer to a read from the state at one revision. Pure. Consensus calls it, and so do the threads that
 //! read by lease.
 
+use super::refusals::{of_routine, revision_error};
 use crate::api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan, WatchPoll};
 use crate::base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, SHORT_READ_KEYS_MAX};
 use crate::base::{Record, Revision};
@@ -15,6 +16,7 @@ pub fn is_short(request: &Request) -> bool {
     match request {
         Request::Get { .. } | Request::GetAt { .. } | Request::Scan { .. } => true,
         Request::List { limit, revision, .. } => (1..=SHORT_READ_KEYS_MAX).contains(limit) && revision.is_none(),
+        Request::Routine(routine) => routine.demands().needs_only_store(),
         _ => false,
     }
 }
@@ -42,6 +44,8 @@ fn read(view: kv::View<'_>, request: &Request) -> Result<Outcome, Error> {
                 list_past(view, &Scan::keys(range).limit(*limit as u64), at)
             }
         },
+        // Consensus answers the routines that need the time.
+        Request::Routine(routine) => of_routine(view.read_routine(routine, 0)),
         Request::Changes(poll) => changes(view, poll, &mut 0),
         _ => unreachable!("writes go through the log, and the other requests read no key"),
     }
@@ -78,14 +82,4 @@ fn list_past(view: kv::View<'_>, scan: &Scan, revision: Revision) -> Result<Outc
         return Err(Error::new(ErrorCode::ResultTooLarge, message));
     }
     Ok(Outcome::Keys { revision, keys: page.pairs.into_iter().map(|(key, _)| key).collect(), more })
-}
-
-fn revision_error(error: kv::RevisionError) -> Error {
-    let code = match error {
-        kv::RevisionError::Compacted { .. } | kv::RevisionError::ChangesCompacted { .. } => {
-            ErrorCode::RevisionCompacted
-        }
-        kv::RevisionError::Future { .. } => ErrorCode::RevisionFuture,
-    };
-    Error::new(code, error.to_string())
 }

@@ -39,7 +39,7 @@ use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard, RwLockWriteGua
 
 use super::answer;
 use crate::api::{Leader, Reply, Request};
-use crate::base::{Moment, Record};
+use crate::base::{Moment, Record, Term};
 use crate::kv::Store;
 
 /// The state and the published end of the lease. Consensus and all readers share it.
@@ -48,6 +48,8 @@ pub struct Served {
     state: RwLock<AppliedState>,
     /// The end of the lease in nanoseconds, or 0 if only consensus may answer reads.
     until: AtomicU64,
+    /// The node's current term. Each answer of etcd's gateway names it.
+    term: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +90,17 @@ impl Served {
         }
     }
 
+    pub fn publish_term(&self, term: Term) {
+        if self.term() != term {
+            self.term.store(term.0, Ordering::Relaxed);
+        }
+    }
+
     // ---- readers ---------------------------------------------------------------------------------------------
+
+    pub fn term(&self) -> Term {
+        Term(self.term.load(Ordering::Relaxed))
+    }
 
     pub fn store(&self) -> MappedRwLockReadGuard<'_, Store> {
         RwLockReadGuard::map(self.state.read(), |state| &state.store)

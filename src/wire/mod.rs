@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | `protobuf/` | frames of clients and peers, and the data of log entries | the byte 00 or 01 |
 //! | `line/` | the line protocol: one command a line, for people and scripts | a printable character |
+//! | `protocol/resp/` | Redis's protocol | `*` |
 //!
 //! The first byte of a connection tells which protocol it speaks. `protocol/` is the interface between a client's
 //! connection and these protocols. `input` keeps the received bytes until a frame is complete.

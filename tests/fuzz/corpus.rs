@@ -1,5 +1,6 @@
 //! Valid inputs for every target. The real encoders generate them from a seed.
 
+use crate::templates;
 use bytes::BytesMut;
 use raftkv::base::{ClusterId, InstanceId, Joining, LogIndex, Member, Members, Moved, Random};
 use raftkv::disk::{DataDir, MemoryDisk, Wanted};
@@ -285,4 +286,18 @@ pub fn http_transaction(random: &mut Random) -> Vec<u8> {
 pub fn config_file(random: &mut Random) -> Vec<u8> {
     format!("id = {}\r\n# A comment.\npeer = ['2=two:5001']\ndata_dir = \"é\"\nlease-reads = false\n", random.below(99))
         .into()
+}
+
+pub fn resp_session(random: &mut Random) -> Vec<u8> {
+    (0..12)
+        .map(|_| templates::resp_bytes(&templates::expand("<command>", templates::REDIS, random)))
+        .collect::<String>()
+        .into()
+}
+
+pub fn gateway_request(random: &mut Random) -> Vec<u8> {
+    let template =
+        ["<request>", "<request>", r#"watch {"create_request":{<keys>,"start_revision":<rev>,"filters":[1]}}"#]
+            [random.below(3) as usize];
+    templates::expand(template, templates::ETCD, random).replace('#', "").into()
 }

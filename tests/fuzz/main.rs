@@ -9,6 +9,8 @@ mod corpus;
 mod mutator;
 mod protobuf;
 mod targets;
+#[path = "../foreign/templates.rs"]
+mod templates;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -66,6 +68,8 @@ targets! {
     image_chunk: image_chunk, Bytes, 40_000;
     http_request: http_request, Bytes, 20_000;
     http_transaction: http_transaction, Bytes, 20_000;
+    gateway_request: gateway_request, Bytes, 20_000;
+    resp_session: resp_session, Bytes, 10_000;
     config_file: config_file, Bytes, 5000;
     wal_damaged: edits, Bytes, 20_000;
     wal_forged: edits, Bytes, 20_000;
@@ -128,7 +132,9 @@ fn try_damaged(name: &str) {
 
 #[test]
 fn what_the_encoders_make_is_accepted() {
-    for target in TARGETS.iter().filter(|target| !target.name.starts_with("wal")) {
+    // The inputs of these targets have faults on purpose.
+    let has_faults = |name: &str| ["wal", "gateway", "resp"].iter().any(|start| name.starts_with(start));
+    for target in TARGETS.iter().filter(|target| !has_faults(target.name)) {
         for seed in 0..300 {
             let input = (target.valid)(&mut Random::new(seed));
             let trial = Trial { target, seed, input: &input };

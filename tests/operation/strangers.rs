@@ -15,6 +15,7 @@ use crate::site::{Site, connect};
 /// Greets node 1 as node 2, and claims to know the latest members of `cluster`.
 fn greet_as_node_2(mut stream: impl Read + Write, cluster: Option<ClusterId>) -> HelloReply {
     let from = Identity {
+        http_url: String::new(),
         id: id(2),
         level: 7,
         level_min: 1,

@@ -34,6 +34,7 @@ fn differences(store: &mut Store, command: &Command) -> Vec<Change> {
     let keys: BTreeSet<_> =
         before.keys().chain(after.keys()).filter(|key| before.get(*key) != after.get(*key)).collect();
     let change = |key: &Bytes| Change {
+        lease: None,
         revision,
         key: key.clone(),
         current: after.get(key).cloned(),

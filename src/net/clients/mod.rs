@@ -6,6 +6,7 @@
 pub(in crate::net) mod admission;
 pub(in crate::net) mod postponed_pages;
 pub(in crate::net) mod request_queue;
+pub(in crate::net) mod resp_host;
 pub(in crate::net) mod session;
 
 use std::sync::Arc;
@@ -70,7 +71,7 @@ impl Net {
 
     fn on_accepted(&mut self, transport: Transport, remote: std::net::SocketAddr) -> std::io::Result<()> {
         transport.socket.register(self.poll.registry(), token_of(self.connections.next_id()))?;
-        let session = Box::new(Session::new(self.me.id, Arc::clone(&self.limits)));
+        let session = Box::new(Session::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone()));
         let mut connection = OpenConnection::new(transport, remote, ConnectionRole::Client(session));
         self.clients_open += usize::from(connection.counts_as_client());
         if connection.counts_as_client() && self.clients_open > self.limits.connections_max {
@@ -208,7 +209,7 @@ impl Net {
                     self.admission.give_back(1);
                     self.spent_bytes += match request {
                         _ if request.scans() => TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX,
-                        _ => TURN_READ_COST_BYTES,
+                        _ => TURN_READ_COST_BYTES * request.demands().map_or(1, |demands| demands.parts),
                     };
                     session.on_reply(sequence, reply, &self.admission);
                     answered = true;

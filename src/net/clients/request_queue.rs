@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::api::{ErrorCode, IfNotLeading, Reply, Request, Transaction};
+use crate::api::{ErrorCode, IfNotLeading, Reply, Request};
 use crate::base::Step;
-use crate::base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, TRANSACTION_ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, VALUE_BYTES_MAX};
 use crate::guard::{Guard, holds};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
@@ -342,9 +342,9 @@ impl RequestQueue {
         }
         if request.is_write() {
             // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
-            let reads = request.transaction().is_some_and(Transaction::reads);
+            let answer_bytes = request.answer_bytes_max();
             return self.reads_in_flight == 0
-                && (!reads || self.has_room_for((self.writes_in_flight + 1) * TRANSACTION_ANSWER_BYTES_MAX, memory));
+                && (answer_bytes == 0 || self.has_room_for((self.writes_in_flight + 1) * answer_bytes, memory));
         }
         let is_here = if_not_leading == IfNotLeading::Read;
         // A scan can be much work with a small answer, so the room for answers does not limit scans.

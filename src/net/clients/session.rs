@@ -14,7 +14,7 @@ use crate::base::{CloseReason, NodeId};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
 use crate::net::clients::request_queue::{Asked, RequestQueue};
-use crate::wire::protocol::{Detection, Next, Protocol};
+use crate::wire::protocol::{Detection, Next, Protocol, RespHost};
 use crate::wire::{Hello, input};
 
 /// The kind of the other side.
@@ -43,9 +43,9 @@ pub struct Session {
 
 impl Session {
     /// `answering`: the id of this node. Answers in frames contain it.
-    pub fn new(answering: NodeId, limits: Arc<NetLimits>) -> Session {
+    pub fn new(answering: NodeId, limits: Arc<NetLimits>, resp_host: Arc<dyn RespHost>) -> Session {
         Session {
-            protocol: Box::new(Detection::new(answering, limits.page_keys)),
+            protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host)),
             input: BytesMut::new(),
             units: 0,
             requests: RequestQueue::new(Arc::clone(&limits)),
@@ -82,9 +82,9 @@ impl Session {
                 return Ok(OtherSide::Peer(hello));
             }
             // Answers may free slots, and more input may wait for them.
-            let was_full = self.requests.is_full();
+            let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, asked);
-            if !was_full || self.requests.is_full() {
+            if could_decode || !self.may_decode() {
                 break;
             }
         }
@@ -93,17 +93,24 @@ impl Session {
 
     /// Whether the caller should read more input now.
     pub fn wants_input(&self) -> bool {
-        let drained = self.requests.is_drained();
-        !self.input_ended
-            && self.ending.is_none()
-            && !self.requests.is_full()
-            // One frame may be larger than the bound. If no answer is open, waiting would never make room for it.
-            && (drained || self.buffered_bytes() <= self.limits.connection_buffered_bytes_max)
+        let bytes_max = self.limits.connection_buffered_bytes_max;
+        // One frame may be larger than the bound. If no answer is open, waiting would never make room for it.
+        let has_room = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
+        // Otherwise both sides would wait until the other one reads.
+        let reads_ahead =
+            || self.has_output() && self.protocol.has_deaf_clients() && self.input.len() < bytes_max / 3 * 2;
+        !self.input_ended && self.ending.is_none() && (has_room || reads_ahead())
+    }
+
+    fn may_decode(&self) -> bool {
+        let is_overfull = self.protocol.has_deaf_clients()
+            && self.requests.unread_bytes() > self.limits.connection_buffered_bytes_max;
+        !self.requests.is_full() && !self.protocol.is_paused() && !is_overfull
     }
 
     /// The number of the request whose first bytes have come, if the client owes the rest.
     pub fn unit_begun(&self) -> Option<u64> {
-        (self.wants_input() && !self.input.is_empty()).then_some(self.units)
+        (self.wants_input() && self.may_decode() && !self.input.is_empty()).then_some(self.units)
     }
 
     /// Whether the incomplete frame may be a peer's hello. A hello has a shorter deadline than other frames.
@@ -178,7 +185,7 @@ impl Session {
     }
 
     fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
-        while self.ending.is_none() && !self.requests.is_full() {
+        while self.ending.is_none() && self.may_decode() {
             match self.protocol.next(&mut self.input, self.input_ended) {
                 Next::Incomplete => {
                     if self.input_ended {

@@ -46,7 +46,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use mio::event::Event;
 use mio::{Events, Poll, Token, Waker};
@@ -68,10 +68,14 @@ use crate::net::event_loop::warning_limit::WarningLimit;
 use crate::net::peers::handshake::Me;
 use crate::net::peers::links::Link;
 use crate::net::peers::rivals::Rivalry;
-use crate::net::{ConnectionId, Deliver, FromNet, Gate, NetConfig, NetLimits, PeerCredit, ToNet};
+use crate::net::{
+    ConnectionId, Deliver, FromNet, Gate, NetConfig, NetLimits, PeerCredit, SharedRoster, ToNet, resp_host,
+};
 use crate::reads::Served;
+use crate::threads::clock::unix_ms;
 use crate::threads::{Inbox, Spin, inbox_with};
 use crate::tls::Anonymous;
+use crate::wire::protocol::RespHost;
 
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
@@ -90,6 +94,8 @@ pub fn id_of(token: Token) -> ConnectionId {
 /// The whole state of the net thread. Any thread may call [`Net::new`]. [`Net::run`] is the net thread's main function.
 pub struct Net {
     pub(in crate::net) me: Me,
+    pub(in crate::net) roster: SharedRoster,
+    pub(in crate::net) resp_host: Arc<dyn RespHost>,
     pub(in crate::net) limits: Arc<NetLimits>,
     pub(in crate::net) poll: Poll,
     events: Events,
@@ -161,6 +167,8 @@ impl Net {
             }
         }
         let net = Net {
+            roster: SharedRoster::of(&config.me),
+            resp_host: resp_host(config.seed, || unix_ms(SystemTime::now())),
             me: config.me,
             poll,
             events: Events::with_capacity(EVENTS_AT_ONCE),
@@ -205,6 +213,10 @@ impl Net {
     /// Call this before [`Net::run`], which consumes the `Net`.
     pub fn counters(&self) -> Arc<NetCounters> {
         Arc::clone(&self.counters)
+    }
+
+    pub fn roster(&self) -> SharedRoster {
+        self.roster.clone()
     }
 
     /// Runs the loop. Returns after [`ToNet::Stop`], or when the system's poll fails.

@@ -32,6 +32,8 @@ pub struct Me {
     /// The amount of data for which the node has memory, in bytes. 0: it does not say.
     pub data_bytes_max: u64,
     pub known: KnownMembers,
+    /// The URL of the node's HTTP port. Empty: it has none.
+    pub http_url: String,
 }
 
 impl Me {
@@ -58,6 +60,7 @@ impl Me {
         let from = Identity {
             cluster: None,
             instance: InstanceId(0),
+            http_url: String::new(),
             cluster_name,
             address,
             founders,
@@ -130,6 +133,7 @@ impl Me {
                 None => self.known.index.prev(),
             },
             founders: self.founders(),
+            http_url: self.http_url.clone(),
         }
     }
 
@@ -278,7 +282,16 @@ mod tests {
     fn me(id: u32) -> Me {
         let (instance, cluster) = (InstanceId(u128::from(id)), Some(ClusterId(7)));
         let (cluster_name, advertise, known) = ("test".into(), "h:1".into(), KnownMembers::default());
-        Me { id: node(id), instance, cluster_name, cluster, advertise, data_bytes_max: 0, known }
+        Me {
+            id: node(id),
+            instance,
+            cluster_name,
+            cluster,
+            advertise,
+            http_url: String::new(),
+            data_bytes_max: 0,
+            known,
+        }
     }
 
     fn refused(change: impl FnOnce(&mut Hello)) -> String {

@@ -215,6 +215,7 @@ impl Net {
     // ---- changes of the peers and of the cluster id --------------------------------------------------------
 
     pub(in crate::net) fn on_set_members(&mut self, known: KnownMembers) {
+        self.roster.change(|roster| roster.known = known.clone());
         let before = std::mem::replace(&mut self.me.known, known);
         if (before.index, &before.members) == (self.me.known.index, &self.me.known.members) {
             return; // the links of guests stay, too
@@ -224,6 +225,7 @@ impl Net {
         for id in strangers.copied().collect::<Vec<_>>() {
             self.lose_link(id, CloseReason::NotAPeer, "it is no longer a peer");
             self.links.remove(&id);
+            self.roster.change(|roster| _ = roster.http_urls.remove(&id));
             if let Some(&inbound) = self.inbound.get(&id)
                 && holds(Guard::FormerPeerIgnored)
             {

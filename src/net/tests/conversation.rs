@@ -23,7 +23,12 @@ struct Talk {
 
 fn talk_within(limits: NetLimits) -> Talk {
     let admission = Admission::new(limits.requests_max);
-    Talk { session: Session::new(node_id(1), Arc::new(limits)), admission, asked: Vec::new(), closed: None }
+    Talk {
+        session: Session::new(node_id(1), Arc::new(limits), crate::net::resp_host(0, || 0)),
+        admission,
+        asked: Vec::new(),
+        closed: None,
+    }
 }
 
 fn talk() -> Talk {
@@ -72,6 +77,7 @@ impl Talk {
             Request::Snapshot { .. } => "snapshot".into(),
             Request::Image { .. } | Request::ImageChunk { .. } => "image".into(),
             Request::Storage => "storage".into(),
+            Request::Routine(_) => "routine".into(),
             Request::Report => "report".into(),
             Request::ChangeMembers { .. } | Request::Members | Request::Transfer { .. } => "members".into(),
         };

@@ -26,7 +26,10 @@ fn the_first_byte_decides_and_every_byte_has_one_decision() {
                 assert_eq!(answer.starts_with("ERR "), is_line, "{first:#x}: {answer:?}");
                 open += 1;
             }
-            b'*' => assert!(client.rest_text().contains("does not speak RESP")),
+            b'*' => {
+                client.write("1\r\n$4\r\nQUIT\r\n");
+                assert_eq!(client.rest_text(), "+OK\r\n");
+            }
             0xef | 0xfe | 0xff => {
                 client.end(); // until the end, the byte may begin a byte-order mark
                 assert_eq!(client.rest(), b"", "{first:#x}");
@@ -35,7 +38,7 @@ fn the_first_byte_decides_and_every_byte_has_one_decision() {
         }
     }
     assert_eq!(open, 2 + 2 + 94);
-    assert_eq!(node.counters.closed(CloseReason::ReservedProtocol), 2);
+    assert_eq!(node.counters.closed(CloseReason::ReservedProtocol), 1);
     assert_eq!(node.counters.closed(CloseReason::UnknownProtocol), 256 - open - 2);
 }
 

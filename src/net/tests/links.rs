@@ -21,6 +21,7 @@ pub(super) fn heartbeat(from: u32, to: u32, round: u64) -> Message {
 
 pub(super) fn identity(id: u32) -> Identity {
     Identity {
+        http_url: String::new(),
         id: node_id(id),
         level: 1,
         level_min: 1,

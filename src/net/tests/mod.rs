@@ -92,6 +92,7 @@ impl Store {
             | Request::ImageChunk { .. }
             | Request::Storage
             | Request::Report
+            | Request::Routine(_)
             | Request::ChangeMembers { .. }
             | Request::Members
             | Request::Transfer { .. } => {
@@ -130,6 +131,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
     NetConfig {
         tls: None,
         me: Me {
+            http_url: String::new(),
             id: node_id(id),
             instance: InstanceId(u128::from(id)),
             cluster_name: "test".into(),

@@ -30,7 +30,8 @@ use crate::base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
 use crate::guard::{Guard, holds};
 use crate::node::reply;
 
-use growth::{Growth, Reserved, Room};
+pub(super) use growth::Reserved;
+use growth::{Growth, Room};
 
 /// The memory of a process that is near its limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,8 +41,12 @@ impl Replica {
         let refusal = if self.raft.room(now) == Space::Exhausted {
             self.no_space(now)
         } else if let Some(why) = self.why_below(needed).filter(|_| self.has_applied_own_entry()) {
-            let features = if usable < TRANSACTIONS_LEVEL { "conditions, transactions, sessions" } else { "leases" };
-            let message = format!("{features} and expiry need this version on all members: {why}");
+            let features = match usable {
+                ..TRANSACTIONS_LEVEL => "conditions, transactions, sessions and expiry",
+                TRANSACTIONS_LEVEL => "leases and expiry",
+                _ => "most commands of Redis and etcd",
+            };
+            let message = format!("{features} need this version on all members: {why}");
             Reply::refused(ErrorCode::UpgradeNeeded, message, self.leader())
         } else if now.since(waits_since) >= LEADER_AWAITED_MAX {
             reply::busy("the new leader has not applied its log yet", self.leader())

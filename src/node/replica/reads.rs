@@ -81,6 +81,9 @@ impl Replica {
         let left = match request {
             Request::KeyTimeLeft(key) => view.key_time_left(key, self.clock.now_ms()),
             Request::LeaseTimeLeft(id) => view.lease_time_left(*id, self.clock.now_ms()),
+            Request::Routine(routine) => {
+                return Reply { result: reads::of_routine(view.read_routine(routine, self.clock.now_ms())), leader };
+            }
             Request::Changes(_) => {
                 return self.why_no_history().unwrap_or_else(|| reads::answer(view, request, leader));
             }

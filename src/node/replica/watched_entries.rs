@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::super::waiting::ConfirmedBy;
 use super::{Effects, Replica};
+use crate::base::routine::Operand;
 use crate::base::{Command, CommandKind, Entry, EntryKind, LeaseCommand, LogIndex, Moment, Role};
 use crate::wire;
 
@@ -63,6 +64,11 @@ impl Replica {
             CommandKind::Transaction(transaction) => {
                 transaction.actions().any(|action| action.key().is_none_or(|key| self.polls.is_watched(key)))
             }
+            CommandKind::Routine(routine) => routine.operands().into_iter().any(|operand| match operand {
+                Operand::Key(key) => self.polls.is_watched(key),
+                Operand::Range(range) => range.only_key().is_none_or(|key| self.polls.is_watched(key)),
+                Operand::Value(_) => false,
+            }),
             _ => command.operations.iter().any(|operation| self.polls.is_watched(operation.key())),
         };
         entry.kind == EntryKind::Commands

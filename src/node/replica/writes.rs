@@ -32,6 +32,13 @@ impl Replica {
         if self.prepare_commands(now, effects).is_break() || self.admitted.writes.is_empty() {
             return;
         }
+        let within = self.writes_within_copies();
+        let mut waiting = self.admitted.writes.split_off(within);
+        self.propose_admitted(now, effects);
+        self.admitted.writes.append(&mut waiting);
+    }
+
+    fn propose_admitted(&mut self, now: Moment, effects: &mut Effects) {
         if self.raft.room(now) > Space::Plenty {
             for waiter in self.admitted.take_growing() {
                 reply::answer(waiter, self.no_space(now), &mut effects.net);
@@ -44,6 +51,7 @@ impl Replica {
         for (waiters, envelope) in self.admitted.take_entries(stamp_ms) {
             match self.propose(now, &envelope, &mut effects.raft) {
                 Ok(Proposed { index, term }) => {
+                    self.reserve_copies(index, &envelope.commands);
                     last = Some(index);
                     let mut place = 0;
                     for (waiter, share) in waiters {

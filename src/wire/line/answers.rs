@@ -76,9 +76,13 @@ pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
             write_line(out, "", &format!("snapshot after entry {index}, revision {revision}, {keys}, {bytes} bytes"));
         }
         // No line asks for these.
-        Ok(Outcome::ImageChunk(_) | Outcome::Storage(_) | Outcome::Report(_) | Outcome::Members(_)) => {
-            out.put_slice(b"OK\n")
-        }
+        Ok(
+            Outcome::ImageChunk(_)
+            | Outcome::Storage(_)
+            | Outcome::Report(_)
+            | Outcome::Routine(_)
+            | Outcome::Members(_),
+        ) => out.put_slice(b"OK\n"),
         Err(error) => {
             write_line(out, "ERR ", &error.to_string());
         }
@@ -91,7 +95,7 @@ fn time_left_text(TimeLeft { time, lease, keys }: TimeLeft) -> String {
 }
 
 /// Appends `13 PUT key value` or `14 DELETE key`. A previous value comes first, as `13 WAS key value`.
-pub fn write_change(Change { revision, key, current, previous }: &Change, out: &mut BytesMut) {
+pub fn write_change(Change { revision, key, current, previous, .. }: &Change, out: &mut BytesMut) {
     let mut line = |verb: &str, found: &Option<Found>| {
         write!(out, "{revision} {verb} ").expect("the buffer grows");
         write_key(key, out);

@@ -13,7 +13,7 @@ use super::transactions::{
     found_from_proto, found_to_proto, page_from_proto, page_to_proto, result_from_proto, result_to_proto,
     scan_from_proto, scan_to_proto, transaction_from_proto, transaction_to_proto,
 };
-use super::{leases, members, watches};
+use super::{leases, members, routines, watches};
 use crate::api::{Error, ErrorCode, IfNotLeading, ImageChunk, Leader, Outcome, Reply, Request, WriteId, Written};
 use crate::base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, WRITES_MAX};
 use crate::base::{LeaseId, LogIndex, NodeId, Operation, Revision, SessionId};
@@ -66,6 +66,7 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::LeaseTimeLeft(id) => Op::LeaseTimeLeft(id.0),
         Request::KeyTimeLeft(key) => Op::KeyTimeLeft(key.clone()),
         Request::Changes(poll) => Op::Changes(watches::poll_to_proto(poll)),
+        Request::Routine(routine) => Op::Routine(proto::AskRoutine { code: routines::encode(routine), by }),
         Request::Status => Op::Status(proto::AskStatus {}),
         Request::Scrub => Op::Scrub(proto::AskScrub {}),
         Request::Latency => Op::Latency(proto::AskLatency {}),
@@ -134,7 +135,10 @@ pub fn if_not_leading(request: &proto::ClientRequest) -> IfNotLeading {
     use proto::client_request::Operation as Op;
     match request.operation {
         Some(
-            Op::Get(proto::Get { by, .. }) | Op::List(proto::List { by, .. }) | Op::Scan(proto::AskScan { by, .. }),
+            Op::Get(proto::Get { by, .. })
+            | Op::List(proto::List { by, .. })
+            | Op::Scan(proto::AskScan { by, .. })
+            | Op::Routine(proto::AskRoutine { by, .. }),
         ) if by == proto::ReadBy::Any as i32 => IfNotLeading::Read,
         Some(Op::Image(_) | Op::Changes(_)) => IfNotLeading::Read,
         _ if request.no_forward => IfNotLeading::Refuse,
@@ -172,6 +176,7 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::LeaseTimeLeft(id) => Request::LeaseTimeLeft(LeaseId(id)),
         Op::KeyTimeLeft(key) => Request::KeyTimeLeft(key),
         Op::Changes(poll) => Request::Changes(Box::new(watches::poll_from_proto(poll))),
+        Op::Routine(asked) => Request::Routine(routines::decode(&asked.code)?.into()),
         Op::Status(proto::AskStatus {}) => Request::Status,
         Op::Scrub(proto::AskScrub {}) => Request::Scrub,
         Op::Latency(proto::AskLatency {}) => Request::Latency,
@@ -235,6 +240,7 @@ fn revision_of(outcome: &Outcome) -> Revision {
         | Outcome::Changes { revision, .. }
         | Outcome::Snapshot { revision, .. } => *revision,
         Outcome::Transaction(result) => result.revision,
+        Outcome::Routine(result) => result.revision,
         Outcome::Status(status) => status.revision,
         Outcome::ImageChunk(chunk) => chunk.revision,
         // These belong to no revision.
@@ -256,6 +262,7 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::Lease { result, .. } => Out::Lease(leases::result_to_proto(*result)),
         Outcome::TimeLeft { left, .. } => Out::TimeLeft(leases::left_to_proto(*left)),
         Outcome::Changes { page, .. } => Out::Changes(watches::page_to_proto(page)),
+        Outcome::Routine(result) => Out::Routine(routines::encode_result(result)),
         Outcome::Session { id, .. } => Out::Session(id.0),
         Outcome::Keys { keys, more, .. } => Out::Listed(proto::ListDone { keys: keys.clone(), more: *more }),
         Outcome::Status(status) => Out::Status(Box::new(status_to_proto(status))),
@@ -340,6 +347,9 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         }
         Out::TimeLeft(left) => Outcome::TimeLeft { revision, left: leases::left_from_proto(left) },
         Out::Changes(page) => Outcome::Changes { revision, page: Box::new(watches::page_from_proto(page)) },
+        Out::Routine(bytes) => {
+            Outcome::Routine(routines::decode_result(revision, &bytes).ok_or_else(unknown_result)?.into())
+        }
         Out::Session(id) => Outcome::Session { revision, id: SessionId(id) },
         Out::Listed(proto::ListDone { keys, more }) => Outcome::Keys { revision, keys, more },
         Out::Status(status) => Outcome::Status(Box::new(status_from_proto(*status)?)),

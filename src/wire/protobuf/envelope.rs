@@ -10,7 +10,7 @@ use prost::Message;
 use super::fields::{Bound, check_counts};
 use super::generated as proto;
 use super::generated::command::Kind;
-use super::{convert, fast, leases, transactions};
+use super::{convert, fast, leases, routines, transactions};
 use crate::api;
 use crate::base::limits::{
     COMMAND_OPERATIONS_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, ENVELOPE_VERSION_MAX, KEY_BYTES_MAX,
@@ -71,6 +71,7 @@ fn check_command(command: &Command, version: u32) -> Result<(), String> {
         }
         CommandKind::Lease { command, .. } => api::check_lease(*command).map_err(|error| error.message),
         _ if command.session != 0 => Err("a command in a session is no write".to_string()),
+        CommandKind::Routine(routine) => api::check_routine(routine).map_err(|error| error.message),
         CommandKind::OpenSession { .. } | CommandKind::Trim { .. } | CommandKind::Expire => Ok(()),
     }
 }
@@ -109,6 +110,7 @@ fn command_to_proto(command: &Command) -> proto::Command {
         CommandKind::Lease { command, after } => {
             Some(Kind::Lease(proto::LoggedLease { command: Some(leases::command_to_proto(*command)), after: after.0 }))
         }
+        CommandKind::Routine(routine) => Some(Kind::Routine(routines::encode(routine))),
         CommandKind::Expire => Some(Kind::Expire(proto::Expire {})),
     };
     let Command { group, session, sequence, confirmed, auth_revision, .. } = *command;
@@ -130,6 +132,7 @@ fn command_from_proto(command: proto::Command) -> Result<Command, String> {
             let command = command.and_then(leases::command_from_proto).ok_or_else(unknown)?;
             CommandKind::Lease { command, after: SessionId(after) }
         }
+        Some(Kind::Routine(code)) => CommandKind::Routine(routines::decode(&code).ok_or_else(unknown)?.into()),
         Some(Kind::Expire(proto::Expire {})) => CommandKind::Expire,
     };
     Ok(Command {

@@ -403,6 +403,7 @@ pub fn encode_envelope(envelope: &Envelope) -> Option<Bytes> {
         CommandKind::OpenSession { .. }
         | CommandKind::Trim { .. }
         | CommandKind::Lease { .. }
+        | CommandKind::Routine(_)
         | CommandKind::Expire => false,
     };
     if !envelope.commands.iter().all(is_frequent) {

@@ -72,7 +72,7 @@ pub struct ClientRequest {
     pub no_forward: bool,
     #[prost(
         oneof = "client_request::Operation",
-        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40"
+        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
     )]
     pub operation: ::core::option::Option<client_request::Operation>,
 }
@@ -150,6 +150,8 @@ pub mod client_request {
         /// The answer is a ChangePage.
         #[prost(message, tag = "40")]
         Changes(super::WatchPoll),
+        #[prost(message, tag = "41")]
+        Routine(super::AskRoutine),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -397,6 +399,17 @@ pub struct WatchPoll {
     /// With 0, the poll is a linearizable read. Otherwise the node answers from its own state, which may lag.
     #[prost(uint64, tag = "5")]
     pub wait_ms: u64,
+    /// Whether each change comes with its `lease`.
+    #[prost(bool, tag = "6")]
+    pub with_leases: bool,
+}
+/// A command of Redis or etcd, as a node has translated it. Only nodes send it; src/wire/protobuf/routines.rs has the format.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskRoutine {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub code: ::prost::bytes::Bytes,
+    #[prost(enumeration = "ReadBy", tag = "2")]
+    pub by: i32,
 }
 /// Adds to a decimal number. An absent key counts as 0.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -580,7 +593,7 @@ pub struct ClientResponse {
     pub leader_address: ::prost::alloc::string::String,
     #[prost(
         oneof = "client_response::Outcome",
-        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37"
+        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38"
     )]
     pub outcome: ::core::option::Option<client_response::Outcome>,
 }
@@ -625,6 +638,9 @@ pub mod client_response {
         TimeLeft(super::TimeLeft),
         #[prost(message, tag = "37")]
         Changes(super::ChangePage),
+        /// The answer to `AskRoutine`.
+        #[prost(bytes, tag = "38")]
+        Routine(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -679,6 +695,9 @@ pub struct Change {
     pub current: ::core::option::Option<Found>,
     #[prost(message, optional, tag = "4")]
     pub previous: ::core::option::Option<Found>,
+    /// The lease of `current`. Absent if a later change has replaced that version.
+    #[prost(uint64, optional, tag = "5")]
+    pub lease: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutDone {}
@@ -1062,6 +1081,9 @@ pub struct PeerIdentity {
     /// While the cluster has not formed: the ids in the node's options, including its own. All nodes must have the same.
     #[prost(uint32, repeated, tag = "10")]
     pub founders: ::prost::alloc::vec::Vec<u32>,
+    /// The URL of the node's HTTP port. Empty: it has none.
+    #[prost(string, tag = "11")]
+    pub http_url: ::prost::alloc::string::String,
 }
 /// The first frame from the node that opens the connection. It must begin with the bytes of the magic number. A client's
 /// frame never begins with them. So the first bytes tell a peer from a client.
@@ -1442,7 +1464,7 @@ pub struct Command {
     #[prost(uint64, tag = "7")]
     pub confirmed: u64,
     /// Absent: the operations take effect at one revision.
-    #[prost(oneof = "command::Kind", tags = "8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "command::Kind", tags = "8, 9, 10, 11, 12, 13, 14")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -1466,6 +1488,9 @@ pub mod command {
         Lease(super::LoggedLease),
         #[prost(message, tag = "13")]
         Expire(super::Expire),
+        /// From version 4 on: the `code` of `AskRoutine`.
+        #[prost(bytes, tag = "14")]
+        Routine(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

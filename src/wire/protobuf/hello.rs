@@ -42,6 +42,8 @@ pub struct Identity {
     pub members_index: LogIndex,
     /// While the cluster has not formed: the ids in the node's options, including its own, ascending.
     pub founders: Vec<NodeId>,
+    /// The URL of the node's HTTP port. Empty: it has none.
+    pub http_url: String,
 }
 
 /// The first frame from the node that opened the connection.
@@ -130,6 +132,7 @@ fn identity_to_proto(identity: &Identity) -> proto::PeerIdentity {
         address: identity.address.to_string(),
         data_bytes_max: identity.data_bytes_max,
         members_index: identity.members_index.0,
+        http_url: identity.http_url.clone(),
         founders: identity.founders.iter().map(|id| id.get()).collect(),
     }
 }
@@ -145,6 +148,7 @@ fn identity_from_proto(identity: Option<proto::PeerIdentity>) -> Result<Identity
         cluster: cluster.map(ClusterId),
         instance: InstanceId(sixteen_bytes("instance id", &identity.instance)?),
         address: identity.address.into(),
+        http_url: identity.http_url,
         data_bytes_max: identity.data_bytes_max,
         members_index: LogIndex(counter("an index", identity.members_index)?),
         founders: identity.founders.into_iter().filter_map(NodeId::new).collect(),

@@ -116,6 +116,7 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         | Outcome::ImageChunk(_)
         | Outcome::Storage(_)
         | Outcome::Report(_)
+        | Outcome::Routine(_)
         | Outcome::Scanned { .. }
         | Outcome::Transaction(_)
         | Outcome::Session { .. }

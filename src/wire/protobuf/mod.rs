@@ -10,6 +10,7 @@
 //! | the answer to that frame | `hello.rs` | | [`encode_hello_reply`] | [`decode_hello_reply`] |
 //! | a peer's later frames | `peer.rs` | | [`encode_peer`] | [`decode_peer`] |
 //! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_envelope`] | [`decode_envelope`] |
+//! | a routine or its result, within these | `routines.rs` | | | |
 //!
 //! `frame.rs` puts a length before each message on a connection. A `take` function reads directly from the connection's
 //! buffer. A `decode` function gets the bytes of one message.
@@ -67,6 +68,7 @@ mod members;
 #[cfg(feature = "node")]
 mod peer;
 mod reports;
+mod routines;
 mod transactions;
 mod watches;
 

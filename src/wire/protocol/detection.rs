@@ -7,29 +7,30 @@
 //! | printable, CR, LF | lines |
 //! | byte-order mark of UTF-8 | lines |
 //! | byte-order mark of UTF-16 or UTF-32 | none; the client gets the cause |
-//! | `*` | RESP, which is reserved; the client gets the cause |
+//! | `*` | Redis's protocol, RESP |
 //! | `16` | none; a node with certificates has taken TLS off before |
 //! | others | none |
 
-use bytes::{Bytes, BytesMut};
+use std::sync::Arc;
 
-use super::{Frames, Lines, Next, Protocol, Rest, frames, lines};
+use bytes::BytesMut;
+
+use super::{Frames, Lines, Next, Protocol, Resp, RespHost, Rest, frames, lines};
 use crate::api::Reply;
 use crate::base::{CloseReason, NodeId};
 use crate::wire::{self, BYTE_ORDER_MARK};
-
-const RESP_ANSWER: &[u8] = b"-ERR this port does not speak RESP; it takes lines (try HELP) and frames\r\n";
 
 #[derive(Debug)]
 pub struct Detection {
     answering: NodeId,
     page_keys: usize,
+    resp_host: Arc<dyn RespHost>,
 }
 
 impl Detection {
     /// `answering`: this node. `page_keys`: the most keys in one part of a listing.
-    pub fn new(answering: NodeId, page_keys: usize) -> Detection {
-        Detection { answering, page_keys }
+    pub fn new(answering: NodeId, page_keys: usize, resp_host: Arc<dyn RespHost>) -> Detection {
+        Detection { answering, page_keys, resp_host }
     }
 
     fn lines(&self) -> Next {
@@ -60,7 +61,7 @@ impl Protocol for Detection {
             None => Next::Incomplete,
             Some(0x00 | 0x01) => Next::Speak(Box::new(Frames::new(self.answering))),
             Some(0xef | 0xfe | 0xff) => self.by_mark(input, is_whole),
-            Some(b'*') => Next::Last { answer: Bytes::from_static(RESP_ANSWER), reason: CloseReason::ReservedProtocol },
+            Some(b'*') => Next::Speak(Box::new(Resp::new(self.resp_host.clone()))),
             Some(0x16) => Next::Close(CloseReason::ReservedProtocol),
             Some(b' '..=b'~' | b'\r' | b'\n') => self.lines(),
             Some(_) => Next::Close(CloseReason::UnknownProtocol),

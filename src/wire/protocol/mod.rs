@@ -15,6 +15,7 @@
 //! | [`Detection`] | not known yet: the first bytes of the connection decide |
 //! | [`Frames`] | protobuf messages, and the text commands of the original program's clients |
 //! | [`Lines`] | one command a line, for people and scripts |
+//! | [`Resp`] | the commands of Redis |
 //!
 //! **Answers in parts.** A listing on a line may be longer than any buffer. Such an answer comes in parts: after each
 //! part, [`Protocol::answer`] returns the request for the next one. The session sends this request only after the
@@ -27,6 +28,7 @@ mod detection;
 mod frames;
 mod lines;
 mod listing;
+mod resp;
 mod watching;
 
 use std::collections::VecDeque;
@@ -37,6 +39,7 @@ use bytes::{Bytes, BytesMut};
 pub use detection::Detection;
 pub use frames::Frames;
 pub use lines::Lines;
+pub use resp::{Resp, RespHost};
 
 use super::{Hello, input};
 use crate::api::{IfNotLeading, Reply, Request};
@@ -90,6 +93,16 @@ pub trait Protocol: fmt::Debug + Send {
 
     /// Whether the last open answer goes on for as long as the connection lasts.
     fn is_watching(&self) -> bool {
+        false
+    }
+
+    /// Whether the next request depends on an open answer. The session does not call [`Protocol::next`] meanwhile.
+    fn is_paused(&self) -> bool {
+        false
+    }
+
+    /// Whether clients write a whole pipeline before they read an answer. The session then buffers more input.
+    fn has_deaf_clients(&self) -> bool {
         false
     }
 
@@ -168,6 +181,10 @@ impl<T> Open<T> {
 
     fn newest_mut(&mut self) -> Option<&mut T> {
         self.0.back_mut()
+    }
+
+    fn take_oldest(&mut self) -> T {
+        self.0.pop_front().expect("the session writes one answer for each request")
     }
 
     fn close_oldest(&mut self) {

@@ -1,7 +1,9 @@
-//! Random scans, transactions, leases and polls, with their results.
+//! Random scans, transactions, leases, polls and routines, with their results.
 
 use super::*;
 use crate::api::{Change, ChangePage, LeaseCommand, LeaseResult, Lifetime, TimeLeft, Watch, WatchPoll};
+use crate::base::decimal::Decimal;
+use crate::base::{Attribute, Claim, Fault, Instruction, NewEnd, RoutineResult, Yield};
 
 fn range(random: &mut Random) -> KeyRange {
     KeyRange { start: bytes(random, 0), end: maybe(random, |random| bytes(random, 0)) }
@@ -118,4 +120,81 @@ pub fn change_page(random: &mut Random) -> ChangePage {
     let mut made = ChangePage::default();
     (made.changes, made.next, made.next_key) = (several(random, change), revision(random), bytes(random, 0));
     made
+}
+
+fn one_of<T, const N: usize>(choices: [T; N], random: &mut Random) -> T {
+    choices.into_iter().nth(random.below(N as u64) as usize).expect("the index is in the range")
+}
+
+fn claim(random: &mut Random) -> Claim {
+    let (key, signed) = (bytes(random, 1), random.next().cast_signed());
+    let how = one_of([Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater], random);
+    let numeric = one_of([Attribute::Version, Attribute::Created, Attribute::Modified, Attribute::Lease], random);
+    match random.below(5) {
+        0 => one_of([Claim::Exists, Claim::Absent], random)(key),
+        1 => Claim::Life { key, how, ms: flag(random).then_some(signed) },
+        2 => Claim::Unchanged { key, since: revision(random) },
+        _ => Claim::Each {
+            range: range(random),
+            how,
+            attribute: one_of([numeric(signed), Attribute::Value(key)], random),
+        },
+    }
+}
+
+pub fn instruction(random: &mut Random) -> Instruction {
+    use Instruction::*;
+    let (key, id, amount) = (bytes(random, 1), LeaseId(number(random)), random.next().cast_signed());
+    let end = one_of([NewEnd::Never, NewEnd::Kept, NewEnd::AfterMs(id.0), NewEnd::Lease(id)], random);
+    match random.below(12) {
+        0 => If {
+            claims: several(random, claim),
+            then: several(random, instruction),
+            otherwise: several(random, instruction),
+        },
+        1 => Instruction::Scan { scan: scan(random).into(), at: maybe(random, revision) },
+        2 => Page { scan: scan(random).into(), at: maybe(random, revision) },
+        3 => Put { key, value: bytes(random, 0), end },
+        4 => Retime { key, end },
+        5 => Copy { from: key, to: bytes(random, 1) },
+        6 => Splice { key, offset: maybe(random, number), bytes: bytes(random, 0) },
+        7 => Add { key, amount },
+        8 => AddDecimal { key, amount: Decimal(i128::from(amount) << 40) },
+        9 => one_of([Grant { id, ttl_ms: number(random) }, Lease { id, with_keys: flag(random) }, Leases], random),
+        10 => one_of([CountKeys, DeleteRange(range(random)), Trim(revision(random))], random),
+        _ => one_of([Refuse, Get, Length, TimeLeft, Delete], random)(key),
+    }
+}
+
+fn yielded(random: &mut Random) -> Yield {
+    let lease = |random: &mut Random| LeaseId(number(random));
+    match random.below(8) {
+        0 => Yield::Branch { held: flag(random), yields: several(random, yielded) },
+        1 => Yield::Page { page: page(random).into(), leases: several(random, |random| maybe(random, lease)) },
+        2 => Yield::Lease {
+            left_ms: number(random),
+            ttl_ms: number(random),
+            keys: several(random, |random| bytes(random, 1)),
+        },
+        3 => Yield::Leases(several(random, lease)),
+        4 => Yield::Fault(one_of([Fault::NoInteger, Fault::NoDecimal, Fault::Overflow, Fault::ValueTooLarge], random)),
+        _ => one_of(
+            [
+                Yield::Done,
+                Yield::Nothing,
+                Yield::Number(random.next().cast_signed()),
+                Yield::Value(bytes(random, 0).into()),
+            ],
+            random,
+        ),
+    }
+}
+
+pub fn routine_result(random: &mut Random) -> RoutineResult {
+    RoutineResult {
+        began: revision(random),
+        revision: revision(random),
+        oldest: revision(random),
+        yielded: yielded(random),
+    }
 }

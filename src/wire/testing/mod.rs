@@ -96,7 +96,8 @@ pub fn operation(random: &mut Random) -> Operation {
 }
 
 pub fn request(random: &mut Random) -> Request {
-    match random.below(25) {
+    match random.below(26) {
+        25 => instruction(random).into(),
         21 => Request::Lease(lease_command(random)),
         22 => Request::LeaseTimeLeft(LeaseId(number(random))),
         23 => Request::KeyTimeLeft(bytes(random, 1)),
@@ -156,7 +157,8 @@ pub fn reply(random: &mut Random) -> Reply {
 
 fn outcome(random: &mut Random) -> Outcome {
     let at = revision(random);
-    match random.below(18) {
+    match random.below(19) {
+        18 => Outcome::Routine(Box::new(routine_result(random))),
         15 => Outcome::Lease { revision: at, result: lease_result(random) },
         16 => Outcome::TimeLeft { revision: at, left: maybe(random, time_left) },
         17 => Outcome::Changes { revision: at, page: Box::new(change_page(random)) },
@@ -308,6 +310,7 @@ pub fn status(random: &mut Random) -> Status {
 
 fn identity(random: &mut Random) -> Identity {
     Identity {
+        http_url: "u".repeat(random.below(3) as usize),
         id: any_node(random),
         level: random.next() as u32,
         level_min: random.next() as u32,
@@ -446,6 +449,7 @@ fn command(random: &mut Random) -> Command {
             CommandKind::Lease { command: lease_command(random), after: SessionId(random.next() >> 2) },
             Default::default(),
         ),
+        8 => return CommandKind::Routine(crate::base::Routine::new(instruction(random)).into()).into(),
         7 => return CommandKind::Expire.into(),
         5 => (CommandKind::List, operations),
         _ => (CommandKind::Plain, operations),

@@ -12,6 +12,7 @@
 //! | `session` | a seed for the pieces and the order of answers in one byte, then the bytes of a connection |
 //! | `identity`, `suspect_mark` | one byte, odd if the target is to correct the checksum, then the file |
 //! | `http_request`, `http_transaction`, `config_file` | the bytes of a connection; a body; a file |
+//! | `gateway_request`, `resp_session` | a method of etcd, a space and a body; the bytes of a connection to Redis |
 //! | `term_slots` | flags, then both slots; see the function |
 //! | `image_chunk` | the kind of the chunk in one byte, then its payload |
 //! | `wal_damaged`, `wal_forged` | edits of a data directory; see `edits` |
@@ -28,6 +29,7 @@ mod edits;
 mod lines;
 mod memory;
 mod operation;
+mod resp;
 mod session;
 mod storage;
 mod wal;
@@ -36,7 +38,8 @@ mod wire;
 pub use edits::EDIT_BYTES;
 pub use lines::line;
 pub use memory::peak_bytes;
-pub use operation::{config_file, http_request, http_transaction};
+pub use operation::{config_file, gateway_request, http_request, http_transaction};
+pub use resp::resp_session;
 pub use session::session;
 pub use storage::{identity, image_chunk, suspect_mark, term_slots};
 pub use wal::{wal_damaged, wal_forged};

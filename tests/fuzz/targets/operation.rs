@@ -36,6 +36,12 @@ pub fn http_transaction(bytes: &[u8]) -> bool {
     http_request(&[head.as_bytes(), bytes].concat())
 }
 
+pub fn gateway_request(bytes: &[u8]) -> bool {
+    let (method, body) = bytes.split_at(bytes.iter().position(|byte| *byte == b' ').unwrap_or(0));
+    let head = format!("POST /v3/{} HTTP/1.1\r\nContent-Length: {}\r\n\r\n", method.escape_ascii(), body.len());
+    http_request(&[head.as_bytes(), body].concat())
+}
+
 pub fn config_file(bytes: &[u8]) -> bool {
     let parsed = raftkv::cli::config::parse_file(bytes, Path::new("node.toml"));
     parsed.inspect_err(|why| assert!(why.starts_with("node.toml:"), "{why}")).is_ok()

@@ -65,7 +65,7 @@ enum Choice {
 }
 
 fn converse(said: &[u8], choose: &mut dyn FnMut(Choice, usize) -> usize) -> Heard {
-    let mut session = Session::new(ANSWERING, Arc::new(limits()));
+    let mut session = Session::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(0, || 0));
     let mut admission = Admission::new(REQUESTS_MAX);
     let (mut asked, mut output) = (Vec::new(), Vec::new());
     let (mut unsaid, mut has_ended) = (said, false);

@@ -74,7 +74,7 @@ impl World {
         let Some(net) = self.net(to) else {
             return self.schedule(delay, Event::WireGone { wire: id, why: "connection refused" });
         };
-        let mut session = Session::new(net.me.id, Arc::clone(&net.limits));
+        let mut session = Session::new(net.me.id, Arc::clone(&net.limits), raftkv::net::resp_host(0, || 0));
         session.on_bytes(&bytes);
         let Ok(OtherSide::Peer(hello)) = session.advance(&mut net.admission, &mut Vec::new()) else {
             unreachable!("a hello was sent")

@@ -28,7 +28,7 @@ impl World {
         let slot = net.free_slot();
         let generation = net.generations[slot as usize];
         net.generations[slot as usize] += 1;
-        let session = Session::new(net.me.id, Arc::clone(&net.limits));
+        let session = Session::new(net.me.id, Arc::clone(&net.limits), raftkv::net::resp_host(0, || 0));
         let client = ClientSession { generation, session, conn, reading: 0, held: BytesMut::new() };
         net.sessions.insert(slot, client);
         self.conns[conn as usize].server = Some((epoch, ConnectionId { slot, generation }));

@@ -16,6 +16,7 @@ use limit::leftovers;
 use serde_json::json;
 
 mod cost;
+mod foreign;
 mod grow;
 mod leader;
 mod machine;
@@ -75,6 +76,8 @@ enum Command {
     Watch(watch::Arguments),
     /// The cost of TLS, of metrics and of open pages
     Operation(operation::Arguments),
+    /// redis-benchmark on raftkv and on Redis; puts through the JSON gateways of raftkv and of etcd
+    Foreign(foreign::Arguments),
     /// Holds idle connections for `grow`
     #[command(hide = true)]
     Hold { address: std::net::SocketAddr, count: usize },
@@ -160,6 +163,7 @@ fn main() -> ExitCode {
         Some(Command::Leader(leader)) => leader::run(leader),
         Some(Command::Watch(watch)) => watch::run(watch),
         Some(Command::Operation(operation)) => operation::run(operation),
+        Some(Command::Foreign(foreign)) => foreign::run(foreign),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
     };
     match done {

@@ -88,7 +88,7 @@ fn with_tls(programs: &Programs, directory: &Path) -> io::Result<Running> {
 }
 
 /// Measures the variants 0 and 1 in turns.
-fn row(name: &str, rounds: u32, measure: impl Fn(usize) -> io::Result<f64>) -> io::Result<String> {
+pub fn row(name: &str, rounds: u32, measure: impl Fn(usize) -> io::Result<f64>) -> io::Result<String> {
     eprintln!("{name}");
     let mut figures = [Vec::new(), Vec::new()];
     for variant in (0..rounds as usize).flat_map(|round| [round % 2, 1 - round % 2]) {

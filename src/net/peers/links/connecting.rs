@@ -296,6 +296,7 @@ impl Net {
             self.to_consensus.deliver(FromNet::Moved { peer, address: link.dialed.clone(), is_announced });
         }
         let (level, data_bytes_max, instance) = (from.level, from.data_bytes_max, from.instance);
+        self.roster.change(|roster| _ = roster.http_urls.insert(peer, from.http_url.clone()));
         let is_new = from.cluster.is_none();
         self.to_consensus.deliver(FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new });
         if !self.inbound.contains_key(&peer) {

@@ -71,6 +71,9 @@ impl Net {
             Ok(Outcome::Transaction(result)) if result.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
                 Some((ErrorCode::OutcomeUnknown, "the transaction has run, and its answer was dropped"))
             }
+            Ok(Outcome::Routine(result)) if result.yielded.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
+                Some((ErrorCode::OutcomeUnknown, "the command has run, and its answer was dropped"))
+            }
             _ => None,
         };
         if let Some((code, way_out)) =

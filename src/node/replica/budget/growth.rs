@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::limits::EXPIRY_OVERHEAD_BYTES;
-use crate::base::{Command, LogIndex, Operation, Transaction};
+use crate::base::{Command, LogIndex, Operation};
 use crate::kv::{View, record_bytes};
 
 /// The most by which the entries that are not applied yet may enlarge the data.
@@ -20,6 +20,10 @@ impl Reserved {
             self.amounts.push_back((last, bytes));
             self.bytes += bytes;
         }
+    }
+
+    pub fn has_applied(&self, applied: LogIndex) -> bool {
+        self.amounts.front().is_some_and(|(last, _)| *last <= applied)
     }
 
     pub fn release(&mut self, applied: LogIndex) {
@@ -50,11 +54,12 @@ impl Growth {
     /// `stored` is the state before the commands.
     pub fn of(commands: &[Command], stored: View) -> Growth {
         let mut sizes: BTreeMap<&[u8], u64> = BTreeMap::new();
-        let mut growth = Growth::default();
+        let further: u64 = commands.iter().map(Command::further_bytes).sum();
+        let mut growth = Growth { net: further as i64, gross: further };
         let stored_bytes =
             |key: &[u8]| stored.get(key).map_or(0, |record| record_bytes(key.len(), record.value().len()));
         // The conditions are not decided yet. So all puts of a transaction count, and none of its deletes.
-        for (key, value_bytes) in commands.iter().filter_map(Command::transaction).flat_map(Transaction::puts) {
+        for (key, value_bytes) in commands.iter().flat_map(Command::undecided_puts) {
             // A full store must still let a service refresh its key.
             let lifetime_bytes = stored.key_time_left(key, 0).map_or(0, |_| key.len() + EXPIRY_OVERHEAD_BYTES);
             let more =
@@ -109,7 +114,7 @@ mod tests {
     #[test]
     fn the_refresh_of_a_lifetime_needs_no_room() {
         let put = Action::put_expiring("k", "v", Lifetime::Ttl(Duration::from_secs(9)));
-        let commands = [CommandKind::Transaction(Transaction::new().then(put).into()).into()];
+        let commands = [CommandKind::Transaction(crate::base::Transaction::new().then(put).into()).into()];
         let mut store = Store::new();
         store.on_level(EXPIRY_LEVEL);
         store.apply(&commands[0]);

@@ -1,0 +1,385 @@
+//! Routines: the atomic steps into which a node translates the commands of Redis and etcd. `kv::routine` runs them.
+//!
+//! A routine differs from a [`Transaction`](super::Transaction) in these ways:
+//!
+//! - Its branches nest, and some claims see the changes of earlier instructions.
+//! - An instruction can yield a [`Fault`] while the others take effect, as in Redis's `EXEC`.
+//! - A routine that changes nothing is a read, and needs no log entry.
+//! - It has no session, and is no part of the interface for programs.
+
+use bytes::Bytes;
+
+use super::decimal::Decimal;
+use super::limits::{
+    COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX, EXPIRY_OVERHEAD_BYTES, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES,
+    NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
+};
+use super::{Comparison, KeyRange, LeaseId, Revision, Scan, ScanPage, Value};
+
+/// Each comment names the [`Yield`], unless that is [`Yield::Done`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Instruction {
+    /// Runs `then` if all claims hold. Yields a branch.
+    If {
+        claims: Vec<Claim>,
+        then: Vec<Instruction>,
+        otherwise: Vec<Instruction>,
+    },
+    /// Fails the whole routine with `bad_arguments` and this sentence.
+    Refuse(Bytes),
+    /// Yields the value, or nothing.
+    Get(Bytes),
+    /// Yields the length of the value, or nothing.
+    Length(Bytes),
+    /// Yields the remaining life of the key in ms, -1 for a permanent key, or nothing.
+    TimeLeft(Bytes),
+    /// Yields the number of all keys.
+    CountKeys,
+    /// Yields a page with all keys up to the scan's limit. With `at`, it reads that revision.
+    Scan {
+        scan: Box<Scan>,
+        at: Option<Revision>,
+    },
+    /// Yields the first page of a scan of any length. It sees no changes of this routine.
+    Page {
+        scan: Box<Scan>,
+        at: Option<Revision>,
+    },
+    Put {
+        key: Bytes,
+        value: Bytes,
+        end: NewEnd,
+    },
+    /// Writes the present value again, with another end. Yields 1, or 0 for an absent key.
+    Retime {
+        key: Bytes,
+        end: NewEnd,
+    },
+    /// Copies the value and its end. Yields 1, or 0 for an absent key.
+    Copy {
+        from: Bytes,
+        to: Bytes,
+    },
+    /// Overwrites the value from `offset` on, or appends to it. Zero bytes fill a gap. Yields the new length.
+    Splice {
+        key: Bytes,
+        offset: Option<u64>,
+        bytes: Bytes,
+    },
+    /// Yields the sum as a number.
+    Add {
+        key: Bytes,
+        amount: i64,
+    },
+    /// Yields the sum as a value.
+    AddDecimal {
+        key: Bytes,
+        amount: Decimal,
+    },
+    /// Yields the number of deleted keys.
+    Delete(Bytes),
+    /// Yields the number of deleted keys.
+    DeleteRange(KeyRange),
+    /// Begins a lease with an id of the client's choice, after the routine. Yields 1, or 0 if the id is taken.
+    Grant {
+        id: LeaseId,
+        ttl_ms: u64,
+    },
+    /// Yields the state of a live lease, or nothing.
+    Lease {
+        id: LeaseId,
+        with_keys: bool,
+    },
+    /// Yields the ids of all live leases.
+    Leases,
+    /// Drops a bounded part of the history before this revision, after the routine.
+    Trim(Revision),
+}
+
+/// When a written key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewEnd {
+    Never,
+    Kept,
+    AfterMs(u64),
+    Lease(LeaseId),
+}
+
+/// The first three kinds see the earlier changes of the routine. The others see the state before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Claim {
+    Exists(Bytes),
+    Absent(Bytes),
+    /// Compares the remaining life of an existing key. `None` stands for a permanent key, and is the longest life.
+    Life {
+        key: Bytes,
+        how: Comparison,
+        ms: Option<i64>,
+    },
+    /// No revision after `since` has changed the key. An absent key fails if the history no longer reaches back so far.
+    Unchanged {
+        key: Bytes,
+        since: Revision,
+    },
+    /// Compares each key of the range. An empty range has the number 0, and meets no claim on a value.
+    Each {
+        range: KeyRange,
+        how: Comparison,
+        attribute: Attribute,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Attribute {
+    Value(Bytes),
+    Version(i64),
+    Created(i64),
+    Modified(i64),
+    Lease(i64),
+}
+
+/// The result of one instruction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Yield {
+    Done,
+    Nothing,
+    Number(i64),
+    Value(Value),
+    /// The instruction has changed nothing.
+    Fault(Fault),
+    Branch {
+        held: bool,
+        yields: Vec<Yield>,
+    },
+    /// `leases` has one element for each pair. The history has no leases, so a replaced version has none.
+    Page {
+        page: Box<ScanPage>,
+        leases: Vec<Option<LeaseId>>,
+    },
+    Lease {
+        left_ms: u64,
+        ttl_ms: u64,
+        keys: Vec<Bytes>,
+    },
+    Leases(Vec<LeaseId>),
+}
+
+/// The numbers are part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    NoInteger = 0,
+    NoDecimal = 1,
+    Overflow = 2,
+    ValueTooLarge = 3,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoutineResult {
+    /// The revisions before and after the routine.
+    pub began: Revision,
+    pub revision: Revision,
+    /// The first readable revision after the routine.
+    pub oldest: Revision,
+    pub yielded: Yield,
+}
+
+impl Yield {
+    /// The most bytes that the keys, values and ids take in an answer.
+    pub fn read_bytes(&self) -> usize {
+        match self {
+            Yield::Done | Yield::Nothing | Yield::Number(_) | Yield::Fault(_) => 0,
+            Yield::Value(value) => value.len(),
+            Yield::Branch { yields, .. } => yields.iter().map(|inner| inner.read_bytes() + FOUND_OVERHEAD_BYTES).sum(),
+            Yield::Page { page, .. } => page.cost_bytes(),
+            Yield::Lease { keys, .. } => keys.iter().map(|key| key.len() + FOUND_OVERHEAD_BYTES).sum(),
+            Yield::Leases(ids) => ids.len() * FOUND_OVERHEAD_BYTES,
+        }
+    }
+}
+
+/// Bytes of a client in an instruction or a claim. Each kind has its own limit.
+#[derive(Clone, Copy)]
+pub enum Operand<'a> {
+    Key(&'a Bytes),
+    Value(&'a Bytes),
+    Range(&'a KeyRange),
+}
+
+impl Claim {
+    fn operands<'a>(&'a self, visit: &mut impl FnMut(Operand<'a>)) {
+        match self {
+            Claim::Exists(key) | Claim::Absent(key) | Claim::Life { key, .. } | Claim::Unchanged { key, .. } => {
+                visit(Operand::Key(key))
+            }
+            Claim::Each { range, attribute, .. } => {
+                visit(Operand::Range(range));
+                if let Attribute::Value(value) = attribute {
+                    visit(Operand::Value(value));
+                }
+            }
+        }
+    }
+}
+
+impl Instruction {
+    pub fn when(claims: Vec<Claim>, then: Vec<Instruction>) -> Instruction {
+        Instruction::If { claims, then, otherwise: Vec::new() }
+    }
+
+    /// Runs the instructions in order. Without any, a routine only reads the revision.
+    pub fn all(instructions: Vec<Instruction>) -> Instruction {
+        Instruction::when(Vec::new(), instructions)
+    }
+
+    /// Visits this instruction and all in its branches, each with its depth.
+    fn walk<'a>(&'a self, depth: usize, visit: &mut impl FnMut(&'a Instruction, usize)) {
+        visit(self, depth);
+        if let Instruction::If { then, otherwise, .. } = self {
+            then.iter().chain(otherwise).for_each(|inner| inner.walk(depth + 1, visit));
+        }
+    }
+
+    fn operands<'a>(&'a self, visit: &mut impl FnMut(Operand<'a>)) {
+        use Instruction::*;
+        match self {
+            If { claims, .. } => claims.iter().for_each(|claim| claim.operands(visit)),
+            Refuse(sentence) => visit(Operand::Value(sentence)),
+            Get(key) | Length(key) | TimeLeft(key) | Delete(key) => visit(Operand::Key(key)),
+            Retime { key, .. } | Add { key, .. } | AddDecimal { key, .. } => visit(Operand::Key(key)),
+            Put { key, value, .. } | Splice { key, bytes: value, .. } => {
+                [Operand::Key(key), Operand::Value(value)].into_iter().for_each(visit)
+            }
+            Copy { from, to } => [from, to].map(Operand::Key).into_iter().for_each(visit),
+            Scan { scan, .. } | Page { scan, .. } => visit(Operand::Range(&scan.range)),
+            DeleteRange(range) => visit(Operand::Range(range)),
+            CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
+        }
+    }
+
+    /// The key that may get a value, and the greatest length of that value as far as the instruction shows it.
+    fn put(&self) -> Option<(&[u8], usize)> {
+        let with_end = |key: &Bytes, end| {
+            if matches!(end, NewEnd::Never | NewEnd::Kept) { 0 } else { key.len() + EXPIRY_OVERHEAD_BYTES }
+        };
+        Some(match self {
+            Instruction::Put { key, value, end } => (key, value.len() + with_end(key, *end)),
+            Instruction::Splice { key, offset: Some(offset), bytes } => {
+                (key, bytes.len() + (*offset).min(VALUE_BYTES_MAX as u64) as usize)
+            }
+            Instruction::Splice { key, .. } | Instruction::Copy { to: key, .. } => (key, 0),
+            Instruction::Add { key, .. } => (key, NUMBER_BYTES_MAX),
+            Instruction::AddDecimal { key, .. } => (key, Decimal::TEXT_BYTES_MAX),
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Routine {
+    root: Instruction,
+    demands: Demands,
+}
+
+/// Upper bounds for the needs of a routine, whichever branches run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Demands {
+    pub writes: bool,
+    /// Only the leader's consensus thread knows the cluster time.
+    pub reads_time: bool,
+    /// Whether it may visit keys that it does not name.
+    pub scans: bool,
+    /// Instructions and claims.
+    pub parts: usize,
+    pub depth: usize,
+    /// In a log entry.
+    pub cost_bytes: usize,
+    pub answer_bytes: usize,
+    /// New values whose size depends on stored ones.
+    pub copied_bytes: usize,
+    /// Growth of the data that [`Routine::puts`] does not show.
+    pub further_bytes: usize,
+}
+
+impl Demands {
+    fn add(&mut self, instruction: &Instruction) {
+        use Instruction::*;
+        self.parts += 1;
+        self.writes |= instruction.put().is_some();
+        match instruction {
+            If { claims, .. } => {
+                self.parts += claims.len();
+                self.reads_time |= claims.iter().any(|claim| matches!(claim, Claim::Life { .. }));
+            }
+            Get(_) => self.answer_bytes += VALUE_BYTES_MAX,
+            Scan { .. } | Page { .. } => self.answer_bytes += ROUTINE_ANSWER_BYTES_MAX,
+            TimeLeft(_) => self.reads_time = true,
+            Lease { .. } | Leases => {
+                (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX)
+            }
+            Retime { .. } => self.add_copy(0),
+            Copy { .. } => self.add_copy(VALUE_BYTES_MAX),
+            Splice { offset, bytes, .. } => self.add_copy(if offset.is_none() { bytes.len() } else { 0 }),
+            Delete(_) | DeleteRange(_) | Grant { .. } => self.writes = true,
+            Trim(_) => (self.writes, self.scans) = (true, true),
+            Refuse(_) | Length(_) | CountKeys | Put { .. } | Add { .. } | AddDecimal { .. } => {}
+        }
+        self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
+        instruction.operands(&mut |operand| match operand {
+            Operand::Key(bytes) | Operand::Value(bytes) => self.cost_bytes += bytes.len(),
+            Operand::Range(range) => {
+                self.cost_bytes += range.bytes();
+                self.scans |= range.only_key().is_none();
+            }
+        });
+    }
+
+    fn add_copy(&mut self, growth_bytes: usize) {
+        self.writes = true;
+        self.copied_bytes = (self.copied_bytes + VALUE_BYTES_MAX).min(ROUTINE_STORED_BYTES_MAX);
+        self.further_bytes = (self.further_bytes + growth_bytes).min(ROUTINE_STORED_BYTES_MAX);
+    }
+
+    /// Whether any node and any thread can answer it from the applied state.
+    pub fn needs_only_store(&self) -> bool {
+        !self.writes && !self.reads_time
+    }
+
+    /// The share of an entry's limit on keys.
+    pub fn keys(&self) -> usize {
+        let visited = if self.scans { TRANSACTION_KEYS_MAX } else { 0 };
+        (self.parts + visited + self.copied_bytes / KEY_WORK_BYTES).min(ENVELOPE_OPERATIONS_MAX)
+    }
+}
+
+impl Routine {
+    pub fn new(root: Instruction) -> Routine {
+        let mut demands = Demands::default();
+        root.walk(0, &mut |instruction, depth| {
+            demands.add(instruction);
+            demands.depth = demands.depth.max(depth);
+        });
+        demands.cost_bytes += demands.parts * COMMAND_OVERHEAD_BYTES;
+        Routine { root, demands }
+    }
+
+    pub fn root(&self) -> &Instruction {
+        &self.root
+    }
+
+    pub fn demands(&self) -> &Demands {
+        &self.demands
+    }
+
+    pub fn operands(&self) -> Vec<Operand<'_>> {
+        let mut operands = Vec::new();
+        self.root.walk(0, &mut |instruction, _| instruction.operands(&mut |operand| operands.push(operand)));
+        operands
+    }
+
+    /// Each key that may get a new value, and the greatest length of that value. See also [`Demands::further_bytes`].
+    pub fn puts(&self) -> Vec<(&[u8], usize)> {
+        let mut puts = Vec::new();
+        self.root.walk(0, &mut |instruction, _| puts.extend(instruction.put()));
+        puts
+    }
+}

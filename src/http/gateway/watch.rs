@@ -1,0 +1,218 @@
+//! `watch`: a stream of messages. Each message is one chunk of the body, because some clients parse each chunk by itself.
+//!
+//! The body may create several watches. One series of polls covers all their ranges, and each watch takes its changes from it.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use bytes::{Bytes, BytesMut};
+
+use super::super::events::{POLL_WAIT, check_room, stream_head};
+use super::super::routes::{HttpStep, Site};
+use super::error::GatewayError;
+use super::history::compacted_revision;
+use super::message::JsonMessage;
+use super::object::JsonObject;
+use super::{GatewayStep, ask, read_revisions};
+use crate::api::{Change, ChangePage, Error, ErrorCode, KeyRange, Outcome, Watch, WatchCursor};
+use crate::base::limits::GATEWAY_WATCHES_MAX;
+use crate::base::{Instruction, Revision};
+
+/// The id in an answer that belongs to no watch.
+const NO_WATCH: i64 = -1;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EventKind {
+    Put,
+    Delete,
+}
+
+struct Subscription {
+    range: KeyRange,
+    /// The first revision that it has not got completely. 0 in a request stands for the next one.
+    from: Revision,
+    with_previous: bool,
+    with_progress: bool,
+    with_puts: bool,
+    with_deletes: bool,
+}
+
+enum WatchMessage {
+    Create(i64, Subscription),
+    Cancel(i64),
+    Progress,
+}
+
+struct WatchStream {
+    subscriptions: BTreeMap<i64, Subscription>,
+    out: BytesMut,
+}
+
+pub fn serve(body: &[u8], site: &Site) -> GatewayStep {
+    check_room(site)?;
+    let messages: Vec<_> =
+        JsonMessage::all(body, GATEWAY_WATCHES_MAX)?.into_iter().map(parse).collect::<Result<_, _>>()?;
+    read_revisions(|now, site| {
+        let mut stream = WatchStream { subscriptions: BTreeMap::new(), out: BytesMut::new() };
+        stream_head("application/json").with("Transfer-Encoding", "chunked").write_head(&mut stream.out);
+        messages.into_iter().for_each(|message| stream.on_message(message, now.revision, site));
+        stream.begin(compacted_revision(&now), site)
+    })
+}
+
+fn parse(mut message: JsonMessage) -> Result<WatchMessage, GatewayError> {
+    if let Some(mut cancel) = message.message("cancel_request")? {
+        return cancel.number("watch_id").map(WatchMessage::Cancel);
+    }
+    let Some(mut create) = message.message("create_request")? else {
+        let missing = || GatewayError::invalid("a message needs create_request, cancel_request or progress_request");
+        return message.message("progress_request")?.map(|_| WatchMessage::Progress).ok_or_else(missing);
+    };
+    let start = create.bytes("key")?.max(Bytes::from_static(&[0]));
+    let filtered = create.choices("filters", &[("NOPUT", EventKind::Put), ("NODELETE", EventKind::Delete)])?;
+    let subscription = Subscription {
+        range: create.range_from(start)?,
+        from: Revision(create.number("start_revision")?.max(0).unsigned_abs()),
+        with_previous: create.flag("prev_kv")?,
+        with_progress: create.flag("progress_notify")?,
+        with_puts: !filtered.contains(&EventKind::Put),
+        with_deletes: !filtered.contains(&EventKind::Delete),
+    };
+    WatchCursor::new(subscription.watch()).request(POLL_WAIT).check()?;
+    Ok(WatchMessage::Create(create.number("watch_id")?, subscription))
+}
+
+fn write_chunk(message: JsonObject, out: &mut BytesMut) {
+    let line = message.line();
+    write!(out, "{:x}\r\n{line}\r\n", line.len()).expect("the buffer grows");
+}
+
+fn answer(site: &Site, revision: Revision, id: i64) -> JsonObject {
+    JsonObject::answer(site, revision).number("watch_id", id)
+}
+
+impl WatchStream {
+    fn on_message(&mut self, message: WatchMessage, now: Revision, site: &Site) {
+        let answer = match message {
+            WatchMessage::Create(id, subscription) => match self.create(id, subscription, now) {
+                Ok(id) => answer(site, now, id).flag("created", true),
+                Err(reason) => answer(site, now, NO_WATCH)
+                    .flag("created", true)
+                    .flag("canceled", true)
+                    .text("cancel_reason", reason),
+            },
+            WatchMessage::Cancel(id) if self.subscriptions.remove(&id).is_some() => {
+                answer(site, now, id).flag("canceled", true)
+            }
+            WatchMessage::Cancel(_) => return,
+            // A client may resume after this revision, so it must not lie beyond an unsent event.
+            WatchMessage::Progress => {
+                answer(site, self.subscriptions.values().map(|one| one.from.prev()).fold(now, Ord::min), NO_WATCH)
+            }
+        };
+        write_chunk(answer.in_stream(), &mut self.out);
+    }
+
+    fn create(&mut self, wanted: i64, mut subscription: Subscription, now: Revision) -> Result<i64, &'static str> {
+        if !subscription.range.contains(&subscription.range.start) {
+            return Err("mvcc: watcher range is empty");
+        }
+        let mut ids = if wanted == 0 { 0..=i64::MAX } else { wanted..=wanted };
+        let id = ids
+            .find(|id| !self.subscriptions.contains_key(id))
+            .ok_or("mvcc: duplicate watch ID provided on the WatchStream")?;
+        if subscription.from == Revision::ZERO {
+            subscription.from = now.next();
+        }
+        self.subscriptions.insert(id, subscription);
+        Ok(id)
+    }
+
+    /// Cancels the watches that need a revision before `compacted`, and polls for the others.
+    fn begin(mut self, compacted: Revision, site: &Site) -> GatewayStep {
+        for (id, _) in self.subscriptions.extract_if(.., |_, subscription| subscription.from < compacted) {
+            let canceled =
+                answer(site, Revision::ZERO, id).flag("canceled", true).number("compact_revision", compacted.0);
+            write_chunk(canceled.in_stream(), &mut self.out);
+        }
+        let covering = self.subscriptions.values().map(Subscription::watch).reduce(|one, other| Watch {
+            range: KeyRange {
+                start: one.range.start.min(other.range.start),
+                end: one.range.end.zip(other.range.end).map(|(one, other)| one.max(other)),
+            },
+            from: one.from.min(other.from),
+            with_previous: one.with_previous || other.with_previous,
+        });
+        match covering {
+            Some(watch) => self.poll(WatchCursor::new(watch).with_leases()),
+            None => self.end(None),
+        }
+    }
+
+    fn poll(mut self, mut cursor: WatchCursor) -> GatewayStep {
+        let (written, request) = (std::mem::take(&mut self.out), cursor.request(POLL_WAIT));
+        let has_waited = request.wait().is_some();
+        let next = ask(request, move |outcome, site| match outcome {
+            Ok(Outcome::Changes { revision, page }) => {
+                let complete = page.next.prev().min(revision);
+                for (id, subscription) in &mut self.subscriptions {
+                    let progress = (subscription.with_progress && has_waited).then(|| answer(site, complete, *id));
+                    let message = subscription.take(&page, |last| answer(site, complete.max(last), *id)).or(progress);
+                    message.into_iter().for_each(|message| write_chunk(message.in_stream(), &mut self.out));
+                }
+                cursor.advance(revision, &page);
+                self.poll(cursor)
+            }
+            Err(error) if cursor.survive(&error) => self.poll(cursor),
+            Err(Error { code: ErrorCode::RevisionCompacted, .. }) => {
+                ask(Instruction::all(Vec::new()).into(), |now, site| match now {
+                    Ok(Outcome::Routine(now)) => self.begin(compacted_revision(&now), site),
+                    other => self.end(other.err()),
+                })
+            }
+            other => self.end(other.err()),
+        })?;
+        Ok(HttpStep::Stream(written.into(), Some(Box::new(next))))
+    }
+
+    fn end(mut self, error: Option<Error>) -> GatewayStep {
+        error.into_iter().for_each(|error| write_chunk(GatewayError::from(error).in_stream(), &mut self.out));
+        self.out.extend_from_slice(b"0\r\n\r\n");
+        Ok(HttpStep::Stream(self.out.into(), None))
+    }
+}
+
+impl Subscription {
+    fn watch(&self) -> Watch {
+        Watch { range: self.range.clone(), from: Some(self.from), with_previous: self.with_previous }
+    }
+
+    /// The message with its events in `page`, if there are any. `head` gets the revision of the last event.
+    fn take(&mut self, page: &ChangePage, head: impl FnOnce(Revision) -> JsonObject) -> Option<JsonObject> {
+        let is_wanted = |change: &&Change| {
+            let has_kind = if change.current.is_some() { self.with_puts } else { self.with_deletes };
+            has_kind && change.revision >= self.from && self.range.contains(&change.key)
+        };
+        let changes: Vec<_> = page.changes.iter().filter(is_wanted).collect();
+        self.from = self.from.max(page.next);
+        let last = changes.last()?.revision;
+        Some(
+            head(last)
+                .flag("fragment", last == page.next)
+                .list("events", changes.into_iter().map(|change| self.event(change))),
+        )
+    }
+
+    fn event(&self, Change { revision, key, current, previous, lease }: &Change) -> JsonObject {
+        let event = match current {
+            Some(found) => JsonObject::default().raw("kv", JsonObject::pair(key, found, *lease)),
+            None => JsonObject::default()
+                .text("type", "DELETE")
+                .raw("kv", JsonObject::default().bytes("key", key).number("mod_revision", revision.0)),
+        };
+        event.optional(
+            "prev_kv",
+            previous.as_ref().filter(|_| self.with_previous).map(|found| JsonObject::pair(key, found, None)),
+        )
+    }
+}

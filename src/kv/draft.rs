@@ -1,0 +1,151 @@
+//! The changes of one atomic step, before they take effect. Transactions and routines share this code. Pure.
+//!
+//! A *draft* lies over the store, and shows each operation the changes before it. The store takes the draft only after the
+//! last operation has succeeded. So a failed step has nothing to undo.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::expiries::KeyEnd;
+use super::ranges::{PageFiller, in_order, merged};
+use super::result::TransactionError;
+use super::store::Store;
+use super::view::View;
+use crate::base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
+use crate::base::{KeyRange, Lifetime, Record, RecordMaker, Scan, ScanPage};
+use crate::guard::{Guard, holds};
+
+pub struct Draft<'a> {
+    pub stored: View<'a>,
+    maker: RecordMaker,
+    /// The new record of each changed key. `None`: the key is deleted.
+    pub changes: BTreeMap<Bytes, Option<Record>>,
+    /// The changed keys that will expire.
+    ends: BTreeMap<Bytes, KeyEnd>,
+    /// The number of all keys, with the changes.
+    pub keys: usize,
+    /// The share of [`TRANSACTION_KEYS_MAX`] that the command takes by its size.
+    pub named_keys: usize,
+    visited_keys: Cell<usize>,
+    pub replaced_bytes: usize,
+    /// Stored bytes that were copied or compared.
+    pub worked_bytes: usize,
+    pub read_bytes: usize,
+}
+
+impl Store {
+    /// Takes the changes of `step` at one new revision, unless it fails or changes nothing.
+    pub(super) fn drafted<T, E>(&mut self, step: impl FnOnce(&mut Draft<'_>) -> Result<T, E>) -> Result<T, E> {
+        let maker = std::mem::take(&mut self.maker);
+        let mut draft = Draft { maker, ..Draft::over(self.view()) };
+        let result = step(&mut draft);
+        let Draft { maker, changes, ends, visited_keys, worked_bytes, .. } = draft;
+        self.maker = maker;
+        self.hidden_work += (visited_keys.get() + worked_bytes / KEY_WORK_BYTES) as u64;
+        if result.is_ok() && !changes.is_empty() {
+            self.revision = self.revision.next();
+            for (key, record) in &changes {
+                self.set(key, record.as_ref());
+            }
+            ends.iter().for_each(|(key, end)| self.expiries.attach(key, *end));
+        }
+        result
+    }
+}
+
+impl<'a> Draft<'a> {
+    pub fn over(stored: View<'a>) -> Draft<'a> {
+        let (maker, changes, ends, visited_keys) = Default::default();
+        Draft {
+            stored,
+            maker,
+            changes,
+            ends,
+            keys: stored.len(),
+            named_keys: 0,
+            visited_keys,
+            replaced_bytes: 0,
+            worked_bytes: 0,
+            read_bytes: 0,
+        }
+    }
+
+    /// Counts keys that the command does not name.
+    pub fn visit(&self, keys: usize) -> Result<(), TransactionError> {
+        self.visited_keys.update(|visited| visited + keys);
+        match self.named_keys + self.visited_keys.get() > TRANSACTION_KEYS_MAX && holds(Guard::TransactionKeysBounded) {
+            true => Err(TransactionError::TooManyKeys),
+            false => Ok(()),
+        }
+    }
+
+    pub fn end_of(&self, key: &[u8]) -> Option<KeyEnd> {
+        if self.changes.contains_key(key) {
+            self.ends.get(key).copied()
+        } else {
+            self.stored.store.expiries.end_of(key)
+        }
+    }
+
+    pub fn end_for(&self, lifetime: Lifetime) -> Result<KeyEnd, TransactionError> {
+        self.stored.store.expiries.end_for(lifetime, self.stored.store.time_ms)
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<&Record> {
+        self.changes.get(key).map_or_else(|| self.stored.get(key), Option::as_ref)
+    }
+
+    pub fn put(&mut self, key: &Bytes, value: &[u8], end: Option<KeyEnd>) {
+        let record = match self.get(key).cloned() {
+            Some(mut record) => {
+                self.replaced_bytes += record.value().len();
+                // The record is shared, so this makes a new one.
+                self.maker.change(&mut record, value, self.stored.revision().next());
+                record
+            }
+            None => {
+                self.keys += 1;
+                self.maker.create(key, value, self.stored.revision().next())
+            }
+        };
+        self.changes.insert(key.clone(), Some(record));
+        match end {
+            Some(end) => self.ends.insert(key.clone(), end),
+            None => self.ends.remove(key),
+        };
+    }
+
+    /// Returns whether the key existed.
+    pub fn delete(&mut self, key: &Bytes) -> bool {
+        let Some(record) = self.get(key) else { return false };
+        self.replaced_bytes += record.value().len();
+        self.changes.insert(key.clone(), None);
+        self.ends.remove(key);
+        self.keys -= 1;
+        true
+    }
+
+    pub fn delete_range(&mut self, range: &KeyRange) -> Result<u64, TransactionError> {
+        let page = self.scan(&Scan::keys(range.clone()))?;
+        for (key, _) in &page.pairs {
+            self.delete(key);
+        }
+        Ok(page.count)
+    }
+
+    /// Keys that the draft has deleted count as touched, because the walk visits them, too.
+    pub fn scan(&self, scan: &Scan) -> Result<ScanPage, TransactionError> {
+        let changed = in_order(self.changes.range::<[u8], _>(scan.range.bounds()), scan.order);
+        let changed = changed.map(|(key, record)| (&key[..], record.as_ref()));
+        let mut page = PageFiller::new(scan, usize::MAX);
+        for (key, stored, changed) in merged(&self.stored.store.records, scan, changed) {
+            if changed.unwrap_or(stored).is_some_and(|record| !page.add(record)) {
+                return Ok(page.end_before(key));
+            }
+            self.visit(1)?;
+        }
+        Ok(page.end())
+    }
+}

@@ -1,0 +1,311 @@
+//! Runs a routine on a draft. `base::routine` defines the instructions. Pure.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::draft::Draft;
+use super::expiries::KeyEnd;
+use super::result::TransactionError;
+use super::store::Store;
+use super::view::{RevisionError, View};
+use crate::base::decimal::{Decimal, parse_integer};
+use crate::base::limits::{
+    FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, ROUTINE_TRIMMED_MAX,
+    SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
+};
+use crate::base::{
+    Attribute, Claim, Comparison, Fault, Instruction, KeyRange, LeaseId, Lifetime, NewEnd, Record, Revision, Routine,
+    RoutineResult, Scan, Yield, whole_ms,
+};
+use crate::guard::{Guard, holds};
+
+// A page decides whether a logged routine fails, so its limits are format constants here.
+const _: () = assert!(SCAN_VISITS_MAX == TRANSACTION_KEYS_MAX && SCAN_PAGE_BYTES_MAX == 192 * 1024);
+
+/// Why a routine has changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoutineError {
+    Transaction(TransactionError),
+    Revision(RevisionError),
+    Refused(Bytes),
+    ReadsTooMuch,
+    StoresTooMuch,
+}
+
+impl From<TransactionError> for RoutineError {
+    fn from(error: TransactionError) -> RoutineError {
+        RoutineError::Transaction(error)
+    }
+}
+
+impl View<'_> {
+    /// Runs a routine that only reads, at the cluster time `now_ms`.
+    pub fn read_routine(self, routine: &Routine, now_ms: u64) -> Result<RoutineResult, RoutineError> {
+        let yielded = Interpreter::new(&mut Draft::over(self), now_ms).run(routine.root())?;
+        Ok(self.routine_result(self.revision(), yielded))
+    }
+
+    fn routine_result(self, began: Revision, yielded: Yield) -> RoutineResult {
+        RoutineResult { began, revision: self.revision(), oldest: self.oldest_revision(), yielded }
+    }
+
+    fn is_unchanged(self, key: &[u8], since: Revision) -> bool {
+        match self.get(key) {
+            Some(record) => record.mod_revision() <= since,
+            None => {
+                self.history().is_some_and(|history| history.was_absent_since(key, since))
+                    || !holds(Guard::WatchedDeleteNoticed)
+            }
+        }
+    }
+}
+
+impl Store {
+    pub(super) fn run_routine(&mut self, routine: &Routine) -> Result<RoutineResult, RoutineError> {
+        let (began, now_ms) = (self.revision, self.time_ms);
+        let (yielded, grants, trim) = self.drafted(|draft| {
+            let mut interpreter = Interpreter::new(draft, now_ms);
+            let done = (interpreter.run(routine.root())?, interpreter.grants, interpreter.trim);
+            let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
+            if stored_bytes > ROUTINE_STORED_BYTES_MAX { Err(RoutineError::StoresTooMuch) } else { Ok(done) }
+        })?;
+        grants.into_iter().for_each(|(id, ttl_ms)| self.begin_lease(id, ttl_ms));
+        if let (Some(oldest), Some(history)) = (trim, &mut self.history) {
+            self.hidden_work += history.trim(oldest.min(history.trim_bound(ROUTINE_TRIMMED_MAX).unwrap_or(began)));
+        }
+        Ok(self.view().routine_result(began, yielded))
+    }
+}
+
+struct Interpreter<'d, 'a> {
+    draft: &'d mut Draft<'a>,
+    now_ms: u64,
+    /// The new leases, each with its time to live.
+    grants: BTreeMap<LeaseId, u64>,
+    trim: Option<Revision>,
+}
+
+impl<'d, 'a> Interpreter<'d, 'a> {
+    fn new(draft: &'d mut Draft<'a>, now_ms: u64) -> Self {
+        Interpreter { draft, now_ms, grants: BTreeMap::new(), trim: None }
+    }
+
+    fn run(&mut self, instruction: &Instruction) -> Result<Yield, RoutineError> {
+        let yielded = self.perform(instruction)?;
+        if !matches!(yielded, Yield::Branch { .. }) {
+            self.draft.read_bytes += yielded.read_bytes();
+        }
+        self.check_limits().map(|()| yielded)
+    }
+
+    fn check_limits(&self) -> Result<(), RoutineError> {
+        let Draft { changes, read_bytes, replaced_bytes, worked_bytes, .. } = &*self.draft;
+        if *read_bytes > ROUTINE_ANSWER_BYTES_MAX {
+            return Err(RoutineError::ReadsTooMuch);
+        }
+        if *replaced_bytes.max(worked_bytes) > TRANSACTION_REPLACED_BYTES_MAX {
+            return Err(TransactionError::ReplacesTooMuch.into());
+        }
+        if changes.len() > TRANSACTION_KEYS_MAX { Err(TransactionError::TooManyKeys.into()) } else { Ok(()) }
+    }
+
+    fn perform(&mut self, instruction: &Instruction) -> Result<Yield, RoutineError> {
+        use Instruction::*;
+        let (draft, number) = (&*self.draft, |count: usize| Yield::Number(count as i64));
+        Ok(match instruction {
+            If { claims, then, otherwise } => {
+                let held = self.all_hold(claims)?;
+                let yields = if held { then } else { otherwise }.iter().map(|inner| self.run(inner));
+                Yield::Branch { held, yields: yields.collect::<Result<_, _>>()? }
+            }
+            Refuse(sentence) => return Err(RoutineError::Refused(sentence.clone())),
+            Get(key) => draft.get(key).map_or(Yield::Nothing, |record| Yield::Value(record.found().value)),
+            Length(key) => draft.get(key).map_or(Yield::Nothing, |record| number(record.value().len())),
+            TimeLeft(key) => draft.get(key).map_or(Yield::Nothing, |_| Yield::Number(self.life_ms(key).unwrap_or(-1))),
+            CountKeys => number(draft.keys),
+            Scan { scan, at: None } => self.scan_draft(scan)?,
+            Scan { scan, at: Some(at) } => self.scan_past(scan, *at)?,
+            Page { scan, at } => self.page(scan, at.unwrap_or(draft.stored.revision()), SCAN_PAGE_BYTES_MAX)?,
+            Put { key, value, end } => {
+                self.draft.put(key, value, self.end(key, *end)?);
+                Yield::Done
+            }
+            Retime { key, end } => self.copy(key, key, self.end(key, *end)?),
+            Copy { from, to } => self.copy(from, to, self.draft.end_of(from)),
+            Splice { key, offset, bytes } => self.splice(key, *offset, bytes).map_or_else(Yield::Fault, number),
+            Add { key, amount } => self.add(key, *amount).unwrap_or_else(Yield::Fault),
+            AddDecimal { key, amount } => self.add_decimal(key, *amount).unwrap_or_else(Yield::Fault),
+            Delete(key) => number(self.draft.delete(key).into()),
+            DeleteRange(range) => number(self.draft.delete_range(range)? as usize),
+            Grant { id, ttl_ms } => self.grant(*id, *ttl_ms)?,
+            Lease { id, with_keys } => {
+                self.lease(*id, if *with_keys { usize::MAX } else { 0 }).unwrap_or(Yield::Nothing)
+            }
+            Leases => Yield::Leases(draft.stored.store.expiries.leases_after(self.now_ms).collect()),
+            Trim(oldest) => {
+                self.trim = Some(*oldest);
+                Yield::Done
+            }
+        })
+    }
+
+    // ---- claims --------------------------------------------------------------------------------------------
+
+    fn all_hold(&mut self, claims: &[Claim]) -> Result<bool, RoutineError> {
+        claims.iter().map(|claim| self.decide(claim)).find(|held| *held != Ok(true)).unwrap_or(Ok(true))
+    }
+
+    fn decide(&mut self, claim: &Claim) -> Result<bool, RoutineError> {
+        Ok(match claim {
+            Claim::Exists(key) => self.draft.get(key).is_some(),
+            Claim::Absent(key) => self.draft.get(key).is_none(),
+            Claim::Life { key, how, ms } => {
+                let [stored, claimed] = [self.life_ms(key), *ms].map(|ms| ms.map_or(i128::MAX, i128::from));
+                self.draft.get(key).is_some() && how.accepts(stored.cmp(&claimed))
+            }
+            Claim::Unchanged { key, since } => self.draft.stored.is_unchanged(key, *since),
+            Claim::Each { range, how, attribute } => self.each_meets(range, *how, attribute)?,
+        })
+    }
+
+    fn each_meets(&mut self, range: &KeyRange, how: Comparison, attribute: &Attribute) -> Result<bool, RoutineError> {
+        let stored = self.draft.stored;
+        let records = stored.store.records.iter_from(Bound::Included(&range.start));
+        let mut verdict = meets(stored, None, how, attribute);
+        for record in records.take_while(|record| range.contains(record.key())) {
+            if let Attribute::Value(value) = attribute {
+                self.draft.worked_bytes += value.len().min(record.value().len());
+            }
+            self.draft.visit(1)?;
+            self.check_limits()?;
+            verdict = meets(stored, Some(record), how, attribute);
+            if !verdict {
+                break;
+            }
+        }
+        Ok(verdict)
+    }
+
+    // ---- reads ---------------------------------------------------------------------------------------------
+
+    fn life_ms(&self, key: &[u8]) -> Option<i64> {
+        let left = self.draft.stored.time_left(self.draft.end_of(key)?, self.now_ms)?;
+        Some(whole_ms(left.time).try_into().unwrap_or(i64::MAX))
+    }
+
+    fn scan_draft(&self, scan: &Scan) -> Result<Yield, RoutineError> {
+        let page = self.draft.scan(scan)?;
+        let leases = page.pairs.iter().map(|(key, _)| self.draft.end_of(key)?.lease()).collect();
+        Ok(Yield::Page { page: Box::new(page), leases })
+    }
+
+    fn scan_past(&self, scan: &Scan, at: Revision) -> Result<Yield, RoutineError> {
+        match self.page(scan, at, usize::MAX)? {
+            Yield::Page { page, .. } if scan.rest(&page).is_some() => Err(TransactionError::TooManyKeys.into()),
+            whole => Ok(whole),
+        }
+    }
+
+    fn page(&self, scan: &Scan, at: Revision, bytes_max: usize) -> Result<Yield, RoutineError> {
+        let (stored, mut visits) = (self.draft.stored, 0);
+        let page = stored.scan_within(scan, at, bytes_max, &mut visits).map_err(RoutineError::Revision)?;
+        self.draft.visit(visits.min(SCAN_VISITS_MAX))?;
+        let leases = page.pairs.iter().map(|(key, found)| stored.lease_of(key, found.mod_revision)).collect();
+        Ok(Yield::Page { page: Box::new(page), leases })
+    }
+
+    /// Stops after the key that passes the limit of the answer, so that the routine fails.
+    fn lease(&self, id: LeaseId, keys_max: usize) -> Option<Yield> {
+        let (left, expiries) = (self.draft.stored.lease_time_left(id, self.now_ms)?, &self.draft.stored.store.expiries);
+        let keys = expiries.keys_with(KeyEnd::Lease(id)).take(keys_max).scan(0, |bytes, expiring| {
+            let before = std::mem::replace(bytes, *bytes + expiring.key.len() + FOUND_OVERHEAD_BYTES);
+            (before <= ROUTINE_ANSWER_BYTES_MAX).then(|| Bytes::copy_from_slice(&expiring.key))
+        });
+        Some(Yield::Lease {
+            left_ms: whole_ms(left.time),
+            ttl_ms: expiries.lease(id)?.head.ttl_ms,
+            keys: keys.collect(),
+        })
+    }
+
+    // ---- writes --------------------------------------------------------------------------------------------
+
+    fn end(&self, key: &[u8], end: NewEnd) -> Result<Option<KeyEnd>, TransactionError> {
+        match end {
+            NewEnd::Never => Ok(None),
+            NewEnd::Kept => Ok(self.draft.end_of(key)),
+            NewEnd::AfterMs(ms) => self.draft.end_for(Lifetime::Ttl(Duration::from_millis(ms))).map(Some),
+            NewEnd::Lease(id) => self.draft.end_for(Lifetime::Lease(id)).map(Some),
+        }
+    }
+
+    fn copy(&mut self, from: &Bytes, to: &Bytes, end: Option<KeyEnd>) -> Yield {
+        let Some(record) = self.draft.get(from).cloned() else { return Yield::Number(0) };
+        self.draft.worked_bytes += record.value().len();
+        self.draft.put(to, record.value(), end);
+        Yield::Number(1)
+    }
+
+    /// Gives `key` a value that follows from its present one. The key keeps its end.
+    fn update(&mut self, key: &Bytes, value: &[u8]) {
+        self.draft.worked_bytes += value.len();
+        self.draft.put(key, value, self.draft.end_of(key));
+    }
+
+    fn splice(&mut self, key: &Bytes, offset: Option<u64>, bytes: &[u8]) -> Result<usize, Fault> {
+        let old = self.draft.get(key).map_or(&[][..], Record::value);
+        let end = offset.unwrap_or(old.len() as u64).saturating_add(bytes.len() as u64);
+        let end = usize::try_from(end).ok().filter(|end| *end <= VALUE_BYTES_MAX).ok_or(Fault::ValueTooLarge)?;
+        let mut value = vec![0; end.max(old.len())];
+        value[..old.len()].copy_from_slice(old);
+        value[end - bytes.len()..end].copy_from_slice(bytes);
+        self.update(key, &value);
+        Ok(value.len())
+    }
+
+    fn counter(&self, key: &Bytes) -> &[u8] {
+        self.draft.get(key).map_or(b"0", Record::value)
+    }
+
+    fn add(&mut self, key: &Bytes, amount: i64) -> Result<Yield, Fault> {
+        let sum =
+            parse_integer(self.counter(key)).ok_or(Fault::NoInteger)?.checked_add(amount).ok_or(Fault::Overflow)?;
+        self.update(key, sum.to_string().as_bytes());
+        Ok(Yield::Number(sum))
+    }
+
+    fn add_decimal(&mut self, key: &Bytes, amount: Decimal) -> Result<Yield, Fault> {
+        let stored = Decimal::parse(self.counter(key)).ok_or(Fault::NoDecimal)?;
+        let sum = stored.checked_add(amount).ok_or(Fault::Overflow)?.to_string();
+        self.update(key, sum.as_bytes());
+        Ok(Yield::Value(sum.into()))
+    }
+
+    fn grant(&mut self, id: LeaseId, ttl_ms: u64) -> Result<Yield, TransactionError> {
+        let expiries = &self.draft.stored.store.expiries;
+        if id.0 == 0 || expiries.lease(id).is_some() || self.grants.contains_key(&id) {
+            return Ok(Yield::Number(0));
+        }
+        if expiries.lease_count() + self.grants.len() >= LEASES_MAX {
+            return Err(TransactionError::TooManyLeases);
+        }
+        self.grants.insert(id, ttl_ms);
+        Ok(Yield::Number(1))
+    }
+}
+
+fn meets(stored: View<'_>, record: Option<&Record>, how: Comparison, attribute: &Attribute) -> bool {
+    let (own, claimed) = match attribute {
+        Attribute::Value(value) => return record.is_some_and(|record| how.accepts(record.value().cmp(value))),
+        Attribute::Version(number) => (record.map(Record::version), number),
+        Attribute::Created(number) => (record.map(|record| record.create_revision().0), number),
+        Attribute::Modified(number) => (record.map(|record| record.mod_revision().0), number),
+        Attribute::Lease(id) => {
+            (record.and_then(|record| Some(stored.lease_of(record.key(), record.mod_revision())?.0)), id)
+        }
+    };
+    how.accepts(own.unwrap_or(0).cast_signed().cmp(claimed))
+}

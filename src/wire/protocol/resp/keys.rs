@@ -1,0 +1,106 @@
+//! The plans of the commands for keys of any type, and for all keys.
+
+use bytes::Bytes;
+
+use super::glob::Glob;
+use super::plan::{Planned, Shape};
+use super::server::check_database;
+use super::value::RespValue;
+use super::words::{Call, integer, keyword, shown};
+use crate::base::limits::RESP_SCAN_KEYS_MAX;
+use crate::base::{Claim, Instruction, KeyRange, Order, Scan};
+
+/// The default of `COUNT`, as in Redis.
+const SCAN_KEYS: u64 = 10;
+
+/// A branch that holds if the key exists.
+pub fn existence(key: &Bytes) -> Instruction {
+    Instruction::when(vec![Claim::Exists(key.clone())], Vec::new())
+}
+
+pub fn exists(call: Call) -> Planned {
+    Shape::Count.of(Instruction::all(call.arguments.iter().map(existence).collect()))
+}
+
+pub fn type_of(call: Call) -> Planned {
+    Shape::either(RespValue::Simple("string"), RespValue::Simple("none")).of(existence(&call.key()))
+}
+
+pub fn del(call: Call) -> Planned {
+    Shape::Count.of(Instruction::all(call.arguments.iter().cloned().map(Instruction::Delete).collect()))
+}
+
+fn moving(call: Call) -> Vec<Instruction> {
+    let (from, to) = (call.key(), call.word(1));
+    if from == to { Vec::new() } else { vec![Instruction::Copy { from: from.clone(), to }, Instruction::Delete(from)] }
+}
+
+pub fn rename(call: Call) -> Planned {
+    Shape::either(RespValue::OK, RespValue::error("no such key"))
+        .of(Instruction::when(vec![Claim::Exists(call.key())], moving(call)))
+}
+
+pub fn renamenx(call: Call) -> Planned {
+    let unless_taken = Instruction::when(vec![Claim::Absent(call.word(1))], moving(call));
+    Shape::Renamed.of(Instruction::when(vec![Claim::Exists(call.key())], vec![unless_taken]))
+}
+
+pub fn copy(call: Call) -> Planned {
+    let (from, to, mut options) = (call.key(), call.word(1), call.arguments[2..].iter());
+    let mut claims = vec![Claim::Absent(to.clone())];
+    while let Some(option) = options.next() {
+        match keyword(option).as_str() {
+            "replace" => claims.clear(),
+            "db" => check_database(options.next().ok_or_else(RespValue::syntax_error)?)?,
+            _ => return Err(RespValue::syntax_error()),
+        }
+    }
+    if from == to {
+        return Err(RespValue::error("source and destination objects are the same"));
+    }
+    Shape::Count.of(Instruction::when(claims, vec![Instruction::Copy { from, to }]))
+}
+
+fn listing(range: KeyRange, limit: u64) -> Instruction {
+    Instruction::Scan { scan: Box::new(Scan::keys(range).limit(limit)), at: None }
+}
+
+pub fn keys(call: Call) -> Planned {
+    let glob = Glob::new(&call.key())?;
+    let instruction = listing(glob.range(), 0);
+    Shape::Keys(glob).of(instruction)
+}
+
+pub fn scan(call: Call) -> Planned {
+    let cursor: u64 = shown(&call.key()).parse().map_err(|_| RespValue::error("invalid cursor"))?;
+    let (mut pattern, mut count, mut wants_strings) = (&b"*"[..], SCAN_KEYS, true);
+    for option in call.arguments[1..].chunks(2) {
+        match (keyword(&option[0]).as_str(), option.get(1)) {
+            ("match", Some(word)) => pattern = word,
+            ("count", Some(word)) if integer(word)? > 0 => {
+                count = integer(word)?.unsigned_abs().min(RESP_SCAN_KEYS_MAX)
+            }
+            ("type", Some(word)) => wants_strings = keyword(word) == "string",
+            _ => return Err(RespValue::syntax_error()),
+        }
+    }
+    let unknown =
+        || RespValue::error("invalid cursor: this node has not given it, or has forgotten it; begin again with 0");
+    let start = if cursor == 0 { Bytes::new() } else { call.host.key_of_cursor(cursor).ok_or_else(unknown)? };
+    let glob = Glob::new(pattern)?;
+    let instruction = listing(glob.range().starting_at(&start, Order::Ascending), count);
+    Shape::Scanned { cursor, glob: wants_strings.then_some(glob) }.of(instruction)
+}
+
+pub fn randomkey(_: Call) -> Planned {
+    Shape::RandomKey.of(listing(KeyRange::default(), RESP_SCAN_KEYS_MAX))
+}
+
+pub fn flush(call: Call) -> Planned {
+    match call.arguments.len() <= 1
+        && call.arguments.iter().all(|mode| matches!(keyword(mode).as_str(), "sync" | "async"))
+    {
+        true => Shape::Flushed.of(Instruction::DeleteRange(KeyRange::default())),
+        false => Err(RespValue::syntax_error()),
+    }
+}

@@ -1,0 +1,243 @@
+//! Redis's protocol, RESP 2 and 3. `raftkv manual redis` lists the commands.
+//!
+//! Each command becomes a [`plan::Plan`]: an instruction for the store, and the shape of its answer. `EXEC` joins the instructions
+//! of its commands into one routine. So each command and each transaction is one atomic step.
+//!
+//! | file | content |
+//! |---|---|
+//! | `words`, `value` | commands from bytes; answers to bytes |
+//! | `table`, `catalog` | all commands; the answers of `COMMAND` |
+//! | `strings`, `keys`, `expiry`, `server` | the plans of the commands |
+//! | `plan` | turns the result of an instruction into an answer |
+//! | `connection`, `multi` | the commands that change the connection; transactions |
+//! | `sweep`, `glob` | `KEYS` and `FLUSHDB` beyond one step; patterns |
+//!
+//! Some commands *pause* the connection until they have their answer: a later command needs the result, or the answer is costly.
+
+mod catalog;
+mod connection;
+mod expiry;
+mod glob;
+mod keys;
+mod multi;
+mod plan;
+mod server;
+mod strings;
+mod sweep;
+mod table;
+mod value;
+mod words;
+
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+
+use super::{Length, Next, Open, Protocol, Rest};
+use crate::api::{ErrorCode, Outcome, ReadBy, Reply, Request};
+use crate::base::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
+use crate::base::{CloseReason, Instruction, NewEnd, Operation};
+use multi::Multi;
+use plan::{Plan, Shape};
+use sweep::Sweep;
+use table::{Handler, Reporter};
+use value::{RespValue, RespVersion};
+use words::{Call, WordReader};
+
+/// Most pipelined `SET`s that become one list of writes.
+const MERGED_SETS_MAX: usize = 64;
+
+/// The services of the node that all its connections share.
+pub trait RespHost: fmt::Debug + Send + Sync {
+    /// The time of day, for the commands that name a date.
+    fn unix_ms(&self) -> i64;
+    fn random_below(&self, bound: usize) -> usize;
+    fn new_client_id(&self) -> i64;
+    /// Returns the number from which a scan goes on with `key`. `previous` is the scan's last cursor.
+    fn new_cursor(&self, key: &[u8], previous: u64) -> u64;
+    fn key_of_cursor(&self, cursor: u64) -> Option<Bytes>;
+}
+
+#[derive(Debug)]
+pub struct Resp {
+    host: Arc<dyn RespHost>,
+    id: i64,
+    name: Option<Bytes>,
+    version: RespVersion,
+    reader: WordReader,
+    multi: Multi,
+    /// Each answer keeps the version that its command saw.
+    open: Open<(Awaited, RespVersion)>,
+    /// Memory of the shapes in `open`.
+    shapes_bytes: usize,
+    /// The next request of a sweep.
+    follow_up: Option<(Request, Box<Sweep>)>,
+}
+
+/// The meaning of an open answer.
+#[derive(Debug)]
+enum Awaited {
+    Sets(usize),
+    Shaped(Shape),
+    // The following kinds pause the connection.
+    Watch(Vec<Bytes>),
+    Sweep(Box<Sweep>),
+    Report(Reporter, Vec<Bytes>),
+}
+
+/// The error is the answer to a wrong command.
+type Reaction = Result<Next, RespValue>;
+
+impl Resp {
+    pub fn new(host: Arc<dyn RespHost>) -> Resp {
+        let (name, version, reader, multi, open, follow_up) = Default::default();
+        Resp { id: host.new_client_id(), host, name, version, reader, multi, open, shapes_bytes: 0, follow_up }
+    }
+
+    fn on_command(&mut self, words: &[Bytes]) -> Reaction {
+        let command = table::find(words).map_err(|error| self.multi.on_wrong_command(&words[0], error))?;
+        let arguments = &words[1..];
+        match command.handler {
+            Handler::Control(run) => run(self, arguments),
+            _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.say(&queued)),
+            Handler::Read(plan) | Handler::Write(plan) => {
+                self.run(plan(Call { name: command.name, arguments, host: &*self.host })?)
+            }
+            Handler::Setting(run) => run(self, arguments).map(|answer| self.say(&answer)),
+            Handler::Report(request, report) => self.ask(request(), Awaited::Report(report, arguments.to_vec())),
+        }
+    }
+
+    fn run(&mut self, Plan { instruction, shape }: Plan) -> Reaction {
+        match (instruction, shape) {
+            (_, Shape::Fixed(answer)) => Ok(self.say(&answer)),
+            (Instruction::Put { key, value, end: NewEnd::Never }, Shape::Plain) => {
+                self.ask(Request::Write(Operation::Put { key, value }), Awaited::Sets(1))
+            }
+            (Instruction::Get(key), shape) => self.ask(Request::Get { key, revision: None }, Awaited::Shaped(shape)),
+            (instruction, shape @ (Shape::Keys(_) | Shape::Flushed)) => {
+                self.ask(instruction.into(), Awaited::Sweep(Box::new(Sweep::new(shape))))
+            }
+            (instruction, shape) => self.ask(instruction.into(), Awaited::Shaped(shape)),
+        }
+    }
+
+    fn say(&self, answer: &RespValue) -> Next {
+        Next::Answer(answer.encoded(self.version).freeze())
+    }
+
+    fn ask(&mut self, request: Request, awaited: Awaited) -> Reaction {
+        request.check().map_err(|error| RespValue::from(&error))?;
+        self.shapes_bytes += awaited.held_bytes();
+        self.open.push((awaited, self.version));
+        Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: Length::Whole })
+    }
+
+    /// Takes the plain `SET`s at the front of `input`, if there are any.
+    fn take_sets(&mut self, input: &mut BytesMut) -> Option<Reaction> {
+        let (mut puts, mut room_bytes) = (smallvec::SmallVec::<[_; 1]>::new(), BATCH_BYTES_MAX);
+        while puts.len() < MERGED_SETS_MAX
+            && let Ok(Some([name, key, value])) = self.reader.peek(input)
+            && input[name.clone()].eq_ignore_ascii_case(b"set")
+            && (1..=KEY_BYTES_MAX).contains(&key.len())
+            && value.end <= room_bytes
+        {
+            room_bytes -= value.end;
+            let mut words = self.reader.take(input);
+            puts.push(Operation::Put { value: words.pop()?, key: words.pop()? });
+        }
+        let count = puts.len();
+        let request = if count > 1 { Request::Writes(puts.into_vec()) } else { Request::Write(puts.pop()?) };
+        Some(self.ask(request, Awaited::Sets(count)))
+    }
+
+    fn react(&mut self, input: &mut BytesMut) -> Reaction {
+        if let Some((request, sweep)) = self.follow_up.take() {
+            return self.ask(request, Awaited::Sweep(sweep));
+        }
+        if !self.multi.is_open()
+            && let Some(reaction) = self.take_sets(input)
+        {
+            return reaction;
+        }
+        match self.reader.peek(input) {
+            Ok(None) => Ok(Next::Incomplete),
+            Ok(Some(_)) => match &self.reader.take(input)[..] {
+                [] => Ok(Next::Answer(Bytes::new())),
+                words => self.on_command(words),
+            },
+            Err(why) => {
+                let answer = RespValue::error(format_args!("Protocol error: {why}")).encoded(self.version).freeze();
+                Ok(Next::Last { answer, reason: CloseReason::BadFrame })
+            }
+        }
+    }
+}
+
+impl Awaited {
+    fn held_bytes(&self) -> usize {
+        match self {
+            Awaited::Sets(_) => 0,
+            Awaited::Shaped(shape) => shape.held_bytes(),
+            Awaited::Sweep(sweep) => sweep.held_bytes(),
+            Awaited::Watch(words) | Awaited::Report(_, words) => words::held_bytes(words),
+        }
+    }
+}
+
+impl Protocol for Resp {
+    fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
+        self.react(input).unwrap_or_else(|error| self.say(&error))
+    }
+
+    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
+        let (awaited, version) = self.open.take_oldest();
+        self.shapes_bytes -= awaited.held_bytes();
+        let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
+        let times = if let Awaited::Sets(count) = awaited { count } else { 1 };
+        let answer = match awaited {
+            Awaited::Sets(_) => outcome.map(|_| RespValue::OK),
+            Awaited::Shaped(shape) => outcome.map(|outcome| shape.of_outcome(outcome, &*self.host)),
+            Awaited::Watch(keys) => self.multi.on_watched(keys, outcome),
+            Awaited::Report(report, arguments) => outcome.and_then(|outcome| report(outcome, &arguments)),
+            Awaited::Sweep(mut sweep) => match sweep.advance(&reply.result, &*self.host) {
+                ControlFlow::Break(answer) => Ok(answer),
+                ControlFlow::Continue(request) => {
+                    self.follow_up = Some((request, sweep));
+                    return Rest::Nothing;
+                }
+            },
+        };
+        let (Ok(answer) | Err(answer)) = answer;
+        (0..times).for_each(|_| answer.write(version, out));
+        Rest::Nothing
+    }
+
+    fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
+        let error = refusal.result.as_ref().err()?;
+        // Clients know this sentence.
+        let answer = if error.code == ErrorCode::Busy {
+            RespValue::error("max number of clients reached")
+        } else {
+            error.into()
+        };
+        Some(answer.encoded(self.version))
+    }
+
+    fn is_paused(&self) -> bool {
+        matches!(self.open.newest(), Some((Awaited::Watch(_) | Awaited::Sweep(_) | Awaited::Report(..), _)))
+    }
+
+    fn has_deaf_clients(&self) -> bool {
+        true
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.open.held_bytes() + self.shapes_bytes + self.multi.held_bytes() + self.reader.held_bytes()
+    }
+
+    fn release_drained(&mut self) {
+        self.open.release_drained();
+    }
+}

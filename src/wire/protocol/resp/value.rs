@@ -1,0 +1,138 @@
+//! Answers, and their bytes in both versions of the protocol.
+
+use std::fmt::{Display, Write};
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::api::{Error, ErrorCode};
+use crate::base::Value;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RespVersion {
+    #[default]
+    Two = 2,
+    Three = 3,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RespValue {
+    Simple(&'static str),
+    /// It begins with its kind, such as `ERR`.
+    Error(String),
+    Integer(i64),
+    Bulk(Value),
+    /// Lines for people.
+    Verbatim(String),
+    Nil,
+    NilArray,
+    Array(Vec<RespValue>),
+    Set(Vec<RespValue>),
+    Map(Vec<(&'static str, RespValue)>),
+    /// An array of `count` elements that are written already.
+    Written {
+        count: usize,
+        elements: Bytes,
+    },
+}
+
+impl RespValue {
+    pub const OK: RespValue = RespValue::Simple("OK");
+
+    pub fn bulk(value: impl Into<Value>) -> RespValue {
+        RespValue::Bulk(value.into())
+    }
+
+    pub fn error(sentence: impl Display) -> RespValue {
+        RespValue::Error(format!("ERR {sentence}"))
+    }
+
+    pub fn syntax_error() -> RespValue {
+        RespValue::error("syntax error")
+    }
+
+    pub fn no_integer() -> RespValue {
+        RespValue::error("value is not an integer or out of range")
+    }
+
+    pub fn no_float() -> RespValue {
+        RespValue::error("value is not a valid float")
+    }
+
+    pub fn wrong_arity(name: &str) -> RespValue {
+        RespValue::error(format_args!("wrong number of arguments for '{name}' command"))
+    }
+
+    /// A leader with a fault could cause this, so it is no assertion.
+    pub fn unexpected() -> RespValue {
+        (&Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request")).into()
+    }
+
+    pub fn encoded(&self, version: RespVersion) -> BytesMut {
+        let mut out = BytesMut::new();
+        self.write(version, &mut out);
+        out
+    }
+
+    pub fn write(&self, version: RespVersion, out: &mut BytesMut) {
+        use RespValue::*;
+        match (self, version) {
+            (Simple(text), _) => [b"+", text.as_bytes(), b"\r\n"].into_iter().for_each(|part| out.put_slice(part)),
+            // A client's word in the sentence must not end the line.
+            (Error(sentence), _) => write_line('-', sentence.replace(['\r', '\n'], " "), out),
+            (Integer(number), _) => write_line(':', number, out),
+            (Bulk(value), _) => write_bulk(value, out),
+            (Verbatim(text), RespVersion::Two) => write_bulk(text.as_bytes(), out),
+            (Verbatim(text), RespVersion::Three) => {
+                write_line('=', format_args!("{}\r\ntxt:{text}", text.len() + 4), out)
+            }
+            (Nil | NilArray, RespVersion::Three) => out.put_slice(b"_\r\n"),
+            (Nil, RespVersion::Two) => out.put_slice(b"$-1\r\n"),
+            (NilArray, RespVersion::Two) => out.put_slice(b"*-1\r\n"),
+            (Array(items) | Set(items), _) => {
+                write_line(
+                    if matches!((self, version), (Set(_), RespVersion::Three)) { '~' } else { '*' },
+                    items.len(),
+                    out,
+                );
+                items.iter().for_each(|item| item.write(version, out));
+            }
+            (Map(fields), _) => {
+                match version {
+                    RespVersion::Two => write_line('*', 2 * fields.len(), out),
+                    RespVersion::Three => write_line('%', fields.len(), out),
+                }
+                for (name, value) in fields {
+                    write_bulk(name.as_bytes(), out);
+                    value.write(version, out);
+                }
+            }
+            (Written { count, elements }, _) => {
+                write_line('*', count, out);
+                out.put_slice(elements);
+            }
+        }
+    }
+}
+
+/// No error gets the kind `TRYAGAIN`: some clients would repeat a whole pipeline, including the writes that took effect.
+impl From<&Error> for RespValue {
+    fn from(Error { code, message }: &Error) -> RespValue {
+        RespValue::Error(format!(
+            "{} {}: {message}",
+            if *code == ErrorCode::NoSpace { "OOM" } else { "ERR" },
+            code.as_str()
+        ))
+    }
+}
+
+fn write_line(mark: char, content: impl Display, out: &mut BytesMut) {
+    write!(out, "{mark}{content}\r\n").expect("the buffer grows");
+}
+
+pub fn write_bulk(bytes: &[u8], out: &mut BytesMut) {
+    // One step, so that the end of the line does not double the buffer of a large value.
+    out.reserve(bytes.len() + 16);
+    write_line('$', bytes.len(), out);
+    out.put_slice(bytes);
+    out.put_slice(b"\r\n");
+}

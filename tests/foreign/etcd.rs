@@ -1,0 +1,126 @@
+//! etcd's gateway where a comparison can't judge it: large ranges, several watches, faults, and wrong input.
+
+use raftkv::api::Request;
+use raftkv::base::Operation;
+use serde_json::{Value, json};
+
+use crate::rest::{Gateway, revision};
+use crate::site::{Site, eventually};
+
+const ALL: &str = r#""key":"AA==","range_end":"AA==""#;
+
+fn create(fields: &str) -> String {
+    format!(r#"{{"create_request":{{{fields}}}}}"#)
+}
+
+/// The id of the watch, and the revisions of the events.
+fn events(message: Option<Value>) -> Value {
+    let message = message.unwrap();
+    let revisions = message["events"].as_array().into_iter().flatten().map(|event| event["kv"]["mod_revision"].clone());
+    json!([message["watch_id"], revisions.collect::<Value>()])
+}
+
+#[test]
+fn a_range_and_a_compaction_cover_many_pages() {
+    let site = Site::prepare(1).start(&[]);
+    let (mut client, mut gateway) = (site.cluster.client(), Gateway::to(&site.http(1)));
+    for first in (0..10_000).step_by(500) {
+        let put = |at| Operation::Put { key: format!("{at:04}").into(), value: vec![0; 1800].into() };
+        client.call(&Request::Writes((first..first + 500).map(put).collect())).unwrap();
+    }
+    for (fields, count, first) in [
+        (r#""keys_only":true"#, 10_000, "1"),
+        (r#""limit":300,"sort_order":"DESCEND""#, 300, "10000"),
+        (r#""limit":2,"sort_order":"DESCEND","sort_target":"MOD","max_mod_revision":7000"#, 2, "7000"),
+    ] {
+        let answer = gateway.succeed(&format!("kv/range {{{ALL},{fields}}}"));
+        let found = json!([answer["kvs"].as_array().unwrap().len(), answer["kvs"][0]["mod_revision"], answer["count"]]);
+        assert_eq!((found, answer["more"] == true), (json!([count, first, "10000"]), count < 10_000), "{fields}");
+    }
+    assert!(gateway.ask(&format!("kv/range {{{ALL}}}")).1.to_string().contains("ask with a limit"));
+    assert!(gateway.ask(&format!("kv/deleterange {{{ALL}}}")).1.to_string().contains("more than 4096 keys"));
+    gateway.succeed(r#"kv/compaction {"revision":9999}"#);
+    let messages: Vec<_> = Gateway::watch(&site.http(1), &create(&format!(r#"{ALL},"start_revision":9998"#))).collect();
+    assert_eq!(
+        json!([messages.len(), messages[1]["canceled"], messages[1]["compact_revision"]]),
+        json!([2, true, "9999"])
+    );
+    let mut resumed = Gateway::watch(&site.http(1), &create(&format!(r#"{ALL},"start_revision":9999"#)));
+    assert_eq!(events(resumed.nth(1)), json!([null, ["9999", "10000"]]));
+}
+
+#[test]
+fn a_watch_can_begin_at_the_revision_of_a_read_in_a_restored_cluster() {
+    let mut site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put a 1");
+    crate::common::talk::back_up(&site.cluster);
+    crate::common::talk::restore(&mut site.cluster);
+    let read_at = revision(&Gateway::to(&site.http(1)).succeed(&format!("kv/range {{{ALL}}}"))).unwrap();
+    site.succeed("raftkv put a 2");
+    let mut watch = Gateway::watch(&site.http(1), &create(&format!(r#"{ALL},"start_revision":{read_at}"#)));
+    assert_eq!(events(watch.nth(1)), json!([null, [(read_at + 1).to_string()]]));
+}
+
+#[test]
+fn the_watches_of_one_stream_outlast_a_leader_and_end_without_a_majority() {
+    let mut site = Site::prepare(3).start(&[]);
+    let leader = site.cluster.leader();
+    let follower = leader % 3 + 1;
+    site.succeed("raftkv put a 1; raftkv put c 1; raftkv delete c");
+    let body =
+        create(r#""key":"YQ==","start_revision":1,"watch_id":7"#) + &create(r#""key":"Yw==","filters":["NOPUT"]"#);
+    let mut watch = Gateway::watch(&site.http(follower), &body);
+    assert_eq!(events(watch.nth(2)), json!(["7", ["1"]]));
+    site.cluster.kill(leader);
+    site.succeed("raftkv put b 1; raftkv put c 1; raftkv delete c");
+    assert_eq!(events(watch.next()), json!([null, ["6"]]));
+    site.cluster.kill(follower % 3 + 1);
+    assert_eq!(watch.last().unwrap()["error"]["grpc_code"], 14);
+    let mut gateway = Gateway::to(&site.http(follower));
+    assert_eq!(gateway.ask(r#"kv/put {"key":"YQ=="}"#).1["error"], "etcdserver: no leader");
+    assert_eq!(gateway.succeed("maintenance/status")["errors"][0], "etcdserver: no leader");
+}
+
+#[test]
+fn each_node_names_the_http_ports_of_all_members() {
+    let mut site = Site::prepare(3).secured();
+    site.cluster.add_options(2, &["--http-advertise", "localhost:443"]);
+    let site = site.start(&[]);
+    let expected =
+        [site.http(1), "localhost:443".into(), site.http(3)].map(|address| json!([format!("https://{address}")]));
+    for node in 1..=3 {
+        eventually("the node knows all ports", || {
+            let list =
+                site.succeed(&format!("curl $AS_CLIENT -d '' https://{}/v3/cluster/member/list", site.http(node)));
+            let list: Value = list.parse().unwrap();
+            list["members"].as_array().unwrap().iter().map(|member| &member["clientURLs"]).eq(&expected)
+        });
+    }
+    site.expect("curl -d '' $HTTP/v3/cluster/member/list", 0, "tls_required");
+}
+
+#[test]
+fn wrong_requests_get_their_cause_and_other_sites_stay_out() {
+    let site = Site::prepare(1).start(&[]);
+    let nested = format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(20), "}]}".repeat(20));
+    for (options, part) in [
+        (r#"kv/put -d '{"key":"YQ=="}' -H 'Origin: http://other.test'"#, "other sites"),
+        (r#"kv/put -d '{"key":"YQ=="}' -H 'Origin: null'"#, "other sites"),
+        (r#"kv/put -d '{"key":"a"}'"#, "'key' needs a string in base64"),
+        (r#"kv/put -d '{"key":"YQ==","lease":1.5}'"#, "'lease' needs a whole number"),
+        (r#"kv/range -d '{"key":"YQ==","sort_order":"up"}'"#, "NONE, ASCEND, DESCEND"),
+        ("kv/put -d key=a", "no JSON object"),
+        ("kv/put", "only POST"),
+        (&format!("kv/txn -d '{nested}'"), "nested levels"),
+        ("watch -d '{}'", "create_request"),
+        ("lock/lock -d '{}'", "\"code\":12"),
+    ] {
+        site.expect(&format!("curl $HTTP/v3/{options}"), 0, part);
+    }
+    site.expect("raftkv list", 0, "(empty)");
+    site.expect(
+        "curl $HTTP/v3beta/kv/put -d '\u{feff}{\r\n\"key\":\"YQ==\",\"value\":\"aGVs\\nbG8=\"}'; raftkv get a",
+        0,
+        "hello",
+    );
+}

@@ -1,0 +1,109 @@
+//! Measures raftkv with the protocols of Redis and etcd, beside these systems. Each load goes to the leader.
+
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+
+use clap::Args;
+use limit::leftovers::Process;
+use serde_json::Value;
+
+use crate::Common;
+use crate::operation::row;
+use crate::programs::Programs;
+use crate::systems::{Running, System, free_ports};
+
+/// The command, the depth of the pipelines, and the requests for about one second.
+const BENCHMARKS: [(&str, u32, u64); 4] =
+    [("SET", 1, 30_000), ("SET", 16, 200_000), ("GET", 1, 80_000), ("GET", 16, 500_000)];
+
+/// A script for wrk: 10,000 keys, and values of 129 bytes. Any eight digits are valid base64.
+const PUTS: &str = r#"
+local requests, last = {}, 0
+function init()
+  for at = 1, 10000 do
+    requests[at] = wrk.format("POST", "/v3/kv/put", nil, string.format('{"key":"%08d","value":"%s"}', at, ("A"):rep(172)))
+  end
+end
+function request()
+  last = last % #requests + 1
+  return requests[last]
+end
+"#;
+
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  compare foreign --rounds 7 --seconds 2\n\n\
+Names for --only: redis, gateway. They need redis-server and redis-tools; etcd-server and wrk.")]
+pub struct Arguments {
+    #[command(flatten)]
+    common: Common,
+}
+
+pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
+    common.check(&["redis", "gateway"])?;
+    let (programs, directory) = (Programs::find(common.place.raftkv.clone())?, common.place.data_directory()?);
+    let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
+    let raftkv = Running::cluster_of(&programs, &directory.path().join("raftkv"), &options, None)?;
+    let mut text =
+        crate::heading(common, &[&programs.raftkv], directory.path(), "3 nodes, 3 of etcd, 1 Redis; loopback");
+    text += "\n| per second | Redis or etcd | raftkv | ratio in the same round |\n|---|---|---|---|\n";
+    if common.wants("redis") {
+        let redis = Running::start(System::Redis, &programs, directory.path())?;
+        for (command, depth, requests) in BENCHMARKS {
+            text += &row(&format!("{command}, 50 clients, {depth} deep"), common.rounds, |variant| {
+                let address = [&redis.addresses[0], &raftkv.addresses[leader(&ports)?]][variant];
+                benchmark(address, command, depth, requests * common.seconds)
+            })?;
+        }
+    }
+    if common.wants("gateway") {
+        let (etcd, script) =
+            (Running::start(System::Etcd, &programs, directory.path())?, directory.path().join("puts.lua"));
+        std::fs::write(&script, PUTS)?;
+        for (name, clients) in [("kv/put, 1 client", 1), ("kv/put, 64 clients", 64)] {
+            text += &row(name, common.rounds, |variant| {
+                let gateways = [&etcd.addresses, &ports][variant];
+                puts(&gateways[leader(gateways)?], &script, clients, common.seconds)
+            })?;
+        }
+    }
+    println!("{text}");
+    common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("foreign.md"), &text))
+}
+
+/// The position of the leader among these gateways.
+fn leader(gateways: &[String]) -> io::Result<usize> {
+    for (at, address) in gateways.iter().enumerate() {
+        let mut stream = TcpStream::connect(address)?;
+        stream.write_all(b"POST /v3/maintenance/status HTTP/1.0\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}")?;
+        let status: Value = io::read_to_string(stream)?.lines().last().unwrap_or_default().parse()?;
+        if status["leader"].is_string() && status["leader"] == status["header"]["member_id"] {
+            return Ok(at);
+        }
+    }
+    Err(io::Error::other("the cluster has no leader"))
+}
+
+/// Runs a load generator, and finds the rate in its report.
+fn rate(command: &mut Command, find: impl Fn(&str) -> Option<&str>) -> io::Result<f64> {
+    let output = Process::output(command)?;
+    let report = String::from_utf8_lossy(&output.stdout);
+    let rate = find(&report).filter(|_| output.status.success()).and_then(|rate| rate.parse().ok());
+    rate.ok_or_else(|| {
+        io::Error::other(format!("{command:?} has failed: {report}{}", String::from_utf8_lossy(&output.stderr)))
+    })
+}
+
+fn benchmark(address: &str, name: &str, depth: u32, requests: u64) -> io::Result<f64> {
+    let options = format!("-u redis://{address} -t {name} -P {depth} -n {requests} -c 50 -r 10000 -d 128 --csv");
+    rate(Command::new("redis-benchmark").args(options.split(' ')), |report| report.lines().last()?.split('"').nth(3))
+}
+
+fn puts(address: &str, script: &Path, clients: u32, seconds: u64) -> io::Result<f64> {
+    let options = format!("-t 1 -c {clients} -d {seconds} http://{address} -s");
+    rate(Command::new("wrk").args(options.split(' ')).arg(script), |report| {
+        report.split_once("Requests/sec:").filter(|_| !report.contains("Non-2xx"))?.1.split_whitespace().next()
+    })
+}
