@@ -133,10 +133,27 @@ impl TlsSession {
 
     fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
         while self.connection.wants_write() {
-            if self.connection.write_tls(socket)? == 0 {
+            if self.connection.write_tls(&mut PlainSend(socket))? == 0 {
                 return Err(ErrorKind::WriteZero.into());
             }
         }
         Ok(())
+    }
+}
+
+/// rustls always writes a list of slices. For one slice, `send` is faster than `writev`.
+struct PlainSend<'a, S>(&'a mut S);
+
+impl<S: Write> Write for PlainSend<'_, S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        if let [only] = slices { self.0.write(only) } else { self.0.write_vectored(slices) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }

@@ -124,6 +124,7 @@ impl Write for Socket {
         match (self, slices) {
             (Socket::Tcp(stream), [only]) => stream.write(only),
             (Socket::Tcp(stream), _) => stream.write_vectored(slices),
+            (Socket::Local(stream), [only]) => stream.write(only),
             (Socket::Local(stream), _) => stream.write_vectored(slices),
         }
     }
