@@ -7,16 +7,27 @@ use std::process::Command;
 
 use clap::Args;
 use limit::leftovers::Process;
+use loadgen::link::Protocol;
 use serde_json::Value;
 
 use crate::Common;
 use crate::operation::row;
-use crate::programs::Programs;
+use crate::programs::{Programs, installed};
 use crate::systems::{Running, System, free_ports};
+use crate::table::part;
+use crate::workload::{self, Workload, closed};
 
 /// The command, the depth of the pipelines, and the requests for about one second.
 const BENCHMARKS: [(&str, u32, u64); 4] =
     [("SET", 1, 30_000), ("SET", 16, 200_000), ("GET", 1, 80_000), ("GET", 16, 500_000)];
+
+/// The loads that compare Redis's protocol with frames, both on raftkv.
+const LOADS: [Workload; 4] = [
+    closed("write, 16 clients, 32 deep", 16, 32, 0.0, &[]),
+    closed("read, 16 clients, 32 deep", 16, 32, 1.0, &[]),
+    Workload { keys: 16, value_bytes: 1 << 20, ..closed("write of 1 MiB, 4 clients", 4, 1, 0.0, &[]) },
+    Workload { keys: 16, value_bytes: 1 << 20, ..closed("read of 1 MiB, 4 clients", 4, 1, 1.0, &[]) },
+];
 
 /// A script for wrk: 10,000 keys, and values of 129 bytes. Any eight digits are valid base64.
 const PUTS: &str = r#"
@@ -34,18 +45,19 @@ end
 
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  compare foreign --rounds 7 --seconds 2\n\n\
-Names for --only: redis, gateway. They need redis-server and redis-tools; etcd-server and wrk.")]
+Names for --only: redis (needs redis-server and redis-tools), gateway (needs etcd-server and wrk), frames.")]
 pub struct Arguments {
     #[command(flatten)]
     common: Common,
 }
 
 pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
-    common.check(&["redis", "gateway"])?;
+    common.check(&["redis", "gateway", "frames"])?;
     let (programs, directory) = (Programs::find(common.place.raftkv.clone())?, common.place.data_directory()?);
+    let programs = Programs { etcd: installed("etcd"), ..programs };
     let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
-    let raftkv = Running::cluster_of(&programs, &directory.path().join("raftkv"), &options, None)?;
+    let mut raftkv = Running::cluster_of(&programs, &directory.path().join("raftkv"), &options, None)?;
     let mut text =
         crate::heading(common, &[&programs.raftkv], directory.path(), "3 nodes, 3 of etcd, 1 Redis; loopback");
     text += "\n| per second | Redis or etcd | raftkv | ratio in the same round |\n|---|---|---|---|\n";
@@ -66,6 +78,17 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
             text += &row(name, common.rounds, |variant| {
                 let gateways = [&etcd.addresses, &ports][variant];
                 puts(&gateways[leader(gateways)?], &script, clients, common.seconds)
+            })?;
+        }
+    }
+    if common.wants("frames") {
+        raftkv.addresses = vec![raftkv.addresses[leader(&ports)?].clone()];
+        text += "\n| per second | frames | RESP | ratio in the same round |\n|---|---|---|---|\n";
+        for load in &LOADS {
+            text += &row(load.name, common.rounds, |variant| {
+                let report =
+                    workload::drive(load, &raftkv, [Protocol::Frames, Protocol::Resp][variant], common.duration())?;
+                report[part(load)]["per_second"].as_f64().ok_or_else(|| io::Error::other("no request was answered"))
             })?;
         }
     }

@@ -51,7 +51,7 @@ fn cargo(directory: &Path, arguments: &[&str]) -> io::Result<()> {
 }
 
 /// Looks for a program in the search path.
-fn installed(name: &str) -> Option<PathBuf> {
+pub fn installed(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
 }
