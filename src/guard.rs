@@ -361,7 +361,7 @@ guards! {
     PollFollowsRevision,
     /// 29. While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
     TimeInLog,
-    /// 29. The leader proposes an expiry as soon as it is due, and not with the next routine stamp.
+    /// 29. The leader proposes an expiry as soon as it is due, and not with the next periodic stamp.
     ExpiryWhenDue,
     /// 69. Keys expire by the leader's entry, and never by a member's own clock.
     ExpiryByEntry,

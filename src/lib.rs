@@ -126,6 +126,9 @@
 //! (`node/replica/reads.rs`). A follower answers reads only for clients that allow any node to answer. It forwards all
 //! other requests to the leader, or refuses them.
 //!
+//! Most commands of Redis and etcd become a *routine* (`base/routine.rs`). It takes the way of a GET if it only reads, and
+//! otherwise that of a PUT. Before step 4, it may wait for room (`node/replica/copies.rs`).
+//!
 //! `holds(Guard::...)` is always true in a normal build. `guard.rs` explains how tests use it.
 //!
 //! A file imports only from lower layers, and `tests/layers.rs` checks this:

@@ -52,7 +52,8 @@ fn peak_of_all_decoders(frame: &Bytes) -> usize {
         assert!(wire::take_reply(&mut replies, &mut None).is_err());
         assert!(wire::decode_hello_reply(frame.clone()).is_err());
         assert!(wire::decode_peer(frame.clone(), id(1), id(2), InstanceId(3)).is_err());
-        assert!(wire::decode_envelope(frame.clone()).is_err());
+        // The type of a client's frame is also a version of the envelope.
+        assert!(!wire::decode_envelope(frame.clone()).is_ok_and(|envelope| !envelope.commands.is_empty()));
     })
 }
 

@@ -105,6 +105,7 @@ fn the_table_of_limits_is_the_limits() {
         ("an image without a request", seconds(limits::IMAGE_IDLE_MAX)),
         ("a request without a leader", seconds(limits::LEADER_AWAITED_MAX)),
         ("members of a cluster", count(limits::CLUSTER_MEMBERS_MAX)),
+        ("unapplied commands that copy a value", (limits::UNAPPLIED_COPIES_BYTES_MAX / MIB).to_string()),
         ("cluster name", format!("{} bytes", limits::CLUSTER_NAME_BYTES_MAX)),
         ("free space on the file system", bytes(limits::DISK_LOW_WATER_BYTES)),
     ];

@@ -95,7 +95,7 @@ pub(crate) fn check_routine(routine: &Routine) -> Result<(), Error> {
         (cost_bytes, "bytes", TRANSACTION_BYTES_MAX),
     ] {
         if count > limit {
-            let message = format!("the command has {count} {what}, the limit is {limit}; split it");
+            let message = format!("the command or transaction has {count} {what}, the limit is {limit}; split it");
             return Err(Error::new(ErrorCode::TransactionTooLarge, message));
         }
     }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::base::limits::{
     EXPIRY_LEVEL, POLL_WAIT_MAX, ROUTINES_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
-    TRANSACTIONS_LEVEL, TURN_SCANS_MAX,
+    TRANSACTIONS_LEVEL, TURN_SCANS_MAX, VALUE_BYTES_MAX,
 };
 use crate::base::routine::Demands;
 use crate::base::{
@@ -123,11 +123,13 @@ impl Request {
         if let Request::Routine(routine) = self { Some(routine.demands()) } else { None }
     }
 
-    /// The most bytes of keys and values in the answer to a write.
+    /// The most bytes of keys and values in the answer to a write, a get or a routine.
     pub(crate) fn answer_bytes_max(&self) -> usize {
-        match self.transaction().is_some_and(Transaction::reads) {
-            true => TRANSACTION_ANSWER_BYTES_MAX,
-            false => self.demands().map_or(0, |demands| demands.answer_bytes),
+        match self {
+            Request::Get { .. } => VALUE_BYTES_MAX,
+            Request::Routine(routine) => routine.demands().answer_bytes,
+            _ if self.transaction().is_some_and(Transaction::reads) => TRANSACTION_ANSWER_BYTES_MAX,
+            _ => 0,
         }
     }
 

@@ -25,7 +25,6 @@ reasons! {
     /// The socket returned an error, such as a reset.
     Broken = "the socket failed";
     UnknownProtocol = "the first byte begins neither a frame nor a line";
-    /// These protocols are reserved for later versions.
     ReservedProtocol = "the first byte begins TLS on a node without certificates";
     /// A browser may have sent the request for a hostile web page. So no line of it runs.
     Http = "the other side sent an HTTP request";

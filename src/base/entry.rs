@@ -215,20 +215,12 @@ impl Command {
             Operation::Put { key, value } => Some((&key[..], value.len())),
             Operation::Delete { .. } => None,
         });
-        puts.chain(self.undecided_puts())
+        puts.chain(self.transaction().into_iter().flat_map(Transaction::puts))
     }
 
-    /// The puts that may depend on conditions.
-    pub fn undecided_puts(&self) -> impl Iterator<Item = (&[u8], usize)> {
-        self.transaction()
-            .into_iter()
-            .flat_map(Transaction::puts)
-            .chain(self.routine().into_iter().flat_map(Routine::puts))
-    }
-
-    /// Growth of the data that [`Command::puts`] does not show.
-    pub fn further_bytes(&self) -> u64 {
-        self.routine().map_or(0, |routine| routine.demands().further_bytes as u64)
+    /// Whether the data may grow. [`Command::puts`] leaves routines out, because their sizes depend on the stored values.
+    pub fn may_grow(&self) -> bool {
+        self.puts().next().is_some() || self.routine().is_some_and(|routine| routine.demands().grows)
     }
 }
 

@@ -288,6 +288,12 @@ pub const RESP_WORDS_MAX: usize = 64 * 1024;
 pub const RESP_SCAN_KEYS_MAX: u64 = 1000;
 /// Memory for the cursors of all unfinished scans of a node. Reached: the oldest cursor becomes invalid.
 pub const RESP_CURSORS_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Most pipelined `SET`s that become one list of writes.
+pub const RESP_MERGED_SETS_MAX: usize = 64;
+/// Bytes of one connection's writes in flight. Reached: its further writes wait, so a bulk load does not get `busy`.
+pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Most arguments of `COMMAND`, `CONFIG` and `INFO`.
+pub const RESP_REPORT_WORDS_MAX: usize = 64;
 /// Longest name of a connection.
 pub const RESP_NAME_BYTES_MAX: usize = 1024;
 
@@ -454,8 +460,9 @@ pub const DATA_MEMORY_PERCENT: u64 = 40;
 /// The leader counts the memory of each write only while the data are within this distance of their limit. All writes in
 /// the log that are not applied yet need less: [`UNCOMMITTED_BYTES_MAX`], and ten times as much for the shortest keys.
 pub const DATA_NEAR_BYTES: u64 = 512 * 1024 * 1024;
-/// The most bytes that the routines in the log may copy before they are applied. Reached: further writes wait.
-pub const UNAPPLIED_COPIES_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// The most bytes that the routines in the log may copy before they are applied. A smaller history lowers this limit, down to
+/// [`ROUTINE_STORED_BYTES_MAX`]. Reached: further writes wait.
+pub const UNAPPLIED_COPIES_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// From this share of the budget for data on, `status` warns, in percent.
 pub const DATA_WARNING_PERCENT: u64 = 80;
 /// How often the log repeats this warning.

@@ -74,7 +74,7 @@ pub use self::{
     random::Random,
     range::{KeyRange, Order, Scan, ScanContent, ScanPage},
     record::{Found, Record, RecordMaker, RecordParts},
-    routine::{Attribute, Claim, Fault, Instruction, NewEnd, Routine, RoutineResult, Yield},
+    routine::{Attribute, Claim, Instruction, InstructionFault, NewEnd, Routine, RoutineResult, Yield},
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
     watch::{Change, ChangePage, Watch, WatchPoll},

@@ -3,7 +3,7 @@
 //! A routine differs from a [`Transaction`](super::Transaction) in these ways:
 //!
 //! - Its branches nest, and some claims see the changes of earlier instructions.
-//! - An instruction can yield a [`Fault`] while the others take effect, as in Redis's `EXEC`.
+//! - An instruction can yield a [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
 //! - A routine that changes nothing is a read, and needs no log entry.
 //! - It has no session, and is no part of the interface for programs.
 
@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 use super::decimal::Decimal;
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX, EXPIRY_OVERHEAD_BYTES, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES,
-    NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
+    COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES, ROUTINE_ANSWER_BYTES_MAX,
+    ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
 };
 use super::{Comparison, KeyRange, LeaseId, Revision, Scan, ScanPage, Value};
 
@@ -57,6 +57,11 @@ pub enum Instruction {
     },
     /// Copies the value and its end. Yields 1, or 0 for an absent key.
     Copy {
+        from: Bytes,
+        to: Bytes,
+    },
+    /// The same, and deletes `from`.
+    Move {
         from: Bytes,
         to: Bytes,
     },
@@ -146,7 +151,7 @@ pub enum Yield {
     Number(i64),
     Value(Value),
     /// The instruction has changed nothing.
-    Fault(Fault),
+    Fault(InstructionFault),
     Branch {
         held: bool,
         yields: Vec<Yield>,
@@ -166,7 +171,7 @@ pub enum Yield {
 
 /// The numbers are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum InstructionFault {
     NoInteger = 0,
     NoDecimal = 1,
     Overflow = 2,
@@ -226,7 +231,12 @@ impl Instruction {
         Instruction::If { claims, then, otherwise: Vec::new() }
     }
 
-    /// Runs the instructions in order. Without any, a routine only reads the revision.
+    /// As a whole routine, it reads only the revisions.
+    pub fn nothing() -> Instruction {
+        Instruction::all(Vec::new())
+    }
+
+    /// Runs the instructions in order.
     pub fn all(instructions: Vec<Instruction>) -> Instruction {
         Instruction::when(Vec::new(), instructions)
     }
@@ -249,28 +259,11 @@ impl Instruction {
             Put { key, value, .. } | Splice { key, bytes: value, .. } => {
                 [Operand::Key(key), Operand::Value(value)].into_iter().for_each(visit)
             }
-            Copy { from, to } => [from, to].map(Operand::Key).into_iter().for_each(visit),
+            Copy { from, to } | Move { from, to } => [from, to].map(Operand::Key).into_iter().for_each(visit),
             Scan { scan, .. } | Page { scan, .. } => visit(Operand::Range(&scan.range)),
             DeleteRange(range) => visit(Operand::Range(range)),
             CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
         }
-    }
-
-    /// The key that may get a value, and the greatest length of that value as far as the instruction shows it.
-    fn put(&self) -> Option<(&[u8], usize)> {
-        let with_end = |key: &Bytes, end| {
-            if matches!(end, NewEnd::Never | NewEnd::Kept) { 0 } else { key.len() + EXPIRY_OVERHEAD_BYTES }
-        };
-        Some(match self {
-            Instruction::Put { key, value, end } => (key, value.len() + with_end(key, *end)),
-            Instruction::Splice { key, offset: Some(offset), bytes } => {
-                (key, bytes.len() + (*offset).min(VALUE_BYTES_MAX as u64) as usize)
-            }
-            Instruction::Splice { key, .. } | Instruction::Copy { to: key, .. } => (key, 0),
-            Instruction::Add { key, .. } => (key, NUMBER_BYTES_MAX),
-            Instruction::AddDecimal { key, .. } => (key, Decimal::TEXT_BYTES_MAX),
-            _ => return None,
-        })
     }
 }
 
@@ -296,15 +289,14 @@ pub struct Demands {
     pub answer_bytes: usize,
     /// New values whose size depends on stored ones.
     pub copied_bytes: usize,
-    /// Growth of the data that [`Routine::puts`] does not show.
-    pub further_bytes: usize,
+    /// Whether the data may grow.
+    pub grows: bool,
 }
 
 impl Demands {
     fn add(&mut self, instruction: &Instruction) {
         use Instruction::*;
         self.parts += 1;
-        self.writes |= instruction.put().is_some();
         match instruction {
             If { claims, .. } => {
                 self.parts += claims.len();
@@ -316,12 +308,14 @@ impl Demands {
             Lease { .. } | Leases => {
                 (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX)
             }
-            Retime { .. } => self.add_copy(0),
-            Copy { .. } => self.add_copy(VALUE_BYTES_MAX),
-            Splice { offset, bytes, .. } => self.add_copy(if offset.is_none() { bytes.len() } else { 0 }),
+            Retime { .. } | Copy { .. } | Move { .. } | Splice { .. } => {
+                (self.writes, self.grows) = (true, true);
+                self.copied_bytes = (self.copied_bytes + VALUE_BYTES_MAX).min(ROUTINE_STORED_BYTES_MAX);
+            }
+            Put { .. } | Add { .. } | AddDecimal { .. } => (self.writes, self.grows) = (true, true),
             Delete(_) | DeleteRange(_) | Grant { .. } => self.writes = true,
             Trim(_) => (self.writes, self.scans) = (true, true),
-            Refuse(_) | Length(_) | CountKeys | Put { .. } | Add { .. } | AddDecimal { .. } => {}
+            Refuse(_) | Length(_) | CountKeys => {}
         }
         self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
         instruction.operands(&mut |operand| match operand {
@@ -333,21 +327,15 @@ impl Demands {
         });
     }
 
-    fn add_copy(&mut self, growth_bytes: usize) {
-        self.writes = true;
-        self.copied_bytes = (self.copied_bytes + VALUE_BYTES_MAX).min(ROUTINE_STORED_BYTES_MAX);
-        self.further_bytes = (self.further_bytes + growth_bytes).min(ROUTINE_STORED_BYTES_MAX);
-    }
-
     /// Whether any node and any thread can answer it from the applied state.
     pub fn needs_only_store(&self) -> bool {
         !self.writes && !self.reads_time
     }
 
-    /// The share of an entry's limit on keys.
+    /// The share of an entry's limit on keys. A copy needs new memory and two hashes, so it counts four times.
     pub fn keys(&self) -> usize {
         let visited = if self.scans { TRANSACTION_KEYS_MAX } else { 0 };
-        (self.parts + visited + self.copied_bytes / KEY_WORK_BYTES).min(ENVELOPE_OPERATIONS_MAX)
+        (self.parts + visited + 4 * self.copied_bytes / KEY_WORK_BYTES).min(ENVELOPE_OPERATIONS_MAX)
     }
 }
 
@@ -376,10 +364,10 @@ impl Routine {
         operands
     }
 
-    /// Each key that may get a new value, and the greatest length of that value. See also [`Demands::further_bytes`].
-    pub fn puts(&self) -> Vec<(&[u8], usize)> {
-        let mut puts = Vec::new();
-        self.root.walk(0, &mut |instruction, _| puts.extend(instruction.put()));
-        puts
+    /// The instructions of all branches.
+    pub fn instructions(&self) -> Vec<&Instruction> {
+        let mut instructions = Vec::new();
+        self.root.walk(0, &mut |instruction, _| instructions.push(instruction));
+        instructions
     }
 }

@@ -47,6 +47,9 @@ impl HttpArgs {
 
     /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
     pub fn bind(&self, settings: &mut Settings) -> Result<Option<HttpSettings>, NodeError> {
+        if self.http.is_none() && self.http_advertise.is_some() {
+            settings.warnings.push("--http-advertise has no effect without --http".to_string());
+        }
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
         let descriptors = effective_connections(usize::MAX, &mut Vec::new())?;
         let connections_max = (descriptors / 2 / DESCRIPTORS_EACH).clamp(1, HTTP_CONNECTIONS_MAX);

@@ -2,6 +2,7 @@
 //! `entries` lists the entries in the log.
 
 mod entries;
+mod routines;
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;

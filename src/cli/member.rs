@@ -214,7 +214,8 @@ pub fn run(args: MemberArgs) -> Exit {
             let exit = change.run(MemberChange::Remove { id });
             if has_tls && exit == Exit::Done {
                 complain(&format!(
-                    "the key of node {id} keeps full access until you revoke it: raftkv certs revoke DIR node{id}"
+                    "the key of node {id} keeps a client's access until you revoke it: raftkv certs revoke DIR node{id}. \
+                     A node that takes its place needs a new id: raftkv certs add DIR ID=HOST"
                 ));
             }
             exit

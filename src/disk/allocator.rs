@@ -27,7 +27,9 @@ use std::io;
 use std::sync::Arc;
 
 use super::disk::{Disk, is_full};
-use super::prepare::{Claim, PreparedSegment, SegmentJob, TakenOver, check_room, prepare_at_once, remove_prepared};
+use super::prepare::{
+    PreparedSegment, SegmentClaim, SegmentJob, TakenOver, check_room, prepare_at_once, remove_prepared,
+};
 use super::sector::SectorPlace;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::base::Space;
@@ -43,7 +45,7 @@ pub(super) struct SegmentAllocator {
     /// Prepared segments after the active one, ascending.
     ready: VecDeque<Segment>,
     /// The claim of the job that prepares the next segment.
-    claim: Option<Arc<Claim>>,
+    claim: Option<Arc<SegmentClaim>>,
     /// Some entries do not fit, and wait for room.
     is_waiting: bool,
 }
@@ -59,7 +61,7 @@ impl SegmentAllocator {
         // If the disk is full at start, the node must know it before the background thread has tried to prepare a
         // segment.
         let is_full = check_room(&*disk, segment_bytes).is_err();
-        let claim = is_full.then(|| Arc::new(Claim::void()));
+        let claim = is_full.then(|| Arc::new(SegmentClaim::void()));
         SegmentAllocator { disk, segment_bytes, active, offset, ready, claim, is_waiting: false }
     }
 
@@ -137,7 +139,7 @@ impl SegmentAllocator {
             Ok(segment) => self.ready.push_back(segment),
             Err(error) if is_full(&error) => {
                 log::warn!("{error}; new entries wait for room");
-                self.claim = Some(Arc::new(Claim::void()));
+                self.claim = Some(Arc::new(SegmentClaim::void()));
             }
             Err(error) => return Err(error),
         }
@@ -177,7 +179,7 @@ impl SegmentAllocator {
         if on_its_way || enough {
             return None;
         }
-        let claim = Arc::new(Claim::after(self.claim.take().as_deref()));
+        let claim = Arc::new(SegmentClaim::after(self.claim.take().as_deref()));
         self.claim = Some(claim.clone());
         Some(SegmentJob { sequence: self.last_sequence() + 1, bytes: self.segment_bytes, claim, draft: None })
     }
@@ -206,7 +208,7 @@ impl SegmentAllocator {
         {
             return; // the segment is on its way here, and the next call can remove it
         }
-        self.claim = Some(Arc::new(Claim::void()));
+        self.claim = Some(Arc::new(SegmentClaim::void()));
         if let Some(segment) = self.ready.pop_back() {
             remove_prepared(&*self.disk, segment.sequence);
         }

@@ -50,7 +50,7 @@ impl Pace {
 /// hurries, and the wal waits for the rest of it. If the wal began a segment of its own instead, writes would wait
 /// for a whole segment each time.
 #[derive(Debug, Default)]
-pub(super) struct Claim {
+pub(super) struct SegmentClaim {
     standing: Mutex<Standing>,
     /// Notified when the job is no longer under way.
     ended: Condvar,
@@ -75,20 +75,20 @@ enum ClaimState {
     Void,
 }
 
-impl Claim {
+impl SegmentClaim {
     /// The claim of the next job. If the `earlier` job failed, the next one counts as failing until it succeeds.
-    pub fn after(earlier: Option<&Claim>) -> Claim {
-        let failing = earlier.is_some_and(Claim::is_failing);
-        Claim::at(if failing { ClaimState::Failing } else { ClaimState::Open })
+    pub fn after(earlier: Option<&SegmentClaim>) -> SegmentClaim {
+        let failing = earlier.is_some_and(SegmentClaim::is_failing);
+        SegmentClaim::at(if failing { ClaimState::Failing } else { ClaimState::Open })
     }
 
     /// A claim without a job, for a disk that has no room.
-    pub fn void() -> Claim {
-        Claim::at(ClaimState::Void)
+    pub fn void() -> SegmentClaim {
+        SegmentClaim::at(ClaimState::Void)
     }
 
-    fn at(state: ClaimState) -> Claim {
-        Claim { standing: Mutex::new(Standing { state, is_under_way: false }), ..Claim::default() }
+    fn at(state: ClaimState) -> SegmentClaim {
+        SegmentClaim { standing: Mutex::new(Standing { state, is_under_way: false }), ..SegmentClaim::default() }
     }
 
     /// Tells the job to rest no more.
@@ -162,7 +162,7 @@ pub(super) enum TakenOver {
 pub struct SegmentJob {
     pub(super) sequence: u64,
     pub(super) bytes: u64,
-    pub(super) claim: Arc<Claim>,
+    pub(super) claim: Arc<SegmentClaim>,
     /// The unfinished file, and the offset up to which it is written.
     pub(super) draft: Option<(Arc<dyn DiskFile>, u64)>,
 }
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn the_wal_waits_for_a_job_that_is_under_way_and_hurries_it() {
-        let claim = Arc::new(Claim::default());
+        let claim = Arc::new(SegmentClaim::default());
         claim.begin();
         let wal = std::thread::spawn({
             let claim = claim.clone();
@@ -324,7 +324,7 @@ mod tests {
     /// After a panic of the job, the wal would wait for it, and the node could not stop.
     #[test]
     fn a_job_that_is_dropped_in_the_middle_is_waited_for_no_longer() {
-        let claim = Arc::new(Claim::default());
+        let claim = Arc::new(SegmentClaim::default());
         let job = SegmentJob { sequence: 1, bytes: 1 << 20, claim: Arc::clone(&claim), draft: None };
         claim.begin();
         drop(job);
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn what_a_job_leaves_undone_is_taken_over() {
-        let claim = Claim::default();
+        let claim = SegmentClaim::default();
         claim.begin();
         claim.end(true);
         assert!(claim.is_failing());

@@ -16,14 +16,17 @@ use crate::metrics::BUCKET_BOUNDS_US;
 /// A successful write counts this long, so that probes can't fill the log.
 const READY_FOR: Duration = Duration::from_secs(1);
 
-/// Probes for etcd look for the second field.
 fn ok() -> Handled {
-    respond(HttpResponse::json(200, &json!({ "ok": true, "health": "true" })))
+    respond(HttpResponse::json(200, &json!({ "ok": true })))
 }
 
 /// The answer shows that the net thread and the consensus thread run.
 pub fn health() -> Handled {
-    ask(Request::Status, |outcome, _| outcome.map_err(HttpError::from).and_then(|_| ok()))
+    ask(Request::Status, |outcome, _| {
+        let Outcome::Status(status) = outcome? else { return unexpected() };
+        // Probes for etcd look for the second field.
+        respond(HttpResponse::json(200, &json!({ "ok": true, "health": status.leader.is_some().to_string() })))
+    })
 }
 
 /// Commits an entry that changes nothing. Its put never runs, but a cluster without room refuses the entry for it.

@@ -34,7 +34,7 @@ pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     if !is_own_page && holds(Guard::OriginChecked) {
         return forbidden("the pages of other sites can't use this port");
     }
-    let needs_header = !request.only_reads() && super::gateway::method_of(&request.path).is_none();
+    let needs_header = !request.only_reads() && request.path.starts_with("/v1/");
     if needs_header && request.header("x-raftkv").is_none() && holds(Guard::WriteHeaderRequired) {
         return forbidden("a write needs the header X-Raftkv, which no web form can send: add -H 'X-Raftkv: 1'");
     }

@@ -17,8 +17,8 @@ use crate::base::limits::{
     SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use crate::base::{
-    Attribute, Claim, Comparison, Fault, Instruction, KeyRange, LeaseId, Lifetime, NewEnd, Record, Revision, Routine,
-    RoutineResult, Scan, Yield, whole_ms,
+    Attribute, Claim, Comparison, Instruction, InstructionFault, KeyRange, LeaseId, Lifetime, NewEnd, Record, Revision,
+    Routine, RoutineResult, Scan, Yield, whole_ms,
 };
 use crate::guard::{Guard, holds};
 
@@ -44,7 +44,7 @@ impl From<TransactionError> for RoutineError {
 impl View<'_> {
     /// Runs a routine that only reads, at the cluster time `now_ms`.
     pub fn read_routine(self, routine: &Routine, now_ms: u64) -> Result<RoutineResult, RoutineError> {
-        let yielded = Interpreter::new(&mut Draft::over(self), now_ms).run(routine.root())?;
+        let yielded = RoutineRunner::new(&mut Draft::over(self), now_ms).run(routine.root())?;
         Ok(self.routine_result(self.revision(), yielded))
     }
 
@@ -67,8 +67,8 @@ impl Store {
     pub(super) fn run_routine(&mut self, routine: &Routine) -> Result<RoutineResult, RoutineError> {
         let (began, now_ms) = (self.revision, self.time_ms);
         let (yielded, grants, trim) = self.drafted(|draft| {
-            let mut interpreter = Interpreter::new(draft, now_ms);
-            let done = (interpreter.run(routine.root())?, interpreter.grants, interpreter.trim);
+            let mut runner = RoutineRunner::new(draft, now_ms);
+            let done = (runner.run(routine.root())?, runner.grants, runner.trim);
             let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
             if stored_bytes > ROUTINE_STORED_BYTES_MAX { Err(RoutineError::StoresTooMuch) } else { Ok(done) }
         })?;
@@ -80,7 +80,7 @@ impl Store {
     }
 }
 
-struct Interpreter<'d, 'a> {
+struct RoutineRunner<'d, 'a> {
     draft: &'d mut Draft<'a>,
     now_ms: u64,
     /// The new leases, each with its time to live.
@@ -88,9 +88,9 @@ struct Interpreter<'d, 'a> {
     trim: Option<Revision>,
 }
 
-impl<'d, 'a> Interpreter<'d, 'a> {
+impl<'d, 'a> RoutineRunner<'d, 'a> {
     fn new(draft: &'d mut Draft<'a>, now_ms: u64) -> Self {
-        Interpreter { draft, now_ms, grants: BTreeMap::new(), trim: None }
+        RoutineRunner { draft, now_ms, grants: BTreeMap::new(), trim: None }
     }
 
     fn run(&mut self, instruction: &Instruction) -> Result<Yield, RoutineError> {
@@ -135,6 +135,10 @@ impl<'d, 'a> Interpreter<'d, 'a> {
             }
             Retime { key, end } => self.copy(key, key, self.end(key, *end)?),
             Copy { from, to } => self.copy(from, to, self.draft.end_of(from)),
+            Move { from, to } => {
+                self.copy(from, to, self.draft.end_of(from));
+                number(self.draft.delete(from).into())
+            }
             Splice { key, offset, bytes } => self.splice(key, *offset, bytes).map_or_else(Yield::Fault, number),
             Add { key, amount } => self.add(key, *amount).unwrap_or_else(Yield::Fault),
             AddDecimal { key, amount } => self.add_decimal(key, *amount).unwrap_or_else(Yield::Fault),
@@ -255,10 +259,11 @@ impl<'d, 'a> Interpreter<'d, 'a> {
         self.draft.put(key, value, self.draft.end_of(key));
     }
 
-    fn splice(&mut self, key: &Bytes, offset: Option<u64>, bytes: &[u8]) -> Result<usize, Fault> {
+    fn splice(&mut self, key: &Bytes, offset: Option<u64>, bytes: &[u8]) -> Result<usize, InstructionFault> {
         let old = self.draft.get(key).map_or(&[][..], Record::value);
         let end = offset.unwrap_or(old.len() as u64).saturating_add(bytes.len() as u64);
-        let end = usize::try_from(end).ok().filter(|end| *end <= VALUE_BYTES_MAX).ok_or(Fault::ValueTooLarge)?;
+        let end =
+            usize::try_from(end).ok().filter(|end| *end <= VALUE_BYTES_MAX).ok_or(InstructionFault::ValueTooLarge)?;
         let mut value = vec![0; end.max(old.len())];
         value[..old.len()].copy_from_slice(old);
         value[end - bytes.len()..end].copy_from_slice(bytes);
@@ -270,16 +275,18 @@ impl<'d, 'a> Interpreter<'d, 'a> {
         self.draft.get(key).map_or(b"0", Record::value)
     }
 
-    fn add(&mut self, key: &Bytes, amount: i64) -> Result<Yield, Fault> {
-        let sum =
-            parse_integer(self.counter(key)).ok_or(Fault::NoInteger)?.checked_add(amount).ok_or(Fault::Overflow)?;
+    fn add(&mut self, key: &Bytes, amount: i64) -> Result<Yield, InstructionFault> {
+        let sum = parse_integer(self.counter(key))
+            .ok_or(InstructionFault::NoInteger)?
+            .checked_add(amount)
+            .ok_or(InstructionFault::Overflow)?;
         self.update(key, sum.to_string().as_bytes());
         Ok(Yield::Number(sum))
     }
 
-    fn add_decimal(&mut self, key: &Bytes, amount: Decimal) -> Result<Yield, Fault> {
-        let stored = Decimal::parse(self.counter(key)).ok_or(Fault::NoDecimal)?;
-        let sum = stored.checked_add(amount).ok_or(Fault::Overflow)?.to_string();
+    fn add_decimal(&mut self, key: &Bytes, amount: Decimal) -> Result<Yield, InstructionFault> {
+        let stored = Decimal::parse(self.counter(key)).ok_or(InstructionFault::NoDecimal)?;
+        let sum = stored.checked_add(amount).ok_or(InstructionFault::Overflow)?.to_string();
         self.update(key, sum.as_bytes());
         Ok(Yield::Value(sum.into()))
     }

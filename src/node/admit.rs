@@ -129,7 +129,7 @@ impl Admitted {
 
     /// Removes the writes that make the data grow.
     pub fn take_growing(&mut self) -> Vec<Waiter> {
-        self.take_if(|commands| commands.iter().flat_map(Command::puts).next().is_some())
+        self.take_if(|commands| commands.iter().any(Command::may_grow))
     }
 
     /// Calls `is_refused` with the commands of each request, in order, and removes the requests for which it is true.
@@ -138,11 +138,9 @@ impl Admitted {
         refused.map(|(_, waiter, _)| waiter).collect()
     }
 
-    /// The most memory that the keys and values of all writes may need, in bytes.
+    /// The most memory that the keys and values of all writes except routines may need, in bytes.
     pub fn bytes_max(&self) -> u64 {
-        let puts =
-            self.commands().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes));
-        puts.chain(self.commands().map(Command::further_bytes)).sum()
+        self.commands().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes)).sum()
     }
 
     pub fn commands(&self) -> impl Iterator<Item = &Command> {

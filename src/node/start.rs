@@ -348,12 +348,12 @@ fn about_the_options(
     let mut warnings = about_the_log(settings, opened, cluster, &named);
     let alone = opened.members().filter(|members| !join.is_empty() && peers_of(settings, members).is_empty());
     warnings.extend(alone.map(|members| {
-                format!(
-                    "--join has no effect: this directory is a cluster of its own ({}), and joins no other. If it holds nothing \
-                     that you need, start the node with an empty directory",
-                    members.cluster
-                )
-            }));
+        format!(
+            "--join has no effect: this directory is a cluster of its own ({}), and joins no other. If it holds \
+             nothing that you need, start the node with an empty directory",
+            members.cluster
+        )
+    }));
     warnings
 }
 

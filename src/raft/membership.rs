@@ -211,7 +211,7 @@ impl Membership {
             "the cluster knows node {id} by data directory {recorded}, but this is directory {own}: the node follows \
              the leader, but counts in no quorum; start it with its previous directory, not with an older copy of it. If \
              that directory is lost for good, run raftkv member remove {id}, and start the node with an empty directory \
-             and --join"
+             and --join; with TLS, it then needs a new id and certificate"
         )
     }
 }

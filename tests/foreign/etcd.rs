@@ -4,6 +4,7 @@ use raftkv::api::Request;
 use raftkv::base::Operation;
 use serde_json::{Value, json};
 
+use crate::resp::Redis;
 use crate::rest::{Gateway, revision};
 use crate::site::{Site, eventually};
 
@@ -82,6 +83,53 @@ fn the_watches_of_one_stream_outlast_a_leader_and_end_without_a_majority() {
 }
 
 #[test]
+fn the_messages_of_a_body_get_their_answers_and_a_quiet_watch_shows_progress() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put a 1");
+    let body = [
+        r#""watch_id":4"#,
+        r#""watch_id":4"#,
+        r#""key":"Yg==","range_end":"YQ==""#,
+        r#""watch_id":5,"progress_notify":true"#,
+    ]
+    .map(create)
+    .concat();
+    let mut watch =
+        Gateway::watch(&site.http(1), &(body + r#"{"cancel_request":{"watch_id":4}} {"progress_request":{}}"#));
+    let brief = |message: Value| {
+        format!("{} {} {}", message["watch_id"].as_str().unwrap(), message["created"], message["canceled"])
+    };
+    let answers: Vec<_> = watch.by_ref().take(6).map(brief).collect();
+    assert_eq!(answers, ["4 true null", "-1 true true", "-1 true true", "5 true null", "4 null true", "-1 null null"]);
+    site.succeed("raftkv put a 2");
+    assert_eq!(revision(&watch.next().unwrap()), Some(2));
+}
+
+#[test]
+fn each_watch_gets_a_large_revision_once_and_the_end_of_its_fragments() {
+    let site = Site::prepare(1).start(&[]);
+    let watch = Gateway::watch(&site.http(1), &(create(r#""key":"YQ==""#) + &create(ALL)));
+    let writes = ["a", "b", "c", "d", "e"].map(|key| format!("SETRANGE {key} 1000000 x;")).concat();
+    Redis::to(&site.cluster.address(1)).expect(&format!("MULTI;{writes}EXEC"), "*5");
+    let brief =
+        |message: Value| json!([message["watch_id"], message["events"].as_array().map(Vec::len), message["fragment"]]);
+    assert_eq!(
+        watch.skip(2).take(4).map(brief).collect::<Value>(),
+        json!([[null, 1, true], ["1", 3, true], [null, null, null], ["1", 2, null]])
+    );
+}
+
+#[test]
+fn a_compaction_cancels_a_slow_watch_without_a_gap() {
+    let site = Site::prepare(1).start(&[]);
+    let (watch, mut client) = (Gateway::watch(&site.http(1), &create(ALL)), site.cluster.client());
+    (0..30).for_each(|_| assert!(client.put("k", vec![0; 1 << 20]).is_ok()));
+    Gateway::to(&site.http(1)).succeed(r#"kv/compaction {"revision":30}"#);
+    let (_, last) = (0..).zip(watch).skip(1).find(|(at, message)| revision(message) != Some(*at)).unwrap();
+    assert_eq!(last["compact_revision"], "30");
+}
+
+#[test]
 fn each_node_names_the_http_ports_of_all_members() {
     let mut site = Site::prepare(3).secured();
     site.cluster.add_options(2, &["--http-advertise", "localhost:443"]);
@@ -113,6 +161,7 @@ fn wrong_requests_get_their_cause_and_other_sites_stay_out() {
         ("kv/put", "only POST"),
         (&format!("kv/txn -d '{nested}'"), "nested levels"),
         ("watch -d '{}'", "create_request"),
+        ("auth/authenticate -d '{}'", "authentication is not enabled"),
         ("lock/lock -d '{}'", "\"code\":12"),
     ] {
         site.expect(&format!("curl $HTTP/v3/{options}"), 0, part);

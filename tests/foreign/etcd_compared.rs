@@ -74,7 +74,7 @@ fn compare(seed: u64) {
         let [ours, theirs] = answers.map(|(status, answer)| (status, settled(&request, answer)));
         // A request with several faults may name any of them.
         let may_have_faults = request.contains("ignore") && (request.starts_with("kv/txn") || theirs.0 == 404);
-        let are_refused = may_have_faults && ours.0 != 200 && theirs.0 != 200;
+        let are_refused = may_have_faults && [ours.0, theirs.0].iter().all(|status| [400, 404].contains(status));
         assert!(
             ours == theirs || are_refused,
             "seed {seed}: {request}\nours   {} {}\ntheirs {} {}",

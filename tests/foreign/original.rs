@@ -11,9 +11,13 @@ pub struct Original(pub Child);
 impl Original {
     /// Waits until the server listens at `address`.
     pub fn start(command: &mut Command, address: &str) -> Original {
-        let server =
-            Original(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-        eventually("the server listens", || TcpStream::connect(address).is_ok());
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let output = || log.as_file().try_clone().unwrap();
+        let mut server = Original(command.stdin(Stdio::null()).stdout(output()).stderr(output()).spawn().unwrap());
+        eventually("the server listens", || {
+            assert_eq!(server.0.try_wait().unwrap(), None, "{}", std::fs::read_to_string(&log).unwrap());
+            TcpStream::connect(address).is_ok()
+        });
         server
     }
 }

@@ -1,11 +1,15 @@
 //! Redis's protocol where a comparison can't judge it: limits, large sets of keys, faults, and Redis's own tools.
 
-use std::io::Write;
+use std::io::{BufReader, ErrorKind, Write};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
+use std::time::Instant;
 
 use crate::common::terminal::Terminal;
-use crate::common::{PATIENCE, Processes, has, skip};
+use crate::common::{PATIENCE, Processes, RAFTKV, has, skip};
 use crate::resp::Redis;
+use crate::rest::Gateway;
 use crate::site::{Site, eventually};
 
 fn each(count: usize, command: impl Fn(usize) -> String) -> String {
@@ -93,9 +97,71 @@ fn a_client_that_reads_nothing_costs_bounded_memory() {
     let before = cluster.memory_bytes(1, "VmHWM");
     deaf.0.get_ref().set_write_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
     let commands = each(1000, |_| format!("MGET large large;ECHO {};COMMAND DOCS", "e".repeat(1000)));
-    assert!((0..400).any(|_| deaf.send(&commands).is_err()), "the node reads without a limit");
+    assert_eq!(
+        (0..400).find_map(|_| deaf.send(&commands).err()).map(|error| error.kind()),
+        Some(ErrorKind::WouldBlock)
+    );
     assert!(cluster.memory_bytes(1, "VmHWM") - before < 150 << 20);
     Redis::to(&cluster.address(1)).expect("STRLEN large", ":1048576");
+    assert_eq!(deaf.receive().unwrap().items.len(), 2);
+}
+
+#[test]
+fn pipelines_of_large_values_are_neither_cut_nor_refused() {
+    let (cluster, value) = (Processes::start(2), "v".repeat(1 << 20));
+    for mut redis in [1, 2].map(|node| Redis::to(&cluster.address(node))) {
+        redis.send(&each(50, |_| format!("SET k {value}"))).unwrap();
+        (0..50).for_each(|_| assert_eq!(redis.receive().unwrap().text, "+OK"));
+        redis.expect(&each(50, |_| "GET absent".into()), "$-1");
+        redis.expect(&each(60, |_| "GET k".into()), "$vvv");
+        redis.expect(&each(8, |_| "MGET k k k k k k k".into()), "*7 $vvv");
+    }
+}
+
+#[test]
+fn a_full_store_takes_only_the_commands_that_add_nothing() {
+    let cluster = Processes::start_with(1, &["--data-mib", "1"]);
+    let (mut redis, value) = (Redis::to(&cluster.address(1)), "v".repeat(150));
+    redis.expect(&format!("SET t v EX 9999;SET a {value};COPY a b"), ":1");
+    assert!(
+        (0..100).any(|round| redis.ask(&each(1000, |at| format!("SETNX {round}/{at} v"))).text.starts_with("-OOM"))
+    );
+    assert!((0..100).any(|at| redis.ask(&format!("SET {at} v")).text.starts_with("-OOM")));
+    for command in [
+        "EXPIRE a 9999",
+        "SETRANGE t 150 x",
+        "COPY a c",
+        &format!("SET t {value} KEEPTTL"),
+        &format!("APPEND t {value}"),
+    ] {
+        redis.expect(command, "-OOM no_space");
+    }
+    redis.expect("MULTI;EXPIRE t 8888;RENAME a c;SET t w KEEPTTL;DEL b;EXEC", "*4 :1 +OK +OK :1");
+}
+
+#[test]
+fn watch_of_an_absent_key_aborts_if_the_history_cannot_tell() {
+    let site = Site::prepare(1).start(&[]);
+    let mut redis = Redis::to(&site.cluster.address(1));
+    redis.expect("WATCH k;SET k v;DEL k;SET other v", "+OK");
+    Gateway::to(&site.http(1)).succeed(r#"kv/compaction {"revision":3}"#);
+    redis.expect("MULTI;INCR n;EXEC", "*-1");
+}
+
+#[test]
+fn inspect_describes_the_commands() {
+    let (mut cluster, mut redis) = single();
+    redis.expect("SET k v NX EX 9", "+OK");
+    cluster.stop(1);
+    let output = std::process::Command::new(RAFTKV)
+        .args(["inspect", "--entries", "--show-data"])
+        .arg(cluster.data_dir(1))
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("    IF ABSENT k\n    PUT k v (for 9000 ms)\n"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -111,39 +177,50 @@ fn watch_notices_a_key_that_came_and_went_by_another_protocol() {
 fn a_key_expires_and_a_past_date_deletes_it() {
     let (_cluster, mut redis) = single();
     redis.expect("SET a v;SET a w EXAT 1;EXISTS a", ":0");
+    redis.expect("MULTI;SET a 1 PX 1500;TTL a;PEXPIRE a 1499;TTL a;EXEC", "*4 +OK :2 :1 :1");
     redis.expect("MULTI;SET a 1 PX 20;INCR a;RENAME a b;PTTL b;EXEC", "*4 +OK :2 +OK :20");
     eventually("the key expires", || redis.ask("DBSIZE").text == ":0");
 }
 
 /// Raises the counter by a read and a guarded write. Returns the new number if the cluster has acknowledged it.
-fn raise(address: &str) -> Option<u64> {
-    let mut redis = Redis(std::io::BufReader::new(std::net::TcpStream::connect(address).ok()?));
+fn raise(redis: &mut Redis) -> Option<u64> {
     let next = redis.try_ask("WATCH n;GET n").ok()?.text.strip_prefix('$')?.parse::<u64>().unwrap() + 1;
     let done = redis.try_ask(&format!("MULTI;SET n {next};INCR check;EXEC")).ok()?;
     done.items.last().map(|check| assert_eq!(check.text, format!(":{next}"), "an update was lost")).map(|()| next)
+}
+
+/// Raises the counter a few times on each node in turn, until `is_done`.
+fn keep_raising(addresses: &[String], is_done: impl Fn() -> bool, raised: &mpsc::Sender<u64>) {
+    for stream in addresses.iter().cycle().take_while(|_| !is_done()).flat_map(TcpStream::connect) {
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut redis = Redis(BufReader::new(stream));
+        (0..10).filter_map(|_| raise(&mut redis)).for_each(|number| raised.send(number).unwrap());
+    }
 }
 
 #[test]
 fn transactions_lose_no_update_while_leaders_are_killed() {
     let (mut cluster, mut numbers) = (Processes::start(3), Vec::new());
     cluster.client().put("n", "0").unwrap();
-    let addresses = cluster.addresses();
+    let (addresses, is_done, begun) = (cluster.addresses(), AtomicBool::new(false), Instant::now());
+    let (sender, raised) = mpsc::channel();
     std::thread::scope(|scope| {
-        let (sender, raised) = mpsc::sync_channel(0);
-        for first in 0..4 {
-            let (sender, attempts) = (sender.clone(), addresses.iter().cycle().skip(first).take(20_000));
-            scope.spawn(move || {
-                attempts.filter_map(|address| raise(address)).try_for_each(|number| sender.send(number))
+        for _ in 0..4 {
+            scope.spawn(|| {
+                keep_raising(&addresses, || is_done.load(Ordering::Relaxed) || begun.elapsed() > 2 * PATIENCE, &sender)
             });
         }
         for _ in 0..3 {
             let leader = cluster.leader();
             numbers.extend((0..40).map(|_| raised.recv_timeout(PATIENCE).unwrap()));
             cluster.kill(leader);
+            numbers.extend(raised.try_iter());
             numbers.extend((0..40).map(|_| raised.recv_timeout(PATIENCE).unwrap()));
             cluster.spawn(leader);
         }
+        is_done.store(true, Ordering::Relaxed);
     });
+    numbers.extend(raised.try_iter());
     numbers.sort_unstable();
     assert!(numbers.is_sorted_by(|one, next| one < next), "{numbers:?}");
     (1..=3).for_each(|node| cluster.kill(node));

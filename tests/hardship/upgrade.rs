@@ -3,6 +3,7 @@
 use std::fs;
 
 use crate::common::Processes;
+use crate::common::talk::netcat;
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The log line about the new feature level.
@@ -51,6 +52,11 @@ fn transact(cluster: &Processes) -> Result<(), &'static str> {
     cluster.client().transact(raftkv::api::Transaction::new()).map(drop).map_err(|error| error.code())
 }
 
+/// Sends a routine that makes no revision.
+fn delete_by_resp(cluster: &Processes, node: usize) -> String {
+    netcat(cluster, node).say("*3\r\n$3\r\nDEL\r\n$1\r\n?\r\n$1\r\n!\r").line()
+}
+
 /// Upgrades all nodes. The first one goes back to the old version once. Returns the number of restarts.
 fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     let last = cluster.leader();
@@ -72,12 +78,14 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     assert_eq!(formats(cluster), ["2", "2", "2"], "node {last} still runs the old version");
     assert!((1..=3).all(|node| !cluster.log(node).contains(LEVEL)), "the level has risen too early");
     assert_eq!(transact(cluster), Err("upgrade_needed"));
+    assert!(delete_by_resp(cluster, first).starts_with("-ERR upgrade_needed"));
 
     restart(cluster, last, new(last));
     (1..=3).for_each(|node| cluster.await_log(node, LEVEL, 1));
     assert_links_stay(cluster, progress);
-    assert_eq!(formats(cluster), ["5", "5", "5"]);
+    assert_eq!(formats(cluster), ["6", "6", "6"]);
     assert_eq!(transact(cluster), Ok(()));
+    assert_eq!(delete_by_resp(cluster, first), ":0");
 
     // Now the old program refuses the directory, and names the version to use.
     assert_eq!(cluster.stop(first), Some(0));

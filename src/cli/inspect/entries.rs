@@ -102,7 +102,9 @@ fn write_command(command: &Command, out: &mut BytesMut) {
             write_line("COMMIT");
         }
         CommandKind::Lease { command, .. } => write_line(&wire::describe_lease(*command)),
-        CommandKind::Routine(routine) => write_line(&format!("(for a client of Redis or etcd) {:?}", routine.root())),
+        CommandKind::Routine(routine) => {
+            super::routines::describe(routine.root()).iter().for_each(|line| write_line(line))
+        }
         CommandKind::Expire => write_line("(end the keys and leases whose time is over)"),
         CommandKind::OpenSession { .. } => write_line("SESSION"),
         CommandKind::Trim { oldest } => write_line(&format!("(trim the history before revision {oldest})")),
@@ -120,7 +122,7 @@ fn command_json(command: &Command) -> Vec<Value> {
             vec![json!({ "transaction": wire::describe_transaction(transaction).collect::<Value>() })]
         }
         CommandKind::Lease { command, .. } => vec![json!({ "lease": wire::describe_lease(*command) })],
-        CommandKind::Routine(routine) => vec![json!({ "routine": format!("{:?}", routine.root()) })],
+        CommandKind::Routine(routine) => vec![json!({ "routine": super::routines::describe(routine.root()) })],
         CommandKind::Expire => vec![json!({ "expire": true })],
         CommandKind::OpenSession { .. } => vec![json!({ "open_session": true })],
         CommandKind::Trim { oldest } => vec![json!({ "trim": oldest.0 })],

@@ -77,5 +77,5 @@ fn run(root: Instruction, then: impl FnOnce(RoutineResult, &Site) -> GatewayStep
 }
 
 fn read_revisions(then: impl FnOnce(RoutineResult, &Site) -> GatewayStep + 'static) -> GatewayStep {
-    run(Instruction::all(Vec::new()), then)
+    run(Instruction::nothing(), then)
 }

@@ -15,7 +15,7 @@ use super::message::JsonMessage;
 use super::object::JsonObject;
 use super::{GatewayStep, ask, read_revisions};
 use crate::api::{Change, ChangePage, Error, ErrorCode, KeyRange, Outcome, Watch, WatchCursor};
-use crate::base::limits::GATEWAY_WATCHES_MAX;
+use crate::base::limits::{ENCODED_BYTES_TARGET, GATEWAY_WATCHES_MAX};
 use crate::base::{Instruction, Revision};
 
 /// The id in an answer that belongs to no watch.
@@ -31,6 +31,9 @@ struct Subscription {
     range: KeyRange,
     /// The first revision that it has not got completely. 0 in a request stands for the next one.
     from: Revision,
+    /// It has got the lesser keys of that revision.
+    from_key: Bytes,
+    owes_last_fragment: bool,
     with_previous: bool,
     with_progress: bool,
     with_puts: bool,
@@ -73,6 +76,8 @@ fn parse(mut message: JsonMessage) -> Result<WatchMessage, GatewayError> {
     let subscription = Subscription {
         range: create.range_from(start)?,
         from: Revision(create.number("start_revision")?.max(0).unsigned_abs()),
+        from_key: Bytes::new(),
+        owes_last_fragment: false,
         with_previous: create.flag("prev_kv")?,
         with_progress: create.flag("progress_notify")?,
         with_puts: !filtered.contains(&EventKind::Put),
@@ -154,18 +159,14 @@ impl WatchStream {
         let has_waited = request.wait().is_some();
         let next = ask(request, move |outcome, site| match outcome {
             Ok(Outcome::Changes { revision, page }) => {
-                let complete = page.next.prev().min(revision);
-                for (id, subscription) in &mut self.subscriptions {
-                    let progress = (subscription.with_progress && has_waited).then(|| answer(site, complete, *id));
-                    let message = subscription.take(&page, |last| answer(site, complete.max(last), *id)).or(progress);
-                    message.into_iter().for_each(|message| write_chunk(message.in_stream(), &mut self.out));
+                if self.deliver(&page, page.next.prev().min(revision), has_waited, site) {
+                    cursor.advance(revision, &page);
                 }
-                cursor.advance(revision, &page);
                 self.poll(cursor)
             }
             Err(error) if cursor.survive(&error) => self.poll(cursor),
             Err(Error { code: ErrorCode::RevisionCompacted, .. }) => {
-                ask(Instruction::all(Vec::new()).into(), |now, site| match now {
+                ask(Instruction::nothing().into(), |now, site| match now {
                     Ok(Outcome::Routine(now)) => self.begin(compacted_revision(&now), site),
                     other => self.end(other.err()),
                 })
@@ -173,6 +174,20 @@ impl WatchStream {
             other => self.end(other.err()),
         })?;
         Ok(HttpStep::Stream(written.into(), Some(Box::new(next))))
+    }
+
+    /// Returns whether all watches have got the page. Otherwise the output is full, and the next poll repeats the page.
+    fn deliver(&mut self, page: &ChangePage, complete: Revision, has_waited: bool, site: &Site) -> bool {
+        for (id, subscription) in &mut self.subscriptions {
+            if self.out.len() >= ENCODED_BYTES_TARGET {
+                return false;
+            }
+            let shows_progress = subscription.with_progress && has_waited && !subscription.owes_last_fragment;
+            let message = subscription.take(page, |last| answer(site, complete.max(last), *id));
+            let message = message.or_else(|| shows_progress.then(|| answer(site, complete, *id)));
+            message.into_iter().for_each(|message| write_chunk(message.in_stream(), &mut self.out));
+        }
+        true
     }
 
     fn end(mut self, error: Option<Error>) -> GatewayStep {
@@ -187,18 +202,24 @@ impl Subscription {
         Watch { range: self.range.clone(), from: Some(self.from), with_previous: self.with_previous }
     }
 
-    /// The message with its events in `page`, if there are any. `head` gets the revision of the last event.
+    /// The message with its events in `page`, or with the end of its fragments. `head` gets the revision of the last event.
     fn take(&mut self, page: &ChangePage, head: impl FnOnce(Revision) -> JsonObject) -> Option<JsonObject> {
         let is_wanted = |change: &&Change| {
             let has_kind = if change.current.is_some() { self.with_puts } else { self.with_deletes };
-            has_kind && change.revision >= self.from && self.range.contains(&change.key)
+            has_kind
+                && (change.revision, &change.key) >= (self.from, &self.from_key)
+                && self.range.contains(&change.key)
         };
         let changes: Vec<_> = page.changes.iter().filter(is_wanted).collect();
-        self.from = self.from.max(page.next);
-        let last = changes.last()?.revision;
+        let closed = (self.owes_last_fragment && page.next > self.from).then_some(self.from);
+        if (page.next, &page.next_key) > (self.from, &self.from_key) {
+            (self.from, self.from_key) = (page.next, Bytes::copy_from_slice(&page.next_key));
+        }
+        let last = changes.last().map(|change| change.revision).or(closed)?;
+        self.owes_last_fragment = last == page.next;
         Some(
             head(last)
-                .flag("fragment", last == page.next)
+                .flag("fragment", self.owes_last_fragment)
                 .list("events", changes.into_iter().map(|change| self.event(change))),
         )
     }

@@ -1,7 +1,8 @@
 //! The event loop's work for clients: accepting connections, reading requests, writing answers. Net thread.
 //!
 //! This file moves bytes between sockets and sessions, within the bounds that all connections share. `session` finds
-//! the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
+//! the requests in the bytes, `request_queue` keeps their order, and `admission` counts them. `resp_host` has the state
+//! that the connections in Redis's protocol share.
 
 pub(in crate::net) mod admission;
 pub(in crate::net) mod postponed_pages;
@@ -155,9 +156,11 @@ impl Net {
     fn advance(&mut self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get_mut(id) else { return false };
         let ConnectionRole::Client(session) = &mut connection.role else { return false };
-        let before = session.requests().output().len();
+        let (before, held_before) = (session.requests().output().len(), session.requests().held_bytes());
         let turn = session.advance(&mut self.admission, &mut self.asked);
-        self.spent_bytes += session.requests().output().len().saturating_sub(before);
+        // A protocol may filter a large answer, and write little of it.
+        let taken_bytes = held_before.saturating_sub(session.requests().held_bytes());
+        self.spent_bytes += session.requests().output().len().saturating_sub(before).max(taken_bytes);
         if connection.transport.is_stranger() && (session.is_client() || !self.asked.is_empty()) {
             let message = "this node requires TLS; name the folder of your own certificate with --certs DIR";
             self.refuse(id, ErrorCode::TlsRequired, message, CloseReason::Unauthenticated);
@@ -208,7 +211,7 @@ impl Net {
                     self.counters.count_reply(&reply);
                     self.admission.give_back(1);
                     self.spent_bytes += match request {
-                        _ if request.scans() => TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX,
+                        _ if request.scans() => reply_cost_bytes(&reply).max(TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX),
                         _ => TURN_READ_COST_BYTES * request.demands().map_or(1, |demands| demands.parts),
                     };
                     session.on_reply(sequence, reply, &self.admission);

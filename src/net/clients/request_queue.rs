@@ -14,7 +14,7 @@
 //!
 //! Answers wait as values. The protocol encodes them only while the output holds little. Reads are dispatched only
 //! while their answers fit the connection's bound, if the next answers are as large as the last ones. While memory is
-//! scarce, this bound is small.
+//! scarce, this bound is small. A wrong guess can end the connection, so [`Pacing::Strict`] guesses nothing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use bytes::{Bytes, BytesMut};
 
 use crate::api::{ErrorCode, IfNotLeading, Reply, Request};
 use crate::base::Step;
-use crate::base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, VALUE_BYTES_MAX};
+use crate::base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::guard::{Guard, holds};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
 use crate::net::event::{reply_cost_bytes, request_cost_bytes};
 use crate::net::limits::Memory;
 use crate::wire::input;
-use crate::wire::protocol::{Length, Protocol, Rest};
+use crate::wire::protocol::{Length, Pacing, Protocol, Rest};
 
 /// A request for the node. Its answer comes back with the same sequence.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,10 +50,11 @@ enum RequestState {
         request: Request,
         if_not_leading: IfNotLeading,
     },
-    /// With consensus. `cost_bytes`: the memory that the request holds meanwhile.
+    /// With consensus. `cost_bytes`: the memory that the request holds meanwhile. `promised_bytes`: the room for its answer.
     Dispatched {
         is_write: bool,
         cost_bytes: usize,
+        promised_bytes: usize,
     },
     Answered(Reply),
     /// The protocol has answered without consensus.
@@ -85,6 +86,11 @@ pub struct RequestQueue {
     /// Whether any node may answer the last dispatched reads. Reads in flight are all of one kind.
     reads_are_here: bool,
     writes_in_flight: usize,
+    /// Memory of the writes in flight.
+    writing_bytes: usize,
+    /// The sum of [`Request::answer_bytes_max`] over the requests in flight.
+    promised_bytes: usize,
+    pub pacing: Pacing,
     /// Memory of the requests and answers in slots.
     held_bytes: usize,
     /// The expected size of the next answer. A large answer raises it at once; small answers lower it slowly.
@@ -102,6 +108,9 @@ impl RequestQueue {
             reads_in_flight: 0,
             reads_are_here: false,
             writes_in_flight: 0,
+            writing_bytes: 0,
+            promised_bytes: 0,
+            pacing: Pacing::Eager,
             held_bytes: 0,
             answer_bytes: VALUE_BYTES_MAX,
             output: BytesMut::new(),
@@ -140,6 +149,11 @@ impl RequestQueue {
     pub fn release_drained(&mut self) {
         input::release_drained(&mut self.output);
         input::release_drained_queue(&mut self.slots);
+    }
+
+    /// Memory of the requests and answers in slots.
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
     }
 
     /// Answers that this process holds because the client has not read them.
@@ -183,9 +197,10 @@ impl RequestQueue {
         let Some(slot) = place.and_then(|place| self.slots.get_mut(place)) else {
             return log::error!("net: an answer for sequence {sequence}, which waits for none");
         };
-        let RequestState::Dispatched { is_write, cost_bytes } = slot.state else {
+        let RequestState::Dispatched { is_write, cost_bytes, promised_bytes } = slot.state else {
             return log::error!("net: a second answer for sequence {sequence}");
         };
+        self.promised_bytes -= promised_bytes;
         let is_in_parts = slot.length == Length::Parts;
         let others_bytes = self.held_bytes - cost_bytes;
         let mut reply_bytes = reply_cost_bytes(&reply);
@@ -204,6 +219,7 @@ impl RequestQueue {
         // An answer in parts stays in flight until its last part, so that no write comes between its parts.
         if is_write {
             self.writes_in_flight -= 1;
+            self.writing_bytes -= cost_bytes;
         } else if !is_in_parts {
             self.reads_in_flight -= 1;
         }
@@ -300,7 +316,8 @@ impl RequestQueue {
         let RequestState::NextPart { request, if_not_leading } = state else { return };
         let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
         limit_part(&mut request, admission.memory());
-        *state = RequestState::Dispatched { is_write: false, cost_bytes: request_cost_bytes(&request) };
+        *state =
+            RequestState::Dispatched { is_write: false, cost_bytes: request_cost_bytes(&request), promised_bytes: 0 };
         admission.take();
         // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
         // That is allowed, because a listing is not atomic.
@@ -315,10 +332,14 @@ impl RequestQueue {
                 if !self.may_dispatch(request, *if_not_leading, memory) {
                     return;
                 }
-                if !is_write {
+                let promised_bytes = request.answer_bytes_max();
+                self.promised_bytes += promised_bytes;
+                if is_write {
+                    self.writing_bytes += cost_bytes;
+                } else {
                     self.reads_are_here = *if_not_leading == IfNotLeading::Read;
                 }
-                let dispatched = RequestState::Dispatched { is_write, cost_bytes };
+                let dispatched = RequestState::Dispatched { is_write, cost_bytes, promised_bytes };
                 let slot = &mut self.slots[self.cursor];
                 if let RequestState::Waiting { mut request, if_not_leading } =
                     std::mem::replace(&mut slot.state, dispatched)
@@ -340,19 +361,23 @@ impl RequestQueue {
         if !holds(Guard::PipelineOrdered) {
             return true;
         }
+        let largest_bytes = self.promised_bytes + request.answer_bytes_max();
         if request.is_write() {
             // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
-            let answer_bytes = request.answer_bytes_max();
             return self.reads_in_flight == 0
-                && (answer_bytes == 0 || self.has_room_for((self.writes_in_flight + 1) * answer_bytes, memory));
+                && (largest_bytes == self.promised_bytes || self.has_room_for(largest_bytes, memory))
+                && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
         }
         let is_here = if_not_leading == IfNotLeading::Read;
         // A scan can be much work with a small answer, so the room for answers does not limit scans.
         if self.reads_in_flight > 0 && (self.reads_are_here != is_here || request.scans()) {
             return false;
         }
-        self.writes_in_flight == 0
-            && self.has_room_for((self.reads_in_flight + 1).saturating_mul(self.answer_bytes), memory)
+        let answers_bytes = match self.pacing {
+            Pacing::Eager => (self.reads_in_flight + 1).saturating_mul(self.answer_bytes),
+            Pacing::Strict => largest_bytes,
+        };
+        self.writes_in_flight == 0 && self.has_room_for(answers_bytes, memory)
     }
 
     /// Whether answers of this total size fit the connection's bound.

@@ -14,7 +14,7 @@ use crate::base::{CloseReason, NodeId};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
 use crate::net::clients::request_queue::{Asked, RequestQueue};
-use crate::wire::protocol::{Detection, Next, Protocol, RespHost};
+use crate::wire::protocol::{Detection, Next, Pacing, Protocol, RespHost};
 use crate::wire::{Hello, input};
 
 /// The kind of the other side.
@@ -98,13 +98,13 @@ impl Session {
         let has_room = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
         // Otherwise both sides would wait until the other one reads.
         let reads_ahead =
-            || self.has_output() && self.protocol.has_deaf_clients() && self.input.len() < bytes_max / 3 * 2;
+            || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
         !self.input_ended && self.ending.is_none() && (has_room || reads_ahead())
     }
 
     fn may_decode(&self) -> bool {
-        let is_overfull = self.protocol.has_deaf_clients()
-            && self.requests.unread_bytes() > self.limits.connection_buffered_bytes_max;
+        let is_overfull = self.requests.pacing == Pacing::Strict
+            && self.requests.held_bytes() > self.limits.connection_buffered_bytes_max / 2;
         !self.requests.is_full() && !self.protocol.is_paused() && !is_overfull
     }
 
@@ -201,7 +201,7 @@ impl Session {
                     self.units += 1;
                     self.push_written(answer);
                 }
-                Next::Speak(protocol) => self.protocol = protocol,
+                Next::Speak(protocol) => (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol),
                 Next::Hello(hello) => return Ok(Some(hello)),
                 Next::Last { answer, reason } => {
                     self.push_written(answer);

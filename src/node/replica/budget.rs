@@ -134,8 +134,8 @@ impl Replica {
     pub(super) fn refuse_growth(&mut self, now: Moment, effects: &mut Effects) -> u64 {
         let Some(limit) = self.budget.near_limit.filter(|_| holds(Guard::DataBounded)) else { return 0 };
         self.budget.reserved.release(self.applied);
-        let most = self.admitted.bytes_max();
         let store = self.served.store();
+        let most = self.admitted.bytes_max() + growth::of_routines(self.admitted.commands(), store.view());
         let mut room = Room { limit, data: store.view().bytes(), reserved: self.budget.reserved.bytes };
         let is_exhausted = self.budget.is_exhausted;
         if room.has(most) && !is_exhausted {

@@ -5,7 +5,7 @@
 
 use super::Replica;
 use super::budget::Reserved;
-use crate::base::limits::UNAPPLIED_COPIES_BYTES_MAX;
+use crate::base::limits::{ROUTINE_STORED_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
 use crate::base::{Command, LogIndex, Term};
 use crate::guard::{Guard, holds};
 
@@ -28,10 +28,11 @@ impl Replica {
             self.copies = UnappliedCopies { term, reserved: Reserved::default() };
         }
         self.copies.reserved.release(self.applied);
+        let bytes_max = self.history_bytes_max().clamp(ROUTINE_STORED_BYTES_MAX as u64, UNAPPLIED_COPIES_BYTES_MAX);
         let mut bytes = self.copies.reserved.bytes;
         let within = self.admitted.writes.iter().take_while(|(.., writes)| {
             bytes += copied_bytes(writes.commands());
-            bytes <= UNAPPLIED_COPIES_BYTES_MAX || !holds(Guard::CopiesBounded)
+            bytes <= bytes_max || !holds(Guard::CopiesBounded)
         });
         within.count()
     }

@@ -157,11 +157,15 @@ impl Replica {
         &mut self,
         now: Moment,
         (from, id): (NodeId, u64),
-        reply: Reply,
+        mut reply: Reply,
         effects: &mut Effects,
     ) {
         self.follow_new_leader(now, effects);
         let Some(forward) = self.waiting.take_forward(from, id) else { return };
+        if !forward.is_write && reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown) {
+            // The leader's net thread does not know whether a routine only reads.
+            reply = reply::busy("the leader's link to this node has no room for the answer", reply.leader);
+        }
         let is_refused = reply.result.as_ref().is_err_and(|error| {
             matches!(error.code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::ShuttingDown)
         });

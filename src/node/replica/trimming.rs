@@ -52,16 +52,19 @@ impl Replica {
         }
     }
 
-    fn next_trim(&self, term: Term) -> Option<Revision> {
-        let Trimming { budget: HistoryBudget { bytes_max, age_max }, proposed: (proposed_in, proposed), .. } =
-            self.trimming;
-        let bytes_max = match self.data_bytes_max() {
+    pub(super) fn history_bytes_max(&self) -> u64 {
+        let bytes_max = self.trimming.budget.bytes_max;
+        match self.data_bytes_max() {
             _ if !self.has_memory() => 0,
             0 => bytes_max,
             data_bytes_max => bytes_max.min(data_bytes_max / 100 * HISTORY_DATA_PERCENT),
-        };
+        }
+    }
+
+    fn next_trim(&self, term: Term) -> Option<Revision> {
+        let Trimming { budget: HistoryBudget { age_max, .. }, proposed: (proposed_in, proposed), .. } = self.trimming;
         let expired_ms = self.clock.now_ms().saturating_sub(age_max.as_millis().try_into().unwrap_or(u64::MAX));
         let proposed = if proposed_in == term { proposed } else { Revision::ZERO };
-        self.served.store().view().history()?.trim_for(bytes_max, expired_ms, proposed)
+        self.served.store().view().history()?.trim_for(self.history_bytes_max(), expired_ms, proposed)
     }
 }

@@ -6,7 +6,7 @@
 //! instruction  | 0 if | list of claims | list of instructions | list of instructions |      | 1 refuse | sentence |
 //!              | 2 get, 3 length, 4 time left, 14 delete | key |      | 5 count keys, 18 leases |
 //!              | 6 scan, 7 page | scan | option: revision |      | 8 put | key | value | end |      | 9 retime | key | end |
-//!              | 10 copy | from | to |      | 11 splice | key | option: offset | bytes |      | 12 add | key | amount |
+//!              | 10 copy, 20 move | from | to |      | 11 splice | key | option: offset | bytes |      | 12 add | key | amount |
 //!              | 13 add decimal | key | i128 |      | 15 delete range | range |      | 16 grant | id | ms |
 //!              | 17 lease | id | with keys, one byte |      | 19 trim | revision |
 //! end          | 0 never, 1 kept |      | 2 | ms |      | 3 | lease |
@@ -29,7 +29,8 @@ use crate::base::limits::{
 };
 use crate::base::packing::{Pack, Unpacker};
 use crate::base::{
-    Attribute, Claim, Comparison, Fault, Instruction, LeaseId, NewEnd, Revision, Routine, RoutineResult, Yield,
+    Attribute, Claim, Comparison, Instruction, InstructionFault, LeaseId, NewEnd, Revision, Routine, RoutineResult,
+    Yield,
 };
 
 pub fn encode(routine: &Routine) -> Bytes {
@@ -82,6 +83,7 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         DeleteRange(range) => out.tag(15).range(range),
         Grant { id, ttl_ms } => out.tag(16).number(id.0).number(*ttl_ms),
         Lease { id, with_keys } => out.tag(17).number(id.0).tag((*with_keys).into()),
+        Move { from, to } => out.tag(20).sized(from).sized(to),
         Leases => out.tag(18),
         Trim(oldest) => out.tag(19).number(oldest.0),
     }
@@ -172,12 +174,18 @@ impl Allowance {
             17 => Lease { id: unpack_lease(from)?, with_keys: from.flag()? },
             18 => Leases,
             19 => Trim(from.revision()?),
+            20 => Move { from: from.bytes()?, to: from.bytes()? },
             _ => return None,
         })
     }
 
     fn yielded(&self, from: &mut Unpacker<'_>, depth: usize) -> Option<Yield> {
-        const FAULTS: [Fault; 4] = [Fault::NoInteger, Fault::NoDecimal, Fault::Overflow, Fault::ValueTooLarge];
+        const FAULTS: [InstructionFault; 4] = [
+            InstructionFault::NoInteger,
+            InstructionFault::NoDecimal,
+            InstructionFault::Overflow,
+            InstructionFault::ValueTooLarge,
+        ];
         Some(match from.tag().filter(|_| depth <= ROUTINE_DEPTH_MAX)? {
             0 => Yield::Done,
             1 => Yield::Nothing,

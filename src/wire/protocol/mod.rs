@@ -101,9 +101,8 @@ pub trait Protocol: fmt::Debug + Send {
         false
     }
 
-    /// Whether clients write a whole pipeline before they read an answer. The session then buffers more input.
-    fn has_deaf_clients(&self) -> bool {
-        false
+    fn pacing(&self) -> Pacing {
+        Pacing::Eager
     }
 
     /// Replaces the `unsent` output of a watcher with a short end, which tells the watcher where to resume.
@@ -135,6 +134,16 @@ pub enum Next {
     Last { answer: Bytes, reason: CloseReason },
     /// The connection closes at once, without the open answers.
     Close(CloseReason),
+}
+
+/// How a session treats a long pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pacing {
+    /// It passes on as many requests as probably fit.
+    Eager,
+    /// For clients that retry nothing, and that write a whole pipeline before they read. The session buffers more input, reserves
+    /// room for the largest answer to each read, and keeps few bytes of writes in flight.
+    Strict,
 }
 
 /// How long an answer can be.

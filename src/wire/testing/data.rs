@@ -3,7 +3,7 @@
 use super::*;
 use crate::api::{Change, ChangePage, LeaseCommand, LeaseResult, Lifetime, TimeLeft, Watch, WatchPoll};
 use crate::base::decimal::Decimal;
-use crate::base::{Attribute, Claim, Fault, Instruction, NewEnd, RoutineResult, Yield};
+use crate::base::{Attribute, Claim, Instruction, InstructionFault, NewEnd, RoutineResult, Yield};
 
 fn range(random: &mut Random) -> KeyRange {
     KeyRange { start: bytes(random, 0), end: maybe(random, |random| bytes(random, 0)) }
@@ -156,6 +156,7 @@ pub fn instruction(random: &mut Random) -> Instruction {
         2 => Page { scan: scan(random).into(), at: maybe(random, revision) },
         3 => Put { key, value: bytes(random, 0), end },
         4 => Retime { key, end },
+        5 if flag(random) => Move { from: key, to: bytes(random, 1) },
         5 => Copy { from: key, to: bytes(random, 1) },
         6 => Splice { key, offset: maybe(random, number), bytes: bytes(random, 0) },
         7 => Add { key, amount },
@@ -177,7 +178,15 @@ fn yielded(random: &mut Random) -> Yield {
             keys: several(random, |random| bytes(random, 1)),
         },
         3 => Yield::Leases(several(random, lease)),
-        4 => Yield::Fault(one_of([Fault::NoInteger, Fault::NoDecimal, Fault::Overflow, Fault::ValueTooLarge], random)),
+        4 => Yield::Fault(one_of(
+            [
+                InstructionFault::NoInteger,
+                InstructionFault::NoDecimal,
+                InstructionFault::Overflow,
+                InstructionFault::ValueTooLarge,
+            ],
+            random,
+        )),
         _ => one_of(
             [
                 Yield::Done,

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::limits::EXPIRY_OVERHEAD_BYTES;
-use crate::base::{Command, LogIndex, Operation};
+use crate::base::decimal::Decimal;
+use crate::base::limits::{EXPIRY_OVERHEAD_BYTES, NUMBER_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::base::{Command, Instruction, LogIndex, NewEnd, Operation, Routine, Transaction};
 use crate::kv::{View, record_bytes};
 
 /// The most by which the entries that are not applied yet may enlarge the data.
@@ -54,12 +55,12 @@ impl Growth {
     /// `stored` is the state before the commands.
     pub fn of(commands: &[Command], stored: View) -> Growth {
         let mut sizes: BTreeMap<&[u8], u64> = BTreeMap::new();
-        let further: u64 = commands.iter().map(Command::further_bytes).sum();
-        let mut growth = Growth { net: further as i64, gross: further };
+        let gross = of_routines(commands.iter(), stored);
+        let mut growth = Growth { net: gross as i64, gross };
         let stored_bytes =
             |key: &[u8]| stored.get(key).map_or(0, |record| record_bytes(key.len(), record.value().len()));
         // The conditions are not decided yet. So all puts of a transaction count, and none of its deletes.
-        for (key, value_bytes) in commands.iter().flat_map(Command::undecided_puts) {
+        for (key, value_bytes) in commands.iter().filter_map(Command::transaction).flat_map(Transaction::puts) {
             // A full store must still let a service refresh its key.
             let lifetime_bytes = stored.key_time_left(key, 0).map_or(0, |_| key.len() + EXPIRY_OVERHEAD_BYTES);
             let more =
@@ -94,6 +95,47 @@ impl Room {
     }
 }
 
+/// The growth by the routines among `commands`. All branches count, and no delete does.
+pub fn of_routines<'a>(commands: impl Iterator<Item = &'a Command>, stored: View) -> u64 {
+    commands
+        .filter_map(Command::routine)
+        .flat_map(Routine::instructions)
+        .map(|instruction| of_instruction(instruction, stored))
+        .sum()
+}
+
+fn of_instruction(instruction: &Instruction, stored: View) -> u64 {
+    let length = |key: &[u8]| stored.get(key).map_or(0, |record| record.value().len());
+    let expires = |key: &[u8]| stored.key_time_left(key, 0).is_some();
+    let size = |key: &[u8], length, expires: bool| {
+        record_bytes(key.len(), length) + u64::from(expires) * (key.len() + EXPIRY_OVERHEAD_BYTES) as u64
+    };
+    let stored_size = |key: &[u8]| stored.get(key).map_or(0, |_| size(key, length(key), expires(key)));
+    let written = |key: &[u8], length, end| {
+        size(key, length, if end == NewEnd::Kept { expires(key) } else { end != NewEnd::Never })
+            .saturating_sub(stored_size(key))
+    };
+    match instruction {
+        Instruction::Put { key, value, end } => written(key, value.len(), *end),
+        Instruction::Retime { key, end } => written(key, length(key), *end),
+        Instruction::Add { key, .. } => written(key, NUMBER_BYTES_MAX, NewEnd::Kept),
+        Instruction::AddDecimal { key, .. } => written(key, Decimal::TEXT_BYTES_MAX, NewEnd::Kept),
+        Instruction::Splice { key, offset: Some(offset), bytes } => {
+            written(key, (*offset).min(VALUE_BYTES_MAX as u64) as usize + bytes.len(), NewEnd::Kept)
+        }
+        // Writes that are not applied yet may enlarge the value, or put the moved key again. So these three never pass above
+        // the limit, and exceed it only once, by the bound in `copies`.
+        Instruction::Splice { key, bytes, .. } => {
+            written(key, length(key) + bytes.len(), NewEnd::Kept).max(bytes.len() as u64)
+        }
+        Instruction::Copy { from, to } => size(to, length(from), expires(from)),
+        Instruction::Move { from, to } => {
+            size(to, length(from), expires(from)).saturating_sub(stored_size(from)).max(1)
+        }
+        _ => 0,
+    }
+}
+
 /// The memory of the operation's key after the operation.
 fn size_after(operation: &Operation) -> u64 {
     match operation {
@@ -114,7 +156,7 @@ mod tests {
     #[test]
     fn the_refresh_of_a_lifetime_needs_no_room() {
         let put = Action::put_expiring("k", "v", Lifetime::Ttl(Duration::from_secs(9)));
-        let commands = [CommandKind::Transaction(crate::base::Transaction::new().then(put).into()).into()];
+        let commands = [CommandKind::Transaction(Transaction::new().then(put).into()).into()];
         let mut store = Store::new();
         store.on_level(EXPIRY_LEVEL);
         store.apply(&commands[0]);

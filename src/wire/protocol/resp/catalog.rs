@@ -14,16 +14,12 @@ use super::value::RespValue::{self, Array, Integer, Map, Set, Simple};
 use super::words::keyword;
 use crate::api::Outcome;
 
-/// Most names in one `COMMAND INFO` or `COMMAND DOCS`.
-const NAMES_MAX: usize = 512;
-
 pub fn command(_: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let (subcommand, names) =
         arguments.split_first().map_or(("info".into(), arguments), |(first, rest)| (keyword(first), rest));
     let commands: Vec<_> = match names.len() {
         0 => table::all().map(Some).collect(),
-        1..=NAMES_MAX => names.iter().map(|name| table::named(name)).collect(),
-        count => return Err(RespValue::error(format_args!("the command has {count} names, the limit is {NAMES_MAX}"))),
+        _ => names.iter().map(|name| table::named(name)).collect(),
     };
     let known = commands.iter().flatten();
     match (subcommand.as_str(), names) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::RespHost;
 use super::plan::{Planned, Shape};
 use super::value::RespValue;
-use super::words::{Call, integer, keyword, shown};
+use super::words::{RespCall, integer, keyword, shown};
 use crate::base::{Claim, Comparison, Instruction, NewEnd};
 
 /// The unit of a time in a command, and whether the time counts from now or from 1970.
@@ -39,13 +39,13 @@ impl TimeForm {
     }
 
     /// Returns the ms from now until the time in `word`.
-    fn parse(self, word: &[u8], call: Call) -> Result<i64, RespValue> {
+    fn parse(self, word: &[u8], call: RespCall) -> Result<i64, RespValue> {
         let (ms, now_ms) = (integer(word)?.checked_mul(self.unit_ms()), call.host.unix_ms());
         let date_ms = if self.is_date() { ms } else { ms.and_then(|ms| ms.checked_add(now_ms)) };
         date_ms.map(|date_ms| date_ms.saturating_sub(now_ms)).ok_or_else(|| invalid_time(call))
     }
 
-    pub fn parse_positive(self, word: &[u8], call: Call) -> Result<i64, RespValue> {
+    pub fn parse_positive(self, word: &[u8], call: RespCall) -> Result<i64, RespValue> {
         if integer(word)? > 0 { self.parse(word, call) } else { Err(invalid_time(call)) }
     }
 
@@ -55,7 +55,7 @@ impl TimeForm {
     }
 }
 
-fn invalid_time(call: Call) -> RespValue {
+fn invalid_time(call: RespCall) -> RespValue {
     RespValue::error(format_args!("invalid expire time in '{}' command", call.name))
 }
 
@@ -63,7 +63,7 @@ pub fn end_after(key: Bytes, ms: i64) -> Instruction {
     if ms > 0 { Instruction::Retime { key, end: NewEnd::AfterMs(ms.unsigned_abs()) } } else { Instruction::Delete(key) }
 }
 
-pub fn expire(call: Call, form: TimeForm) -> Planned {
+pub fn expire(call: RespCall, form: TimeForm) -> Planned {
     let mut given = [false; 4];
     for word in &call.arguments[2..] {
         let option = keyword(word);
@@ -88,11 +88,11 @@ pub fn expire(call: Call, form: TimeForm) -> Planned {
     Shape::Count.of(Instruction::when(claims, vec![end_after(call.key(), ms)]))
 }
 
-pub fn persist(call: Call) -> Planned {
+pub fn persist(call: RespCall) -> Planned {
     let expires = Claim::Life { key: call.key(), how: Comparison::NotEqual, ms: None };
     Shape::Count.of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), end: NewEnd::Never }]))
 }
 
-pub fn time_left(call: Call, form: TimeForm) -> Planned {
+pub fn time_left(call: RespCall, form: TimeForm) -> Planned {
     Shape::Time(form).of(Instruction::TimeLeft(call.key()))
 }

@@ -6,7 +6,7 @@ use super::glob::Glob;
 use super::plan::{Planned, Shape};
 use super::server::check_database;
 use super::value::RespValue;
-use super::words::{Call, integer, keyword, shown};
+use super::words::{RespCall, integer, keyword, shown};
 use crate::base::limits::RESP_SCAN_KEYS_MAX;
 use crate::base::{Claim, Instruction, KeyRange, Order, Scan};
 
@@ -18,34 +18,37 @@ pub fn existence(key: &Bytes) -> Instruction {
     Instruction::when(vec![Claim::Exists(key.clone())], Vec::new())
 }
 
-pub fn exists(call: Call) -> Planned {
+pub fn exists(call: RespCall) -> Planned {
     Shape::Count.of(Instruction::all(call.arguments.iter().map(existence).collect()))
 }
 
-pub fn type_of(call: Call) -> Planned {
+pub fn type_of(call: RespCall) -> Planned {
     Shape::either(RespValue::Simple("string"), RespValue::Simple("none")).of(existence(&call.key()))
 }
 
-pub fn del(call: Call) -> Planned {
-    Shape::Count.of(Instruction::all(call.arguments.iter().cloned().map(Instruction::Delete).collect()))
+pub fn del(call: RespCall) -> Planned {
+    match call.arguments {
+        [key] => Shape::Plain.of(Instruction::Delete(key.clone())),
+        keys => Shape::Count.of(Instruction::all(keys.iter().cloned().map(Instruction::Delete).collect())),
+    }
 }
 
-fn moving(call: Call) -> Vec<Instruction> {
+fn moving(call: RespCall) -> Vec<Instruction> {
     let (from, to) = (call.key(), call.word(1));
-    if from == to { Vec::new() } else { vec![Instruction::Copy { from: from.clone(), to }, Instruction::Delete(from)] }
+    if from == to { Vec::new() } else { vec![Instruction::Move { from, to }] }
 }
 
-pub fn rename(call: Call) -> Planned {
+pub fn rename(call: RespCall) -> Planned {
     Shape::either(RespValue::OK, RespValue::error("no such key"))
         .of(Instruction::when(vec![Claim::Exists(call.key())], moving(call)))
 }
 
-pub fn renamenx(call: Call) -> Planned {
+pub fn renamenx(call: RespCall) -> Planned {
     let unless_taken = Instruction::when(vec![Claim::Absent(call.word(1))], moving(call));
     Shape::Renamed.of(Instruction::when(vec![Claim::Exists(call.key())], vec![unless_taken]))
 }
 
-pub fn copy(call: Call) -> Planned {
+pub fn copy(call: RespCall) -> Planned {
     let (from, to, mut options) = (call.key(), call.word(1), call.arguments[2..].iter());
     let mut claims = vec![Claim::Absent(to.clone())];
     while let Some(option) = options.next() {
@@ -65,13 +68,13 @@ fn listing(range: KeyRange, limit: u64) -> Instruction {
     Instruction::Scan { scan: Box::new(Scan::keys(range).limit(limit)), at: None }
 }
 
-pub fn keys(call: Call) -> Planned {
+pub fn keys(call: RespCall) -> Planned {
     let glob = Glob::new(&call.key())?;
     let instruction = listing(glob.range(), 0);
     Shape::Keys(glob).of(instruction)
 }
 
-pub fn scan(call: Call) -> Planned {
+pub fn scan(call: RespCall) -> Planned {
     let cursor: u64 = shown(&call.key()).parse().map_err(|_| RespValue::error("invalid cursor"))?;
     let (mut pattern, mut count, mut wants_strings) = (&b"*"[..], SCAN_KEYS, true);
     for option in call.arguments[1..].chunks(2) {
@@ -92,11 +95,11 @@ pub fn scan(call: Call) -> Planned {
     Shape::Scanned { cursor, glob: wants_strings.then_some(glob) }.of(instruction)
 }
 
-pub fn randomkey(_: Call) -> Planned {
+pub fn randomkey(_: RespCall) -> Planned {
     Shape::RandomKey.of(listing(KeyRange::default(), RESP_SCAN_KEYS_MAX))
 }
 
-pub fn flush(call: Call) -> Planned {
+pub fn flush(call: RespCall) -> Planned {
     match call.arguments.len() <= 1
         && call.arguments.iter().all(|mode| matches!(keyword(mode).as_str(), "sync" | "async"))
     {

@@ -1,6 +1,6 @@
 //! Redis's protocol, RESP 2 and 3. `raftkv manual redis` lists the commands.
 //!
-//! Each command becomes a [`plan::Plan`]: an instruction for the store, and the shape of its answer. `EXEC` joins the instructions
+//! Each command becomes a [`plan::CommandPlan`]: an instruction for the store, and the shape of its answer. `EXEC` joins the instructions
 //! of its commands into one routine. So each command and each transaction is one atomic step.
 //!
 //! | file | content |
@@ -34,19 +34,16 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Length, Next, Open, Protocol, Rest};
+use super::{Length, Next, Open, Pacing, Protocol, Rest};
 use crate::api::{ErrorCode, Outcome, ReadBy, Reply, Request};
-use crate::base::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
+use crate::base::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, RESP_MERGED_SETS_MAX, RESP_REPORT_WORDS_MAX};
 use crate::base::{CloseReason, Instruction, NewEnd, Operation};
 use multi::Multi;
-use plan::{Plan, Shape};
+use plan::{CommandPlan, Shape};
 use sweep::Sweep;
-use table::{Handler, Reporter};
+use table::{Handler, ReportWriter};
 use value::{RespValue, RespVersion};
-use words::{Call, WordReader};
-
-/// Most pipelined `SET`s that become one list of writes.
-const MERGED_SETS_MAX: usize = 64;
+use words::{RespCall, WordReader};
 
 /// The services of the node that all its connections share.
 pub trait RespHost: fmt::Debug + Send + Sync {
@@ -83,7 +80,7 @@ enum Awaited {
     // The following kinds pause the connection.
     Watch(Vec<Bytes>),
     Sweep(Box<Sweep>),
-    Report(Reporter, Vec<Bytes>),
+    Report(ReportWriter, Vec<Bytes>),
 }
 
 /// The error is the answer to a wrong command.
@@ -102,25 +99,38 @@ impl Resp {
             Handler::Control(run) => run(self, arguments),
             _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.say(&queued)),
             Handler::Read(plan) | Handler::Write(plan) => {
-                self.run(plan(Call { name: command.name, arguments, host: &*self.host })?)
+                self.run(plan(RespCall { name: command.name, arguments, host: &*self.host })?)
             }
             Handler::Setting(run) => run(self, arguments).map(|answer| self.say(&answer)),
+            Handler::Report(..) if arguments.len() > RESP_REPORT_WORDS_MAX => {
+                Err(RespValue::error(format_args!("this command takes {RESP_REPORT_WORDS_MAX} arguments at most")))
+            }
             Handler::Report(request, report) => self.ask(request(), Awaited::Report(report, arguments.to_vec())),
         }
     }
 
-    fn run(&mut self, Plan { instruction, shape }: Plan) -> Reaction {
+    fn run(&mut self, CommandPlan { instruction, shape }: CommandPlan) -> Reaction {
         match (instruction, shape) {
             (_, Shape::Fixed(answer)) => Ok(self.say(&answer)),
             (Instruction::Put { key, value, end: NewEnd::Never }, Shape::Plain) => {
                 self.ask(Request::Write(Operation::Put { key, value }), Awaited::Sets(1))
             }
             (Instruction::Get(key), shape) => self.ask(Request::Get { key, revision: None }, Awaited::Shaped(shape)),
-            (instruction, shape @ (Shape::Keys(_) | Shape::Flushed)) => {
-                self.ask(instruction.into(), Awaited::Sweep(Box::new(Sweep::new(shape))))
+            (Instruction::Delete(key), shape) => {
+                self.ask(Request::Write(Operation::Delete { key }), Awaited::Shaped(shape))
+            }
+            (_, Shape::Keys(glob)) => self.sweep(Sweep::listing(glob)),
+            (instruction, Shape::Flushed) => self.sweep((instruction.into(), Sweep::flushing())),
+            // A page has a limit on its bytes too.
+            (Instruction::Scan { scan, at }, shape) => {
+                self.ask(Instruction::Page { scan, at }.into(), Awaited::Shaped(shape))
             }
             (instruction, shape) => self.ask(instruction.into(), Awaited::Shaped(shape)),
         }
+    }
+
+    fn sweep(&mut self, (request, sweep): (Request, Box<Sweep>)) -> Reaction {
+        self.ask(request, Awaited::Sweep(sweep))
     }
 
     fn say(&self, answer: &RespValue) -> Next {
@@ -137,7 +147,7 @@ impl Resp {
     /// Takes the plain `SET`s at the front of `input`, if there are any.
     fn take_sets(&mut self, input: &mut BytesMut) -> Option<Reaction> {
         let (mut puts, mut room_bytes) = (smallvec::SmallVec::<[_; 1]>::new(), BATCH_BYTES_MAX);
-        while puts.len() < MERGED_SETS_MAX
+        while puts.len() < RESP_MERGED_SETS_MAX
             && let Ok(Some([name, key, value])) = self.reader.peek(input)
             && input[name.clone()].eq_ignore_ascii_case(b"set")
             && (1..=KEY_BYTES_MAX).contains(&key.len())
@@ -153,8 +163,8 @@ impl Resp {
     }
 
     fn react(&mut self, input: &mut BytesMut) -> Reaction {
-        if let Some((request, sweep)) = self.follow_up.take() {
-            return self.ask(request, Awaited::Sweep(sweep));
+        if let Some(follow_up) = self.follow_up.take() {
+            return self.sweep(follow_up);
         }
         if !self.multi.is_open()
             && let Some(reaction) = self.take_sets(input)
@@ -201,7 +211,7 @@ impl Protocol for Resp {
             Awaited::Shaped(shape) => outcome.map(|outcome| shape.of_outcome(outcome, &*self.host)),
             Awaited::Watch(keys) => self.multi.on_watched(keys, outcome),
             Awaited::Report(report, arguments) => outcome.and_then(|outcome| report(outcome, &arguments)),
-            Awaited::Sweep(mut sweep) => match sweep.advance(&reply.result, &*self.host) {
+            Awaited::Sweep(mut sweep) => match sweep.advance(&reply.result) {
                 ControlFlow::Break(answer) => Ok(answer),
                 ControlFlow::Continue(request) => {
                     self.follow_up = Some((request, sweep));
@@ -216,11 +226,14 @@ impl Protocol for Resp {
 
     fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
         let error = refusal.result.as_ref().err()?;
-        // Clients know this sentence.
-        let answer = if error.code == ErrorCode::Busy {
-            RespValue::error("max number of clients reached")
-        } else {
-            error.into()
+        let answer = match error.code {
+            // Clients know this sentence.
+            ErrorCode::Busy => RespValue::error("max number of clients reached"),
+            ErrorCode::TlsRequired => RespValue::error(
+                "tls_required: this node requires TLS and a client's certificate: redis-cli --tls --cacert ca.pem --cert \
+                 cert.pem --key key.pem",
+            ),
+            _ => error.into(),
         };
         Some(answer.encoded(self.version))
     }
@@ -229,8 +242,8 @@ impl Protocol for Resp {
         matches!(self.open.newest(), Some((Awaited::Watch(_) | Awaited::Sweep(_) | Awaited::Report(..), _)))
     }
 
-    fn has_deaf_clients(&self) -> bool {
-        true
+    fn pacing(&self) -> Pacing {
+        Pacing::Strict
     }
 
     fn held_bytes(&self) -> usize {

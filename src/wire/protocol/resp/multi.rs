@@ -12,12 +12,12 @@ use std::mem::take;
 
 use bytes::Bytes;
 
-use super::plan::{Plan, Shape};
+use super::plan::{CommandPlan, Shape};
 use super::table::{Handler, Planner, RespCommand};
 use super::value::RespValue;
-use super::words::{Call, held_bytes};
+use super::words::{RespCall, held_bytes};
 use super::{Awaited, Reaction, Resp};
-use crate::api::{Error, ErrorCode, Outcome, check_key};
+use crate::api::{Error, ErrorCode, Outcome, Request, check_key};
 use crate::base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
 use crate::base::{Claim, Instruction, Revision};
 
@@ -119,12 +119,15 @@ pub fn watch(resp: &mut Resp, keys: &[Bytes]) -> Reaction {
     if resp.multi.is_open() {
         return Err(RespValue::error("WATCH inside MULTI is not allowed"));
     }
-    resp.ask(Instruction::all(Vec::new()).into(), Awaited::Watch(keys.to_vec()))
+    resp.ask(Instruction::nothing().into(), Awaited::Watch(keys.to_vec()))
 }
 
 pub fn unwatch(resp: &mut Resp, _: &[Bytes]) -> Reaction {
     if resp.multi.is_open() {
-        return resp.multi.push("unwatch", |_| Ok(Plan::fixed(RespValue::OK)), &[]).map(|queued| resp.say(&queued));
+        return resp
+            .multi
+            .push("unwatch", |_| Ok(CommandPlan::fixed(RespValue::OK)), &[])
+            .map(|queued| resp.say(&queued));
     }
     resp.multi = Multi::default();
     Ok(resp.say(&RespValue::OK))
@@ -137,9 +140,13 @@ pub fn exec(resp: &mut Resp, _: &[Bytes]) -> Reaction {
         return Err(RespValue::Error("EXECABORT Transaction discarded because of previous errors.".into()));
     }
     let plans = queue.iter().map(|(name, planner, arguments)| {
-        planner(Call { name, arguments, host: &*resp.host }).unwrap_or_else(Plan::fixed)
+        planner(RespCall { name, arguments, host: &*resp.host }).unwrap_or_else(CommandPlan::fixed)
     });
     let (instructions, shapes) = plans.map(|plan| (plan.instruction, plan.shape)).unzip();
     let claims = watched.into_iter().map(|(key, since)| Claim::Unchanged { key, since }).collect();
-    resp.run(Shape::Exec(shapes).of(Instruction::when(claims, instructions))?)
+    let request = Request::from(Instruction::when(claims, instructions));
+    if let Err(Error { code: code @ ErrorCode::TransactionTooLarge, message }) = request.check() {
+        return Err((&Error::new(code, format!("{message}, or send a pipeline without MULTI"))).into());
+    }
+    resp.ask(request, Awaited::Shaped(Shape::Exec(shapes)))
 }

@@ -8,20 +8,20 @@ use super::glob::Glob;
 use super::value::RespValue;
 use crate::api::{Outcome, ScanPage};
 use crate::base::limits::VALUE_BYTES_MAX;
-use crate::base::{Fault, Instruction, Yield};
+use crate::base::{Instruction, InstructionFault, Yield};
 
-pub struct Plan {
+pub struct CommandPlan {
     pub instruction: Instruction,
     pub shape: Shape,
 }
 
 /// The error is the answer to wrong arguments.
-pub type Planned = Result<Plan, RespValue>;
+pub type Planned = Result<CommandPlan, RespValue>;
 
-impl Plan {
+impl CommandPlan {
     /// A command that needs no store.
-    pub fn fixed(answer: RespValue) -> Plan {
-        Plan { instruction: Instruction::all(Vec::new()), shape: Shape::Fixed(answer) }
+    pub fn fixed(answer: RespValue) -> CommandPlan {
+        CommandPlan { instruction: Instruction::nothing(), shape: Shape::Fixed(answer) }
     }
 }
 
@@ -58,7 +58,7 @@ pub enum Shape {
 
 impl Shape {
     pub fn of(self, instruction: Instruction) -> Planned {
-        Ok(Plan { instruction, shape: self })
+        Ok(CommandPlan { instruction, shape: self })
     }
 
     pub fn either(held: RespValue, otherwise: RespValue) -> Shape {
@@ -85,6 +85,7 @@ impl Shape {
         match outcome {
             Outcome::Value { found: Some(found), .. } => self.answer(&Yield::Value(found.value.clone()), host),
             Outcome::Value { found: None, .. } => self.answer(&Yield::Nothing, host),
+            Outcome::Deleted { existed, .. } => RespValue::Integer((*existed).into()),
             Outcome::Routine(result) => self.answer(&result.yielded, host),
             _ => RespValue::unexpected(),
         }
@@ -134,10 +135,10 @@ fn plain(yielded: &Yield) -> RespValue {
         Yield::Number(number) => RespValue::Integer(*number),
         Yield::Value(value) => RespValue::Bulk(value.clone()),
         Yield::Branch { yields, .. } => RespValue::Array(yields.iter().map(plain).collect()),
-        Yield::Fault(Fault::NoInteger) => RespValue::no_integer(),
-        Yield::Fault(Fault::NoDecimal) => RespValue::no_float(),
-        Yield::Fault(Fault::Overflow) => RespValue::error("increment or decrement would overflow"),
-        Yield::Fault(Fault::ValueTooLarge) => {
+        Yield::Fault(InstructionFault::NoInteger) => RespValue::no_integer(),
+        Yield::Fault(InstructionFault::NoDecimal) => RespValue::no_float(),
+        Yield::Fault(InstructionFault::Overflow) => RespValue::error("increment or decrement would overflow"),
+        Yield::Fault(InstructionFault::ValueTooLarge) => {
             RespValue::error(format_args!("string exceeds maximum allowed size ({VALUE_BYTES_MAX} bytes)"))
         }
         Yield::Page { .. } | Yield::Lease { .. } | Yield::Leases(_) => RespValue::unexpected(),

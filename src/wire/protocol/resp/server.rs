@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::glob::Glob;
-use super::plan::{Plan, Planned};
+use super::plan::{CommandPlan, Planned};
 use super::table::unknown_subcommand;
 use super::value::RespValue;
-use super::words::{Call, integer, keyword};
+use super::words::{RespCall, integer, keyword};
 use crate::api::{MemberRole, Outcome};
 
 /// The version of Redis whose answers the node gives.
@@ -21,13 +21,11 @@ const SETTINGS: [(&str, &str); 6] = [
     ("save", ""),
     ("timeout", "0"),
 ];
-/// Most patterns of one `CONFIG GET`.
-const PATTERNS_MAX: usize = 64;
 
-pub fn echo(call: Call) -> Planned {
+pub fn echo(call: RespCall) -> Planned {
     match call.arguments {
-        [] => Ok(Plan::fixed(RespValue::Simple("PONG"))),
-        [message] => Ok(Plan::fixed(RespValue::bulk(message.clone()))),
+        [] => Ok(CommandPlan::fixed(RespValue::Simple("PONG"))),
+        [message] => Ok(CommandPlan::fixed(RespValue::bulk(message.clone()))),
         _ => Err(RespValue::wrong_arity(call.name)),
     }
 }
@@ -36,32 +34,32 @@ pub fn check_database(word: &[u8]) -> Result<(), RespValue> {
     if integer(word)? == 0 { Ok(()) } else { Err(RespValue::error("DB index is out of range")) }
 }
 
-pub fn select(call: Call) -> Planned {
-    check_database(&call.word(0)).map(|()| Plan::fixed(RespValue::OK))
+pub fn select(call: RespCall) -> Planned {
+    check_database(&call.word(0)).map(|()| CommandPlan::fixed(RespValue::OK))
 }
 
-pub fn time(call: Call) -> Planned {
+pub fn time(call: RespCall) -> Planned {
     let ms = call.host.unix_ms();
-    Ok(Plan::fixed(RespValue::Array(
+    Ok(CommandPlan::fixed(RespValue::Array(
         [ms / 1000, ms % 1000 * 1000].map(|part| RespValue::bulk(part.to_string())).into(),
     )))
 }
 
-pub fn role(_: Call) -> Planned {
-    Ok(Plan::fixed(RespValue::Array(vec![
+pub fn role(_: RespCall) -> Planned {
+    Ok(CommandPlan::fixed(RespValue::Array(vec![
         RespValue::bulk("master"),
         RespValue::Integer(0),
         RespValue::Array(Vec::new()),
     ])))
 }
 
-pub fn no_cluster(_: Call) -> Planned {
+pub fn no_cluster(_: RespCall) -> Planned {
     Err(RespValue::error("This instance has cluster support disabled"))
 }
 
 pub fn config(_: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let patterns = match (keyword(&arguments[0]).as_str(), &arguments[1..]) {
-        ("get", patterns) if (1..=PATTERNS_MAX).contains(&patterns.len()) => patterns,
+        ("get", patterns @ [_, ..]) => patterns,
         ("get", _) => return Err(RespValue::wrong_arity("config|get")),
         _ => return Err(unknown_subcommand(&arguments[0])),
     };
@@ -74,7 +72,7 @@ pub fn config(_: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespValue> 
 pub fn info(outcome: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let Outcome::Status(status) = outcome else { return Err(RespValue::unexpected()) };
     let leader = status.leader.as_ref().map_or("", |leader| &leader.address);
-    let raftkv = format!(
+    let own = format!(
         "raftkv_version:{}\nraftkv_id:{}\nraftkv_role:{}\nraftkv_leader:{leader}\nraftkv_revision:{}\n",
         status.version,
         status.id,
@@ -92,7 +90,7 @@ pub fn info(outcome: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespVal
         ("Persistence", "loading:0\naof_enabled:1\n".into()),
         ("Replication", "role:master\nconnected_slaves:0\n".into()),
         ("Cluster", "cluster_enabled:0\n".into()),
-        ("Raftkv", raftkv),
+        ("Raftkv", own),
         ("Keyspace", if status.keys > 0 { format!("db0:keys={}\n", status.keys) } else { String::new() }),
     ];
     let is_named = |name: &str| arguments.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
@@ -107,6 +105,8 @@ pub fn info(outcome: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespVal
 /// A majority has each acknowledged write. The answer counts that majority without the leader.
 pub fn wait(outcome: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let Outcome::Members(list) = outcome else { return Err(RespValue::unexpected()) };
-    arguments.iter().try_for_each(|word| integer(word).map(drop))?;
+    if integer(&arguments[0]).and_then(|_| integer(&arguments[1]))? < 0 {
+        return Err(RespValue::error("timeout is negative"));
+    }
     Ok(RespValue::Integer(list.members.iter().filter(|member| member.role == MemberRole::Voter).count() as i64 / 2))
 }

@@ -5,23 +5,23 @@ use bytes::Bytes;
 use super::expiry::{self, TimeForm};
 use super::plan::{Planned, Shape};
 use super::value::RespValue;
-use super::words::{Call, integer, keyword};
+use super::words::{RespCall, integer, keyword};
 use crate::base::decimal::Decimal;
 use crate::base::{Claim, Instruction, NewEnd};
 
-pub fn get(call: Call) -> Planned {
+pub fn get(call: RespCall) -> Planned {
     Shape::Plain.of(Instruction::Get(call.key()))
 }
 
-pub fn mget(call: Call) -> Planned {
+pub fn mget(call: RespCall) -> Planned {
     Shape::Plain.of(Instruction::all(call.arguments.iter().cloned().map(Instruction::Get).collect()))
 }
 
-pub fn strlen(call: Call) -> Planned {
+pub fn strlen(call: RespCall) -> Planned {
     Shape::Length.of(Instruction::Length(call.key()))
 }
 
-pub fn getrange(call: Call) -> Planned {
+pub fn getrange(call: RespCall) -> Planned {
     Shape::Slice(integer(&call.word(1))?, integer(&call.word(2))?).of(Instruction::Get(call.key()))
 }
 
@@ -54,7 +54,7 @@ impl<'a> StringOptions<'a> {
         Ok(options)
     }
 
-    fn life_ms(&self, call: Call) -> Result<Option<i64>, RespValue> {
+    fn life_ms(&self, call: RespCall) -> Result<Option<i64>, RespValue> {
         self.time.map(|(form, word)| form.parse_positive(word, call)).transpose()
     }
 }
@@ -63,11 +63,11 @@ fn put(pair: &[Bytes], end: NewEnd) -> Instruction {
     Instruction::Put { key: pair[0].clone(), value: pair[1].clone(), end }
 }
 
-fn after_get(call: Call, change: Instruction) -> Planned {
+fn after_get(call: RespCall, change: Instruction) -> Planned {
     Shape::First.of(Instruction::all(vec![Instruction::Get(call.key()), change]))
 }
 
-pub fn set(call: Call) -> Planned {
+pub fn set(call: RespCall) -> Planned {
     let options = StringOptions::parse(&call.arguments[2..], &["nx", "xx", "get", "keepttl"])?;
     let write = match options.life_ms(call)? {
         Some(..=0) => Instruction::Delete(call.key()),
@@ -84,20 +84,20 @@ pub fn set(call: Call) -> Planned {
     if options.gets { after_get(call, write) } else { Shape::either(RespValue::OK, RespValue::Nil).of(write) }
 }
 
-pub fn setex(call: Call, form: TimeForm) -> Planned {
+pub fn setex(call: RespCall, form: TimeForm) -> Planned {
     let end = NewEnd::AfterMs(form.parse_positive(&call.word(1), call)?.unsigned_abs());
     Shape::Plain.of(Instruction::Put { key: call.key(), value: call.word(2), end })
 }
 
-pub fn getset(call: Call) -> Planned {
+pub fn getset(call: RespCall) -> Planned {
     after_get(call, put(call.arguments, NewEnd::Never))
 }
 
-pub fn getdel(call: Call) -> Planned {
+pub fn getdel(call: RespCall) -> Planned {
     after_get(call, Instruction::Delete(call.key()))
 }
 
-pub fn getex(call: Call) -> Planned {
+pub fn getex(call: RespCall) -> Planned {
     let options = StringOptions::parse(&call.arguments[1..], &["persist"])?;
     match options.life_ms(call) {
         Ok(Some(ms)) => after_get(call, expiry::end_after(call.key(), ms)),
@@ -108,27 +108,27 @@ pub fn getex(call: Call) -> Planned {
     }
 }
 
-fn puts(call: Call) -> Result<Vec<Instruction>, RespValue> {
+fn puts(call: RespCall) -> Result<Vec<Instruction>, RespValue> {
     match call.arguments.len() % 2 {
         0 => Ok(call.arguments.chunks(2).map(|pair| put(pair, NewEnd::Never)).collect()),
         _ => Err(RespValue::wrong_arity(call.name)),
     }
 }
 
-pub fn mset(call: Call) -> Planned {
+pub fn mset(call: RespCall) -> Planned {
     Shape::First.of(Instruction::all(puts(call)?))
 }
 
-pub fn msetnx(call: Call) -> Planned {
+pub fn msetnx(call: RespCall) -> Planned {
     Shape::flag()
         .of(Instruction::when(call.arguments.iter().step_by(2).cloned().map(Claim::Absent).collect(), puts(call)?))
 }
 
-pub fn append(call: Call) -> Planned {
+pub fn append(call: RespCall) -> Planned {
     Shape::Plain.of(Instruction::Splice { key: call.key(), offset: None, bytes: call.word(1) })
 }
 
-pub fn setrange(call: Call) -> Planned {
+pub fn setrange(call: RespCall) -> Planned {
     let offset = u64::try_from(integer(&call.word(1))?).map_err(|_| RespValue::error("offset is out of range"))?;
     match call.word(2) {
         bytes if bytes.is_empty() => strlen(call),
@@ -137,7 +137,7 @@ pub fn setrange(call: Call) -> Planned {
 }
 
 /// Adds the second argument, or 1, times `sign`.
-pub fn count(call: Call, sign: i64) -> Planned {
+pub fn count(call: RespCall, sign: i64) -> Planned {
     let amount = call.arguments.get(1).map_or(Ok(1), |word| integer(word))?.checked_mul(sign);
     Shape::Plain.of(Instruction::Add {
         key: call.key(),
@@ -145,7 +145,7 @@ pub fn count(call: Call, sign: i64) -> Planned {
     })
 }
 
-pub fn incrbyfloat(call: Call) -> Planned {
+pub fn incrbyfloat(call: RespCall) -> Planned {
     Shape::Plain.of(Instruction::AddDecimal {
         key: call.key(),
         amount: Decimal::parse(&call.word(1)).ok_or_else(RespValue::no_float)?,

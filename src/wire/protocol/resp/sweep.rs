@@ -1,4 +1,4 @@
-//! `KEYS` and `FLUSHDB` outside a transaction. They try one atomic step, and go on in pages if that has too many keys.
+//! `KEYS` and `FLUSHDB` outside a transaction, in pages. `FLUSHDB` first tries one atomic step.
 //!
 //! | command | each page | atomic |
 //! |---|---|---|
@@ -9,16 +9,18 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::{Bytes, BytesMut};
 
-use super::RespHost;
-use super::plan::Shape;
+use super::glob::Glob;
 use super::value::{RespValue, write_bulk};
 use crate::api::{Error, ErrorCode, KeyRange, Order, Outcome, Request, Scan, ScanPage};
 use crate::base::limits::{FRAME_BYTES_MAX, WRITES_MAX};
 use crate::base::{Operation, Revision};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sweep {
-    shape: Shape,
+    /// The keys to list. `None`: it deletes all keys.
+    glob: Option<Glob>,
+    /// The open request is the atomic delete.
+    tries_one_step: bool,
     /// The first key of the next page. `None`: the last page is read.
     next: Option<Bytes>,
     /// The keys that are listed or deleted so far.
@@ -28,69 +30,73 @@ pub struct Sweep {
 
 type SweepStep = ControlFlow<RespValue, Request>;
 
+fn fail(code: ErrorCode, message: String) -> SweepStep {
+    Break((&Error::new(code, message)).into())
+}
+
 impl Sweep {
-    pub fn new(shape: Shape) -> Sweep {
-        Sweep { shape, next: Some(Bytes::new()), count: 0, listed: BytesMut::new() }
+    /// Returns the first request too.
+    pub fn listing(glob: Glob) -> (Request, Box<Sweep>) {
+        let sweep = Box::new(Sweep { glob: Some(glob), ..Sweep::default() });
+        (sweep.page_from(&[], None), sweep)
+    }
+
+    pub fn flushing() -> Box<Sweep> {
+        Box::new(Sweep { tries_one_step: true, ..Sweep::default() })
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.shape.held_bytes() + self.listed.capacity()
+        self.glob.as_ref().map_or(0, Glob::held_bytes) + self.listed.capacity()
     }
 
     /// Returns the next request, or the answer.
-    pub fn advance(&mut self, result: &Result<Outcome, Error>, host: &dyn RespHost) -> SweepStep {
-        use ErrorCode::{OutcomeUnknown, ResultTooLarge, TooManyKeys, TransactionTooLarge};
-        match result {
-            Ok(Outcome::Scanned { revision, page }) => self.on_page(*revision, page),
-            Ok(Outcome::Writes { written, .. }) => {
+    pub fn advance(&mut self, result: &Result<Outcome, Error>) -> SweepStep {
+        use ErrorCode::{OutcomeUnknown, TooManyKeys, TransactionTooLarge};
+        match (std::mem::take(&mut self.tries_one_step), result) {
+            (true, Ok(_)) => Break(RespValue::OK),
+            (true, Err(Error { code: TooManyKeys | TransactionTooLarge, .. })) => Continue(self.page_from(&[], None)),
+            (_, Ok(Outcome::Scanned { revision, page })) => self.on_page(*revision, page),
+            (_, Ok(Outcome::Writes { written, .. })) => {
                 self.count += written.len();
-                self.next_page(None)
+                self.go_on(None)
             }
-            Ok(outcome) => Break(self.shape.of_outcome(outcome, host)),
-            Err(Error { code: TooManyKeys | TransactionTooLarge | ResultTooLarge, .. }) => self.next_page(None),
-            Err(Error { message, .. }) if self.count > 0 && matches!(self.shape, Shape::Flushed) => Break(
-                (&Error::new(
-                    OutcomeUnknown,
-                    format!("{} keys are deleted; the next step has failed: {message}", self.count),
-                ))
-                    .into(),
-            ),
-            Err(error) => Break(error.into()),
+            (_, Ok(_)) => Break(RespValue::unexpected()),
+            (_, Err(Error { message, .. })) if self.count > 0 && self.glob.is_none() => {
+                fail(OutcomeUnknown, format!("{} keys are deleted; the next step has failed: {message}", self.count))
+            }
+            (_, Err(error)) => Break(error.into()),
         }
     }
 
     fn on_page(&mut self, revision: Revision, page: &ScanPage) -> SweepStep {
         self.next = page.next.clone();
-        let Shape::Keys(glob) = &self.shape else {
+        let Some(glob) = &self.glob else {
             let deletes: Vec<_> = page.pairs.iter().map(|(key, _)| Operation::Delete { key: key.clone() }).collect();
-            return if deletes.is_empty() { self.next_page(None) } else { Continue(Request::Writes(deletes)) };
+            return if deletes.is_empty() { self.go_on(None) } else { Continue(Request::Writes(deletes)) };
         };
         for key in glob.keys_in(page) {
             write_bulk(key, &mut self.listed);
             self.count += 1;
         }
         if self.listed.len() > FRAME_BYTES_MAX {
-            return Break(
-                (&Error::new(
-                    ErrorCode::ResultTooLarge,
-                    format!("the keys take more than {FRAME_BYTES_MAX} bytes; use SCAN"),
-                ))
-                    .into(),
+            return fail(
+                ErrorCode::ResultTooLarge,
+                format!("the keys take more than {FRAME_BYTES_MAX} bytes; use SCAN"),
             );
         }
-        self.next_page(Some(revision))
+        self.go_on(Some(revision))
     }
 
-    fn next_page(&mut self, revision: Option<Revision>) -> SweepStep {
-        let (range, next) = match (&self.shape, &self.next) {
-            (Shape::Keys(glob), Some(next)) => (glob.range(), next),
-            (Shape::Keys(_), None) => {
-                return Break(RespValue::Written { count: self.count, elements: self.listed.split().freeze() });
-            }
-            (_, Some(next)) => (KeyRange::default(), next),
-            (_, None) => return Break(RespValue::OK),
-        };
-        let scan = Scan::keys(range.starting_at(next, Order::Ascending)).limit(WRITES_MAX as u64);
-        Continue(Request::Scan { scan: Box::new(scan), revision })
+    fn go_on(&mut self, revision: Option<Revision>) -> SweepStep {
+        match (&self.next, &self.glob) {
+            (Some(next), _) => Continue(self.page_from(next, revision)),
+            (None, Some(_)) => Break(RespValue::Written { count: self.count, elements: self.listed.split().freeze() }),
+            (None, None) => Break(RespValue::OK),
+        }
+    }
+
+    fn page_from(&self, key: &[u8], revision: Option<Revision>) -> Request {
+        let range = self.glob.as_ref().map_or(KeyRange::default(), Glob::range).starting_at(key, Order::Ascending);
+        Request::Scan { scan: Box::new(Scan::keys(range).limit(WRITES_MAX as u64)), revision }
     }
 }

@@ -6,7 +6,7 @@ use super::expiry::TimeForm::{DateMillis, DateSeconds, Millis, Seconds};
 use super::expiry::{expire, persist, time_left};
 use super::plan::{Planned, Shape};
 use super::value::RespValue;
-use super::words::{Call, keyword, shown};
+use super::words::{RespCall, keyword, shown};
 use super::{Reaction, Resp, catalog, connection, keys, multi, server, strings};
 use crate::api::{Outcome, Request};
 use crate::base::Instruction;
@@ -22,8 +22,8 @@ pub struct RespCommand {
     pub summary: &'static str,
 }
 
-pub type Planner = fn(Call) -> Planned;
-pub type Reporter = fn(&Outcome, &[Bytes]) -> Result<RespValue, RespValue>;
+pub type Planner = fn(RespCall) -> Planned;
+pub type ReportWriter = fn(&Outcome, &[Bytes]) -> Result<RespValue, RespValue>;
 
 /// A transaction can queue only the first two kinds.
 #[derive(Clone, Copy)]
@@ -34,7 +34,7 @@ pub enum Handler {
     Control(fn(&mut Resp, &[Bytes]) -> Reaction),
     Setting(fn(&mut Resp, &[Bytes]) -> Result<RespValue, RespValue>),
     /// Answers after a request to consensus. So a pipeline gets only one such answer in each turn of the net thread.
-    Report(fn() -> Request, Reporter),
+    Report(fn() -> Request, ReportWriter),
 }
 
 const fn row(
@@ -166,12 +166,20 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
     ("streams", "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim"),
     ("scripts", "eval eval_ro evalsha evalsha_ro fcall fcall_ro function script"),
-    ("channels", "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe"),
+    (
+        "Pub/Sub channels",
+        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+    ),
     ("bitmaps", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit"),
     ("HyperLogLogs", "pfadd pfcount pfmerge"),
-    ("places", "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore"),
+    ("geospatial indexes", "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore"),
     ("several databases", "move swapdb"),
     ("Redis's encodings", "dump migrate object restore"),
+    (
+        "Redis's commands for operators",
+        "acl bgrewriteaof bgsave debug failover lastsave latency memory module monitor psync replicaof save sentinel \
+         shutdown slaveof slowlog sync",
+    ),
     ("common subsequences", "lcs"),
 ];
 
@@ -218,7 +226,7 @@ fn unknown(words: &[Bytes]) -> RespValue {
 }
 
 pub fn unknown_subcommand(word: &[u8]) -> RespValue {
-    RespValue::error(format_args!("unknown subcommand '{}'. See raftkv manual redis.", shown(word)))
+    RespValue::error(format_args!("unknown subcommand '{}'; raftkv manual redis lists the supported ones", shown(word)))
 }
 
 #[cfg(test)]

@@ -95,14 +95,14 @@ fn length_line(input: &[u8], mark: u8, kind: &str) -> Result<Option<(i64, usize)
 
 /// A command whose number of arguments fits the table.
 #[derive(Clone, Copy)]
-pub struct Call<'a> {
+pub struct RespCall<'a> {
     /// In lower case.
     pub name: &'static str,
     pub arguments: &'a [Bytes],
     pub host: &'a dyn RespHost,
 }
 
-impl Call<'_> {
+impl RespCall<'_> {
     pub fn word(&self, at: usize) -> Bytes {
         self.arguments[at].clone()
     }
