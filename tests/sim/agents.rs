@@ -1,9 +1,10 @@
-//! *Agents* are the clients that use leases, watches and locks. Each answer decides an agent's next request.
+//! *Agents* are the clients that use leases, watches, locks and routines. Each answer decides an agent's next request.
 //!
 //! This file has their connections, and passes their writes to the checkers. An agent speaks frames, and has one open
 //! request at most. The agents stop when the faults end.
 
 mod candidate;
+mod counter;
 mod tenant;
 mod watcher;
 
@@ -15,6 +16,7 @@ use raftkv::base::{LogIndex, Random, Revision};
 use raftkv::wire;
 
 use self::candidate::LockCandidate;
+use self::counter::Counter;
 use self::tenant::Tenant;
 use self::watcher::Watcher;
 use super::chance::Chance;
@@ -134,7 +136,13 @@ impl Agent {
             _ => self.hang_up(world),
         }
         match wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers") {
-            Some((_, reply)) => self.on_answer(world, &reply.result.map_err(|error| error.code)),
+            Some((_, mut reply)) => {
+                if let Ok(Outcome::Routine(result)) = &mut reply.result {
+                    // The model trims nothing.
+                    result.oldest = Revision::ZERO;
+                }
+                self.on_answer(world, &reply.result.map_err(|error| error.code))
+            }
             None => Ok(()),
         }
     }
@@ -170,6 +178,9 @@ impl Call {
             checks.replies.on_answer(&checks.model, &self.request, outcome)?;
             return checks.linear.on_answer(self.floor, *revision, false);
         }
+        if let (false, Ok(Outcome::Routine(read))) = (self.request.is_write(), answer) {
+            return checks.linear.on_answer(self.floor, read.revision, false);
+        }
         if !self.request.is_write() {
             let fits = matches!(answer, Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted));
             return ensure("an answer fits its request", fits, || format!("{:?} got {answer:?}", self.request));
@@ -201,7 +212,9 @@ impl Call {
 
 impl World {
     pub fn start_agents(&mut self) {
-        let behaviours: [Box<dyn Behaviour>; 7] = [
+        let behaviours: [Box<dyn Behaviour>; 9] = [
+            Box::<Counter>::default(),
+            Box::<Counter>::default(),
             Box::<Tenant>::default(),
             Box::<Tenant>::default(),
             Box::<Watcher>::default(),

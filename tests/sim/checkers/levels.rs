@@ -1,8 +1,8 @@
 //! No node gets an entry that its program can't read, and no older program opens a directory with such an entry.
 
 use raftkv::base::limits::{
-    ENVELOPE_VERSION, EXPIRY_LEVEL, MEMBER_CHANGES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_ENVELOPE_VERSION,
-    TRANSACTIONS_LEVEL, data_format_of,
+    ENVELOPE_VERSION, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL, MEMBER_CHANGES_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL,
+    TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL, data_format_of,
 };
 use raftkv::base::{Entry, EntryKind, Members, NodeId};
 use raftkv::wire;
@@ -13,7 +13,7 @@ use super::{Verdict, ensure};
 pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     let needed = match entry.kind {
         EntryKind::Level => announced_by(entry).max(SNAPSHOTS_LEVEL),
-        EntryKind::Commands if level < EXPIRY_LEVEL => level_of_envelope(entry),
+        EntryKind::Commands if level < ROUTINES_LEVEL => level_of_envelope(entry),
         // Older programs can read the entry if it names no joining nodes.
         EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| !members.joining.is_empty()) => {
             MEMBER_CHANGES_LEVEL
@@ -34,7 +34,8 @@ fn level_of_envelope(entry: &Entry) -> u32 {
     match wire::decode_envelope(entry.data.clone()).map_or(0, |envelope| envelope.version) {
         ..=ENVELOPE_VERSION => 0,
         TRANSACTIONS_ENVELOPE_VERSION => TRANSACTIONS_LEVEL,
-        _ => EXPIRY_LEVEL,
+        EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,
+        _ => ROUTINES_LEVEL,
     }
 }
 

@@ -13,7 +13,9 @@ use raftkv::api::{
     Written,
 };
 use raftkv::base::limits::UNMET_VALUE_BYTES_MAX;
-use raftkv::base::{LeaseId, Operation, Revision, SessionId};
+use raftkv::base::{
+    Claim, Instruction, InstructionFault, LeaseId, Operation, Revision, RoutineResult, SessionId, Yield,
+};
 
 use super::lifetimes::{Lifetimes, Mortal};
 
@@ -136,6 +138,16 @@ impl Model {
                 Outcome::Lease { revision: self.revision, result }
             }
             Request::Transaction(transaction) => Outcome::Transaction(Box::new(self.transact(transaction)?)),
+            Request::Routine(routine) => {
+                let began = self.revision;
+                let yielded = self.on_copy(|copy| Ok(copy.perform(routine.root())))?;
+                Outcome::Routine(Box::new(RoutineResult {
+                    began,
+                    revision: self.revision,
+                    oldest: Revision::ZERO,
+                    yielded,
+                }))
+            }
             other => unreachable!("{other:?} is no write"),
         })
     }
@@ -155,23 +167,27 @@ impl Model {
     }
 
     fn transact(&mut self, transaction: &Transaction) -> Result<TransactionResult, ErrorCode> {
-        let state = self.state(self.revision);
-        let unmet = first_unmet(&state, &transaction.conditions);
+        let unmet = first_unmet(&self.state(self.revision), &transaction.conditions);
         let actions = if unmet.is_none() { &transaction.then } else { &transaction.otherwise };
+        let results = self.on_copy(|copy| actions.iter().map(|action| copy.run(action)).collect())?;
+        Ok(TransactionResult { revision: self.revision, unmet, results })
+    }
+
+    fn on_copy<T>(&mut self, step: impl FnOnce(&mut WorkingCopy) -> Result<T, ErrorCode>) -> Result<T, ErrorCode> {
         let mut copy = WorkingCopy {
-            state,
+            state: self.state(self.revision),
             lifetimes: self.lifetimes.clone(),
             revision: Revision(self.revision.0 + 1),
             changed: Vec::new(),
         };
-        let results = actions.iter().map(|action| copy.run(action)).collect::<Result<_, _>>()?;
+        let result = step(&mut copy)?;
         self.lifetimes = copy.lifetimes;
         for key in copy.changed {
             self.revision = copy.revision;
             let new = copy.state.get(&key).cloned();
             self.keys.entry(key).or_default().push((self.revision, new));
         }
-        Ok(TransactionResult { revision: self.revision, unmet, results })
+        Ok(result)
     }
 }
 
@@ -204,6 +220,35 @@ impl WorkingCopy {
             Action::Scan(scan) => ActionResult::Scanned(page(&self.state, scan)),
             other => unreachable!("no client sends {other:?}"),
         })
+    }
+
+    fn perform(&mut self, instruction: &Instruction) -> Yield {
+        match instruction {
+            Instruction::If { claims, then, otherwise } => {
+                let held = claims.iter().all(|claim| match claim {
+                    Claim::Absent(key) => !self.state.contains_key(key),
+                    Claim::Unchanged { key, since } => self.state[key].mod_revision <= *since,
+                    other => unreachable!("no client sends {other:?}"),
+                });
+                Yield::Branch {
+                    held,
+                    yields: if held { then } else { otherwise }.iter().map(|inner| self.perform(inner)).collect(),
+                }
+            }
+            Instruction::Get(key) => {
+                self.state.get(key).map_or(Yield::Nothing, |found| Yield::Value(found.value.clone()))
+            }
+            Instruction::Delete(key) => Yield::Number(self.delete(|other| other == key) as i64),
+            Instruction::Add { key, amount } => {
+                self.add(key, *amount).map_or(Yield::Fault(InstructionFault::NoInteger), Yield::Number)
+            }
+            Instruction::Splice { key, offset: None, bytes } => {
+                let value = [self.state.get(key).map_or(&[][..], |found| &found.value), bytes].concat().into();
+                self.put(key, &value);
+                Yield::Number(value.len() as i64)
+            }
+            other => unreachable!("no client sends {other:?}"),
+        }
     }
 
     fn put(&mut self, key: &Bytes, value: &Bytes) {

@@ -39,7 +39,7 @@ enum WriteName {
     OpenSession,
     Tagged(Option<Bytes>),
     /// The command as text.
-    Lease(String),
+    Text(String),
     Numbered {
         session: u64,
         number: u64,
@@ -52,7 +52,8 @@ impl WriteName {
         match request {
             Request::OpenSession => WriteName::OpenSession,
             Request::Transaction(transaction) => WriteName::Tagged(tag_of(transaction).cloned()),
-            Request::Lease(command) => WriteName::Lease(format!("{command:?}")),
+            Request::Lease(command) => WriteName::Text(format!("{command:?}")),
+            Request::Routine(routine) => WriteName::Text(format!("{:?}", routine.root())),
             Request::Once { id, .. } => {
                 WriteName::Numbered { session: id.session.0, number: id.number, confirmed: id.confirmed }
             }
@@ -64,7 +65,8 @@ impl WriteName {
         match (&command.kind, command.session) {
             (CommandKind::OpenSession { .. }, 0) => WriteName::OpenSession,
             (CommandKind::Transaction(transaction), 0) => WriteName::Tagged(tag_of(transaction).cloned()),
-            (CommandKind::Lease { command, .. }, 0) => WriteName::Lease(format!("{command:?}")),
+            (CommandKind::Lease { command, .. }, 0) => WriteName::Text(format!("{command:?}")),
+            (CommandKind::Routine(routine), 0) => WriteName::Text(format!("{:?}", routine.root())),
             (_, session) => WriteName::Numbered { session, number: command.sequence, confirmed: command.confirmed },
         }
     }

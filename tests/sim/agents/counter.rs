@@ -1,0 +1,48 @@
+//! An agent that raises a shared counter like a client of Redis: it reads, and then writes if the key is unchanged.
+//!
+//! Its routines also change the keys of the tenants, which may expire.
+
+use bytes::Bytes;
+use raftkv::api::{Outcome, Request};
+use raftkv::base::{Claim, Instruction, Yield};
+
+use super::super::chance::Chance;
+use super::super::checkers::model::Answer;
+use super::super::checkers::transactions::TAG_PREFIX;
+use super::super::checkers::{Violation, ensure};
+use super::super::plan::MILLI;
+use super::super::world::{Time, World};
+use super::{Behaviour, Call};
+
+const KEY: Bytes = Bytes::from_static(b"raised");
+
+#[derive(Default)]
+pub struct Counter {
+    /// The result of the last read.
+    claim: Option<Claim>,
+}
+
+impl Behaviour for Counter {
+    fn request(&mut self, world: &mut World) -> Request {
+        let Some(claim) = self.claim.take() else { return Instruction::Get(KEY).into() };
+        let key = Bytes::from(format!("e{}", world.random.below(8)));
+        let other = match world.random.below(3) {
+            0 => Instruction::Delete(key),
+            1 => Instruction::Add { key, amount: 1 },
+            _ => Instruction::Splice { key, offset: None, bytes: "x".into() },
+        };
+        let tag = Instruction::Get(format!("{TAG_PREFIX}agent-{}", world.asked).into());
+        Instruction::when(vec![claim], vec![other, Instruction::Add { key: KEY, amount: 1 }, tag]).into()
+    }
+
+    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
+        if let (false, Ok(Outcome::Routine(read))) = (call.request.is_write(), answer) {
+            let found = world.checks.model.get(&KEY, read.revision);
+            let expected = found.map_or(Yield::Nothing, |found| Yield::Value(found.value.clone()));
+            ensure("a routine reads the state of its revision", read.yielded == expected, || format!("{read:?}"))?;
+            self.claim =
+                Some(found.map_or(Claim::Absent(KEY), |_| Claim::Unchanged { key: KEY, since: read.revision }));
+        }
+        Ok(world.random.within(10 * MILLI, 500 * MILLI))
+    }
+}
