@@ -86,8 +86,10 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
         text += "\n| per second | frames | RESP | ratio in the same round |\n|---|---|---|---|\n";
         for load in &LOADS {
             text += &row(load.name, common.rounds, |variant| {
-                let report =
-                    workload::drive(load, &raftkv, [Protocol::Frames, Protocol::Resp][variant], common.duration())?;
+                // Large values fill the disk's queue. A write that gets `busy` then does not count.
+                let protocol = [Protocol::Frames, Protocol::Resp][variant];
+                let (report, elapsed) = workload::load(load, &raftkv, protocol, common.duration())?;
+                let report = report.json(Value::Null, elapsed);
                 report[part(load)]["per_second"].as_f64().ok_or_else(|| io::Error::other("no request was answered"))
             })?;
         }

@@ -133,7 +133,7 @@ fn load_watched(
     Ok((report, elapsed))
 }
 
-pub fn drive(workload: &Workload, on: &Running, protocol: Protocol, duration: Duration) -> io::Result<Value> {
+fn drive(workload: &Workload, on: &Running, protocol: Protocol, duration: Duration) -> io::Result<Value> {
     let mut meter = Meter::new(on);
     let (report, elapsed) = load_watched(workload, on, protocol, duration, |second| meter.on_second(&second))?;
     if !report.is_clean() {
