@@ -17,8 +17,8 @@ use super::progress::Progress;
 use super::table::{aligned, or_dash};
 use crate::base::{EntryId, LogIndex, Members, NodeId, mebibytes};
 use crate::disk::{
-    Damage, ExaminedSnapshot, InspectedLog, InspectedSegment, Inspection, Mark, OpenError, Scope, SegmentState,
-    StoppedDir, inspect,
+    Damage, ExaminedSnapshot, InspectedLog, InspectedSegment, Inspection, Mark, OBSOLETE_ENDING, OpenError, Scope,
+    SegmentState, StoppedDir, inspect,
 };
 use crate::wire;
 
@@ -132,7 +132,8 @@ fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String
 fn remarks(found: &Inspection) -> Vec<String> {
     let mut remarks = Vec::new();
     for (name, bytes) in &found.unfinished {
-        remarks.push(format!("{name} ({}) was never finished; the next start removes it", mebibytes(*bytes)));
+        let state = if name.ends_with(OBSOLETE_ENDING) { "is no longer needed" } else { "was never finished" };
+        remarks.push(format!("{name} ({}) {state}; the next start removes it", mebibytes(*bytes)));
     }
     remarks.extend(found.notes.iter().cloned());
     remarks.extend(found.damage.iter().map(|damage| format!("damaged: {}", damage.place_and_what())));

@@ -23,6 +23,11 @@ pub trait Disk: Send + Sync {
     /// Replaces `to` if it exists.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
+    /// Durably cuts `bytes` off the end of a file that is about to be removed. Returns false, and changes nothing, if the
+    /// file is no longer than that, or if it can only be removed as a whole.
+    fn shrink(&self, _name: &str, _bytes: u64) -> io::Result<bool> {
+        Ok(false)
+    }
     /// The names in a folder, ascending, without the path of the folder.
     fn list(&self, dir: &str) -> io::Result<Vec<String>>;
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
@@ -146,6 +151,14 @@ pub(super) fn replace_small(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Re
     file.sync_data()?;
     disk.rename(&beside, name)?;
     disk.sync_dir(folder_of(name))
+}
+
+/// Removes a file that may be gone, such as a damaged snapshot.
+pub(super) fn remove_if_there(disk: &dyn Disk, name: &str) -> io::Result<()> {
+    match disk.remove(name) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// The folder that holds `name`.

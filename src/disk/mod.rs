@@ -33,6 +33,7 @@
 //! | `recovery` | reads and checks everything at start, and makes it durable again before the node uses it |
 //! | `wal` | group commit: term and vote first, then all queued entries as one batch |
 //! | `snapshot/` | snapshots of the state, which replace the beginning of the log |
+//! | `obsolete` | frees the space of dropped snapshots and segments in steps |
 //! | `image/` | files with the state of a cluster, which depend on no data directory |
 //! | `inspect/`, `read_only` | says what a directory holds, without changing it |
 //! | `repair` | remakes damaged batches from entries that peers still have |
@@ -65,6 +66,7 @@ mod lock;
 mod map;
 mod mark;
 mod memory;
+mod obsolete;
 mod prepare;
 mod read_only;
 mod reader;
@@ -100,6 +102,7 @@ pub use inspect::{
 pub use last_backup::{read_last_backup, write_last_backup};
 pub use mark::{Mark, MarkedPlace};
 pub use memory::{Crash, DiskOperation, Fate, HeldSyncs, MemoryDisk, NameTable};
+pub use obsolete::{OBSOLETE_ENDING, ObsoleteFiles};
 pub use prepare::{Pace, PreparedSegment, SegmentJob};
 pub use reader::LogReader;
 pub use real::RealDisk;

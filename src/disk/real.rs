@@ -14,7 +14,7 @@
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -120,6 +120,20 @@ impl Disk for RealDisk {
     fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.path(name);
         std::fs::remove_file(&path).map_err(|error| shown("remove", &path, error))
+    }
+
+    fn shrink(&self, name: &str, bytes: u64) -> io::Result<bool> {
+        // With a hard or symbolic link, the content also belongs to another name, such as the operator's copy.
+        let about = self.path(name).symlink_metadata().ok();
+        let about = about.filter(|about| about.is_file() && about.nlink() == 1 && about.len() > bytes);
+        let (Some(about), Ok(opened)) = (about, self.open_with("open", name, &mut OpenOptions::new())) else {
+            return Ok(false);
+        };
+        if opened.file.set_len(about.len() - bytes).is_err() {
+            return Ok(false);
+        }
+        // Without the sync, a file system with a journal would collect the freed blocks of many steps.
+        opened.sync_data().map(|()| true)
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
@@ -274,6 +288,19 @@ mod tests {
 
     fn went_around(file: &RealFile) -> bool {
         file.direct.get().is_some_and(Option::is_some) && !file.around_cache.is_refused.load(Ordering::Relaxed)
+    }
+
+    #[test]
+    fn a_file_shrinks_only_if_no_other_name_has_its_content() {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, disk) = (file_of_zeros(&folder, 250), RealDisk::open(folder.path()).unwrap());
+        let shrink = |name| (disk.shrink(name, 100).unwrap(), file.len().unwrap());
+        std::os::unix::fs::symlink("./".repeat(60) + "file", disk.path("symbolic")).unwrap();
+        std::fs::hard_link(disk.path("file"), disk.path("copy")).unwrap();
+        assert_eq!(shrink("file"), (false, 250));
+        disk.remove("copy").unwrap();
+        assert_eq!(["symbolic", "absent"].map(shrink), [(false, 250); 2]);
+        assert_eq!(["file"; 3].map(shrink), [(true, 150), (true, 50), (false, 50)]);
     }
 
     #[test]

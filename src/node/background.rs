@@ -209,7 +209,7 @@ impl Background {
             BackgroundEvent::Scrub => self.scrubbing.begin_now(now),
             BackgroundEvent::SnapshotWanted { at_least } => self.snapshotting.on_wanted(now, at_least, exits)?,
             BackgroundEvent::WriteSnapshot(state) => self.snapshotting.begin(now, *state),
-            BackgroundEvent::DropLog { last } => self.snapshotting.drop_before(last)?,
+            BackgroundEvent::DropLog { last } => self.snapshotting.drop_before(now, last)?,
             BackgroundEvent::ReadSnapshot(wanted) => self.snapshotting.read(&wanted, exits),
             BackgroundEvent::StorePart { transfer, part } => {
                 self.installing.store(now, transfer, &part, &self.snapshotting.snapshots, exits)?;

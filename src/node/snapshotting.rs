@@ -28,6 +28,9 @@ const DURABLE_RETRY: Duration = Duration::from_millis(10);
 /// cores, the 99th percentile of the writes is then 1.2 times that without a snapshot. With one rest it is 2.7 times that.
 pub(super) const RESTS: u32 = 7;
 
+/// Like [`RESTS`], for the steps that free the dropped files.
+const FREEING_RESTS: u32 = 3;
+
 /// The pause between two attempts to replace a damaged snapshot. An attempt fails while the disk is full, or while the log
 /// has no entry after the last sound snapshot.
 const REPLACE_RETRY: Duration = Duration::from_secs(30);
@@ -83,6 +86,8 @@ pub struct Snapshotting {
     wanted: Option<LogIndex>,
     /// A snapshot is damaged, and this is the time of the next attempt to replace it.
     replace_at: Option<Moment>,
+    /// The time of the next step that frees the dropped files.
+    free_at: Option<Moment>,
 }
 
 impl Snapshotting {
@@ -99,13 +104,14 @@ impl Snapshotting {
             checked: None,
             wanted: None,
             replace_at,
+            free_at: None,
         }
     }
 
     pub fn due_at(&self) -> Option<Moment> {
         let job = if self.job.is_some() { self.due_at } else { self.replace_at };
         let check = self.check.as_ref().map(|check| check.due_at);
-        job.into_iter().chain(check).min()
+        [job, check, self.free_at].into_iter().flatten().min()
     }
 
     /// A snapshot may be damaged. If there is a sound one before it, it is removed at once, and a start uses the
@@ -248,6 +254,7 @@ impl Snapshotting {
     }
 
     pub fn step(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+        self.step_freeing(now)?;
         self.step_check(now, exits)?;
         if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
             self.replace_at = Some(now + REPLACE_RETRY);
@@ -326,10 +333,25 @@ impl Snapshotting {
     }
 
     /// Consensus no longer needs the log up to `last`, nor older snapshots.
-    pub fn drop_before(&mut self, last: EntryId) -> Result<(), End> {
-        let dropped = self.snapshots.drop_before(last);
-        dropped.map_err(|error| End::Io(format!("the old part of the log can't be removed: {error}")))
+    pub fn drop_before(&mut self, now: Moment, last: EntryId) -> Result<(), End> {
+        self.free_at = Some(now);
+        self.snapshots.drop_before(last).map_err(unremoved)
     }
+
+    fn step_freeing(&mut self, now: Moment) -> Result<(), End> {
+        if self.free_at.is_none_or(|at| now < at) {
+            return Ok(());
+        }
+        let (obsolete, begun) = (&mut self.snapshots.obsolete, Instant::now());
+        obsolete.step().map_err(unremoved)?;
+        let rests = if obsolete.is_overdue() { 0 } else { FREEING_RESTS };
+        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun, rests));
+        Ok(())
+    }
+}
+
+fn unremoved(error: io::Error) -> End {
+    End::Io(format!("the old part of the log can't be removed: {error}"))
 }
 
 #[cfg(test)]

@@ -202,7 +202,7 @@ impl SimDisk {
 
     /// Whether a snapshot is being written or received.
     pub fn has_unfinished_snapshot(&self) -> bool {
-        self.state.lock().names.files().any(|(name, _)| name.starts_with("snapshot/") && name.ends_with(".new"))
+        self.state.lock().names.files().any(|(name, _)| name.ends_with(".snap.new") || name.ends_with(".received.new"))
     }
 
     /// A random place in each snapshot, the newest last.

@@ -121,7 +121,8 @@ impl Machine {
 
     fn snapshot_while(&mut self, meanwhile: impl Fn(&mut Machine) -> bool) -> bool {
         let Some(before) = self.take_snapshot(meanwhile) else { return false };
-        before.is_none_or(|before| self.opened.snapshots.drop_before(before).is_ok())
+        let snapshots = &mut self.opened.snapshots;
+        before.is_none_or(|before| snapshots.drop_before(before).is_ok() && snapshots.obsolete.remove_all().is_ok())
     }
 
     /// Takes a snapshot that nobody confirms, so that the log stays. Returns the end of the snapshot before it. `None`: the

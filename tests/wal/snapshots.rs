@@ -350,3 +350,19 @@ fn the_log_replaces_the_snapshots_of_a_wrong_state() {
     drop(machine);
     Machine::start(&disk).unwrap();
 }
+
+#[test]
+fn a_start_removes_the_dropped_files_that_were_not_freed() {
+    let disk = MemoryDisk::new();
+    let mut machine = Machine::start(&disk).unwrap();
+    assert!(machine.work() && machine.write(20));
+    let before = machine.take_snapshot(|_| true).flatten().unwrap();
+    machine.opened.snapshots.drop_before(before).unwrap();
+    let last = machine.last;
+    drop(machine);
+    disk.crash();
+    let has = |ending| disk.files().iter().any(|name| name.ends_with(ending));
+    assert!(has(".snap.obsolete.new") && has(".seg.obsolete.new"), "the names are durable: {:?}", disk.files());
+    assert_eq!(Machine::start(&disk).unwrap().last, last);
+    assert!(!has(".new"), "{:?}", disk.files());
+}

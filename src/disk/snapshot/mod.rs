@@ -37,9 +37,10 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 
-use super::disk::{Disk, DiskFile};
+use super::disk::{Disk, DiskFile, remove_if_there};
 use super::error::{Damage, OpenError};
 use super::map::LogMap;
+use super::obsolete::ObsoleteFiles;
 use super::segment::{WAL_DIR, segment_name};
 use super::window::unreadable;
 use crate::base::limits::{SNAPSHOT_PART_BYTES, SNAPSHOTS_MAX};
@@ -89,14 +90,6 @@ fn write_head(file: &dyn DiskFile, head: &Head) -> io::Result<()> {
     file.sync_data()
 }
 
-/// A damaged snapshot may be a file that is gone.
-fn remove_if_there(disk: &dyn Disk, name: &str) -> io::Result<()> {
-    match disk.remove(name) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
 /// The state that was loaded from a snapshot.
 #[derive(Debug)]
 pub struct LoadedState {
@@ -118,6 +111,8 @@ pub struct Snapshots {
     has_lost_one: bool,
     /// The first segment that was not removed.
     first_segment: u64,
+    /// The files that [`Snapshots::drop_before`] has left to free.
+    pub obsolete: ObsoleteFiles,
     /// The size of the parts for other nodes: a multiple of 4 KiB.
     pub part_bytes: usize,
 }
@@ -161,7 +156,8 @@ impl Snapshots {
         let damaged = kept.iter().filter(|_| all_are_damaged).map(Snapshot::last).collect();
         let (first_segment, part_bytes) = (found.first_segment(), SNAPSHOT_PART_BYTES);
         let has_lost_one = !found.damaged.is_empty();
-        Snapshots { disk, map, kept, damaged, sent: BTreeMap::new(), has_lost_one, first_segment, part_bytes }
+        let obsolete = ObsoleteFiles::new(Arc::clone(&disk));
+        Snapshots { disk, map, kept, damaged, sent: BTreeMap::new(), has_lost_one, first_segment, obsolete, part_bytes }
     }
 
     /// Whether the log after the last snapshot has become larger than both that snapshot and about `bytes_min`. Then all
@@ -271,7 +267,8 @@ impl Snapshots {
         self.remove_if(|kept| kept.name() != installed.name())?;
         self.kept = vec![installed];
         self.damaged.clear();
-        self.drop_before(installed.last())
+        self.drop_before(installed.last())?;
+        self.obsolete.remove_all()
     }
 
     /// Begins to load the state of the newest snapshot.
@@ -300,18 +297,25 @@ impl Snapshots {
         if has_removed { sync_names(&*self.disk) } else { Ok(()) }
     }
 
-    /// Removes the snapshots before the one that ends with `last`, and then the segments that only they needed. If that one
-    /// was removed or damaged, the sound one before it stays. A start finishes an interrupted removal.
+    /// Drops the snapshots before the one that ends with `last`, and then the segments that only they needed. If that one
+    /// was removed or damaged, the sound one before it stays. A start finishes an interrupted drop.
     pub fn drop_before(&mut self, last: EntryId) -> io::Result<()> {
         let Some(begins) = self.sound().rfind(|kept| kept.last() <= last).map(Snapshot::last) else { return Ok(()) };
-        self.remove_if(|kept| kept.last() < begins)?;
+        let dropped: Vec<Snapshot> = self.kept.extract_if(.., |kept| kept.last() < begins).collect();
+        if !dropped.is_empty() {
+            self.obsolete.begin_drop()?;
+        }
+        for snapshot in dropped {
+            self.damaged.remove(&snapshot.last());
+            self.obsolete.add(&snapshot.name())?;
+        }
         let Some(Snapshot { head, .. }) = self.kept.first() else { return Ok(()) };
         // Without this, a loss of power could bring a snapshot back whose log is gone.
         sync_names(&*self.disk)?;
         self.map.lock().begin_after(head.last, head.origin);
         let before = std::mem::replace(&mut self.first_segment, head.origin.segment);
         for sequence in before..self.first_segment {
-            self.disk.remove(&segment_name(sequence))?;
+            self.obsolete.add(&segment_name(sequence))?;
         }
         if before < self.first_segment { self.disk.sync_dir(WAL_DIR) } else { Ok(()) }
     }

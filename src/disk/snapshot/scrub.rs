@@ -37,6 +37,10 @@ impl SnapshotScrub {
     /// it: the process must end.
     pub fn step(&mut self, snapshots: &mut Snapshots, bytes: u64) -> io::Result<ScrubStep> {
         let mut step = ScrubStep { bytes_total: self.bytes_total, ..ScrubStep::default() };
+        // The file of a dropped snapshot shrinks.
+        if let Some((dropped, _)) = self.current.take_if(|(current, _)| !snapshots.kept.contains(current)) {
+            self.bytes_before += dropped.bytes;
+        }
         let until = self.bytes_done() + bytes;
         while self.bytes_done() < until {
             let (snapshot, checked) = match self.current.take() {

@@ -92,6 +92,13 @@ impl Disk for Attached {
         Ok(())
     }
 
+    /// Each file shrinks once, whatever its length, because the files are small here.
+    fn shrink(&self, name: &str, _: u64) -> io::Result<bool> {
+        let mut state = self.change(name)?;
+        let Some(file) = state.names.file(name) else { return Ok(false) };
+        Ok(!std::mem::replace(&mut state.files[file].is_shrunk, true))
+    }
+
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         self.state(dir)?.names.list(dir).map_err(|kind| refused(kind, dir))
     }
@@ -128,6 +135,7 @@ impl DiskFile for AttachedFile {
             return Err(error(io::ErrorKind::Other, "the disk can't read", &self.name));
         }
         let file = &mut state.files[self.file];
+        assert!(!file.is_shrunk, "{} is read after it has shrunk", self.name);
         let start = usize::try_from(offset).expect("files are small here");
         if !file.read(start, buffer) {
             return Err(error(io::ErrorKind::UnexpectedEof, "the file is too short", &self.name));

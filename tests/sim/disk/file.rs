@@ -71,6 +71,8 @@ impl Undo {
 #[derive(Clone, Default)]
 pub struct File {
     pub length: usize,
+    /// The file has begun to shrink. Nobody may read it, even after a loss of power.
+    pub is_shrunk: bool,
     pages: Vec<Option<Page>>,
     durable_length: usize,
     /// The undo of all writes that the next sync makes durable.

@@ -1,0 +1,136 @@
+//! Frees the space of dropped snapshots and segments in small steps. It runs on the background thread, and the caller sets
+//! the pace.
+//!
+//! A file system with the option `discard` tells the device about all blocks of a removed file at once. Meanwhile, the
+//! wal's fsync waits: on one virtual disk, 160 ms for 400 MiB. All nodes drop their logs at about the same time, so the
+//! majority does not hide this stall.
+//!
+//! An obsolete file first gets a name that every start removes. It shrinks only after that name is durable. Otherwise a
+//! loss of power could bring back half a file under its old name.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use super::disk::{Disk, is_full, remove_if_there};
+use crate::base::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
+
+/// Older versions remove only files that end with `.new`, and refuse other unknown names.
+pub const OBSOLETE_ENDING: &str = ".obsolete.new";
+
+/// The files of at most two drops of the log.
+pub struct ObsoleteFiles {
+    disk: Arc<dyn Disk>,
+    /// The oldest first.
+    names: VecDeque<String>,
+    /// How many of the first `names` were left when the latest drop began.
+    overdue_count: usize,
+}
+
+impl ObsoleteFiles {
+    pub(super) fn new(disk: Arc<dyn Disk>) -> ObsoleteFiles {
+        ObsoleteFiles { disk, names: VecDeque::new(), overdue_count: 0 }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// Whether the log grows faster than the steps free it. The caller must then stop resting.
+    pub fn is_overdue(&self) -> bool {
+        self.overdue_count > 0
+    }
+
+    /// Removes the overdue files at once. The others become overdue.
+    pub(super) fn begin_drop(&mut self) -> io::Result<()> {
+        while self.is_overdue() {
+            self.remove_first()?;
+        }
+        self.overdue_count = self.names.len();
+        Ok(())
+    }
+
+    /// Takes the name from a file. The caller must sync its folder before the next step, and nobody may read the file again.
+    pub(super) fn add(&mut self, name: &str) -> io::Result<()> {
+        if self.has_room()? {
+            let obsolete = format!("{name}{OBSOLETE_ENDING}");
+            match self.disk.rename(name, &obsolete) {
+                Ok(()) => {
+                    self.names.push_back(obsolete);
+                    return Ok(());
+                }
+                Err(error) if is_full(&error) || error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        remove_if_there(&*self.disk, name)
+    }
+
+    /// Frees the next piece, or everything if the disk is getting full.
+    pub fn step(&mut self) -> io::Result<()> {
+        let Some(name) = self.names.front() else { return Ok(()) };
+        if !self.has_room()? {
+            return self.remove_all();
+        }
+        if self.disk.shrink(name, FREED_STEP_BYTES)? { Ok(()) } else { self.remove_first() }
+    }
+
+    /// Frees all space at once.
+    pub fn remove_all(&mut self) -> io::Result<()> {
+        while !self.is_empty() {
+            self.remove_first()?;
+        }
+        Ok(())
+    }
+
+    fn remove_first(&mut self) -> io::Result<()> {
+        self.overdue_count = self.overdue_count.saturating_sub(1);
+        self.names.pop_front().map_or(Ok(()), |name| remove_if_there(&*self.disk, &name))
+    }
+
+    fn has_room(&self) -> io::Result<bool> {
+        Ok(self.disk.free_bytes()? >= SLOW_FREEING_ROOM_BYTES_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{DiskOperation, MemoryDisk};
+
+    fn drop_files(obsolete: &mut ObsoleteFiles, names: &[&str]) {
+        obsolete.begin_drop().unwrap();
+        for name in names {
+            obsolete.disk.create(name).unwrap();
+            obsolete.add(name).unwrap();
+        }
+    }
+
+    #[test]
+    fn files_are_overdue_after_one_more_drop_and_gone_after_two() {
+        let disk = MemoryDisk::new();
+        let mut obsolete = ObsoleteFiles::new(disk.attach());
+        drop_files(&mut obsolete, &["a", "b"]);
+        assert!(!obsolete.is_overdue());
+        drop_files(&mut obsolete, &["c"]);
+        drop_files(&mut obsolete, &["d"]);
+        assert_eq!(disk.files(), ["c.obsolete.new", "d.obsolete.new"]);
+        assert!(obsolete.is_overdue());
+        obsolete.step().unwrap();
+        assert_eq!(disk.files(), ["d.obsolete.new"]);
+        assert!(!obsolete.is_overdue());
+    }
+
+    #[test]
+    fn a_disk_that_is_getting_full_gets_its_space_at_once() {
+        let disk = MemoryDisk::new();
+        let mut obsolete = ObsoleteFiles::new(disk.attach());
+        disk.fail_nth_with(DiskOperation::Rename, 1, io::ErrorKind::QuotaExceeded);
+        drop_files(&mut obsolete, &["a", "b", "c"]);
+        assert_eq!(disk.files().len(), 2);
+        disk.set_capacity(SLOW_FREEING_ROOM_BYTES_MIN - 1);
+        obsolete.step().unwrap();
+        drop_files(&mut obsolete, &["d"]);
+        assert!(disk.files().is_empty() && obsolete.is_empty());
+    }
+}
