@@ -241,7 +241,8 @@ pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
 /// Time and input that a connection may use before it has shown a valid certificate. Reached: the node closes it.
 pub const STRANGER_DEADLINE: Duration = Duration::from_secs(5);
 pub const STRANGER_BYTES_MAX: usize = 32 * 1024;
-/// Such connections from one address may take this fraction of a port's slots. Reached: the node closes further ones.
+/// While such connections take half of a port's slots, one address may have this fraction of the slots. Reached: the node
+/// closes further ones.
 pub const STRANGER_SHARES: usize = 8;
 /// Most steps of handshakes, and most checks of open connections, in one turn. Each takes about 0.1 ms.
 pub const TURN_HANDSHAKES_MAX: usize = 4;

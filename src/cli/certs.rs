@@ -13,6 +13,7 @@ use super::Exit;
 use super::common::number_within;
 use super::output::{complain, emit, shell_word};
 use super::peers::{Servers, parse_id};
+use crate::base::counted;
 use crate::tls::{NODE_DOMAIN, node_name};
 
 /// Makes, renews and revokes the certificates of a cluster
@@ -73,12 +74,23 @@ fn node(text: &str) -> Result<Subject, String> {
         Ok(address) => vec![address.to_string()],
         Err(_) => hosts.parse::<Servers>()?.hosts().map(|host| host.trim_end_matches('.').to_lowercase()).collect(),
     };
-    let is_usable = |host: &str| rustls::pki_types::ServerName::try_from(host).is_ok() && !host.ends_with(NODE_DOMAIN);
+    let is_reserved =
+        |host: &&String| host.split_once('.').is_some_and(|(name, rest)| rest == NODE_DOMAIN && is_node(name));
+    if let Some(host) = hosts.iter().find(is_reserved) {
+        return Err(format!(
+            "a certificate can't name {host}, because that name identifies a node; use another host name"
+        ));
+    }
+    let is_usable = |host: &str| rustls::pki_types::ServerName::try_from(host).is_ok();
     if let Some(host) = hosts.iter().find(|host| !is_usable(host) || ["0.0.0.0", "::"].contains(&host.as_str())) {
         return Err(format!("a certificate can't name {host}; use the IP address or the ASCII name that clients dial"));
     }
     let always = [&node_name(id), "localhost", "127.0.0.1", "::1"].map(String::from);
     Ok(Subject { name: format!("node{id}"), hosts: hosts.into_iter().chain(always).collect() })
+}
+
+fn is_node(name: &str) -> bool {
+    name.strip_prefix("node").is_some_and(|id| parse_id(id).is_ok())
 }
 
 fn node_or_client(text: &str) -> Result<Subject, String> {
@@ -88,7 +100,7 @@ fn node_or_client(text: &str) -> Result<Subject, String> {
     let name = text.trim().to_lowercase();
     let is_word =
         name.starts_with(char::is_alphabetic) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-    let is_reserved = name == "authority" || name.strip_prefix("node").is_some_and(|id| parse_id(id).is_ok());
+    let is_reserved = name == "authority" || is_node(&name);
     match is_word && name.len() <= 64 && !is_reserved {
         true => Ok(Subject { name, hosts: Default::default() }),
         false => Err(
@@ -147,7 +159,8 @@ fn issue(
     }
     let issue_one = |(name, subject): (String, Subject)| {
         authority.issue(subject, *days)?;
-        Ok(format!("{name}: valid for {days} days, with --certs {}\n", shell_word(&dir.join(&name).to_string_lossy())))
+        let days = counted(*days, "day", "days");
+        Ok(format!("{name}: valid for {days}, with --certs {}\n", shell_word(&dir.join(&name).to_string_lossy())))
     };
     merged.into_iter().map(issue_one).collect()
 }

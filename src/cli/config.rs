@@ -5,6 +5,7 @@
 mod file;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::error::Error;
 use std::ffi::OsString;
 use std::path::Path;
@@ -19,6 +20,7 @@ use super::Exit;
 use super::node_args::NodeArgs;
 use super::output::{complain, emit, emit_json};
 use super::table::aligned;
+use crate::node::listen::about_open_port;
 use crate::node::start::load_tls;
 use crate::tls::check_file_name;
 use crate::wire;
@@ -95,6 +97,9 @@ impl Sourced {
     /// Parses the option alone, so that the error can name its source.
     fn check(&self, name: &str) -> Result<(), String> {
         let wrong = |why: String| format!("{}: {name}: {why}", self.source);
+        if self.values.iter().any(|value| value.is_empty()) {
+            return Err(wrong("it is empty; remove it, or give it a value".to_string()));
+        }
         self.values
             .iter()
             .try_for_each(|value| check_file_name(Path::new(value)))
@@ -116,7 +121,9 @@ impl Sources {
         };
         // No parser may see a key, because its error would repeat it.
         let after_certs = arguments.windows(2).filter(|pair| pair[0] == "--certs").map(|pair| &pair[1]);
-        own.into_iter()
+        let of_certs = arguments.get(1..).filter(|words| words.first().is_some_and(|command| command == "certs"));
+        own.or(of_certs)
+            .into_iter()
             .flatten()
             .chain(after_certs)
             .try_for_each(|word| check_file_name(Path::new(word)))
@@ -129,9 +136,10 @@ impl Sources {
             sources.add(file::read(Path::new(&config.values[0]))?)?;
         }
         let mut further = sources.further().peekable();
-        if further.peek().is_some() && !sources.0.contains_key("id") {
+        if (further.peek().is_some() || sources.0.contains_key("config")) && !sources.0.contains_key("id") {
             return Err("the node has no id; name it with --id, in RAFTKV_NODE_ID, or as id in the file".to_string());
         }
+        arguments.pop_if(|last| last == "--");
         arguments.extend(further.flat_map(|(name, sourced)| sourced.arguments(name)));
         Ok(sources)
     }
@@ -151,8 +159,10 @@ impl Sources {
     /// Adds the options of a source that counts less than all earlier ones.
     fn add(&mut self, weaker: Sources) -> Result<(), String> {
         for (name, sourced) in weaker.0 {
-            sourced.check(&name)?;
-            self.0.entry(name).or_insert(sourced);
+            if let Entry::Vacant(place) = self.0.entry(name) {
+                sourced.check(place.key())?;
+                place.insert(sourced);
+            }
         }
         Ok(())
     }
@@ -239,6 +249,13 @@ pub fn run(args: &ConfigArgs, sources: &Sources) -> Exit {
 /// Makes the checks of a start that need neither the ports nor the data, which a running node holds.
 fn warnings(args: &NodeArgs) -> Result<Vec<String>, String> {
     let (settings, mut warnings) = (args.settings()?, Vec::new());
+    if settings.data_dir.is_file() {
+        return Err(format!("--data-dir {} is a file, and no folder", settings.data_dir.display()));
+    }
     let tls = load_tls(&settings, &args.more_settings()?, &mut warnings).map_err(|error| error.to_string())?;
+    for (option, address) in [("--listen", Some(&args.listen)), ("--http", args.http.http.as_ref())] {
+        let Some(address) = address.map(ToString::to_string) else { continue };
+        warnings.extend(address.parse().ok().and_then(|bound| about_open_port(option, &address, bound, tls.as_ref())));
+    }
     Ok([settings.warnings, warnings, tls.map_or(Vec::new(), |tls| tls.certificates.problems())].concat())
 }

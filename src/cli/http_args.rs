@@ -16,7 +16,7 @@ const DESCRIPTORS_EACH: usize = 3;
 
 #[derive(Args, Clone, Debug)]
 pub struct HttpArgs {
-    /// Serve the page, the metrics and the keys over HTTP at this address [default: off]
+    /// Serve the page, the metrics, the keys and etcd's JSON gateway at this address, such as 127.0.0.1:8001 [default: no port]
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<Address>,
 
@@ -45,11 +45,13 @@ impl HttpArgs {
         MoreSettings { http_url, ..more.clone() }
     }
 
+    pub fn warning(&self) -> Option<String> {
+        (self.http.is_none() && self.http_advertise.is_some())
+            .then(|| "--http-advertise has no effect without --http".into())
+    }
+
     /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
     pub fn bind(&self, settings: &mut Settings) -> Result<Option<HttpSettings>, NodeError> {
-        if self.http.is_none() && self.http_advertise.is_some() {
-            settings.warnings.push("--http-advertise has no effect without --http".to_string());
-        }
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
         let descriptors = effective_connections(usize::MAX, &mut Vec::new())?;
         let connections_max = (descriptors / 2 / DESCRIPTORS_EACH).clamp(1, HTTP_CONNECTIONS_MAX);

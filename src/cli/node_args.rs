@@ -247,6 +247,7 @@ impl NodeArgs {
         checks::timings(&Tuning { leases, ..settings.tuning.clone() }, Audience::Operator)?;
         self.check_ranges()?;
         let mut warnings = self.warnings();
+        warnings.extend(self.http.warning().into_iter().chain(self.tls.warning()));
         warnings.extend(memory_args::check(&self.more_settings()?)?);
         Ok(Settings { warnings, ..settings })
     }
@@ -399,7 +400,8 @@ impl NodeArgs {
         }
         let count = self.peers.len() + 1;
         if count.is_multiple_of(2) {
-            warnings.push(format!("{count} members tolerate no more failures than {} members", count - 1));
+            let fewer = crate::base::counted(count as u64 - 1, "member", "members");
+            warnings.push(format!("{count} members tolerate no more failures than {fewer}"));
         }
         warnings
     }

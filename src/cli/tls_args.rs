@@ -9,6 +9,9 @@ use clap::{Arg, Args, Command};
 
 use crate::tls::{Certificates, TlsFiles, TlsMode};
 
+/// The environment variable with a client's default for `--certs`.
+pub const CERTS_VARIABLE: &str = "RAFTKV_CERTS";
+
 #[derive(Args, Clone, Debug)]
 pub struct NodeTlsArgs {
     /// This node's folder from raftkv certs. The node then accepts only TLS, and follows changes of the files [default: no TLS]
@@ -50,6 +53,10 @@ impl NodeTlsArgs {
     pub fn files(&self) -> Result<Option<TlsFiles>, String> {
         let NodeTlsArgs { certs, tls_cert, tls_key, tls_ca, tls_client_ca, tls_crl, tls_mode } = self.clone();
         let defaults = match (certs, &tls_cert, &tls_key, &tls_ca) {
+            // The other options may name all required files. The folder's revocations would then be missing unnoticed.
+            (Some(folder), ..) if !folder.exists() => {
+                return Err(format!("--certs {}: there is no such folder", folder.display()));
+            }
             (Some(folder), ..) => in_folder(&folder, "node1")?,
             (None, Some(certificate), Some(key), Some(authority)) => TlsFiles::new(certificate, key, authority),
             (None, None, None, None) if tls_client_ca.is_none() && tls_crl.is_none() && tls_mode.is_none() => {
@@ -65,6 +72,13 @@ impl NodeTlsArgs {
             revocations: tls_crl,
             directory: defaults.directory,
         }))
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let is_mistaken = std::env::var_os(CERTS_VARIABLE).is_some_and(|folder| !folder.is_empty());
+        (is_mistaken && matches!(self.files(), Ok(None))).then(|| {
+            format!("this node runs without TLS: {CERTS_VARIABLE} is for clients, and a node reads RAFTKV_NODE_CERTS")
+        })
     }
 }
 
@@ -83,16 +97,25 @@ fn in_folder(folder: &Path, example: &str) -> Result<TlsFiles, String> {
 #[derive(Args, Clone, Debug)]
 pub struct ClientTlsArgs {
     /// Use TLS with this folder from raftkv certs. It holds cert.pem, key.pem and ca.pem [default: no TLS]
-    #[arg(long, value_name = "DIR", env = "RAFTKV_CERTS", hide_env_values = true, value_parser = FolderParser)]
+    #[arg(long, value_name = "DIR", env = CERTS_VARIABLE, hide_env_values = true, value_parser = FolderParser)]
     certs: Option<ClientFolder>,
 }
 
 /// An empty name counts as unset.
-type ClientFolder = Option<Certificates>;
+type ClientFolder = Option<(PathBuf, Certificates)>;
 
 impl ClientTlsArgs {
     pub fn certificates(&self) -> Option<Certificates> {
-        self.certs.clone().flatten()
+        self.certs.clone().flatten().map(|(_, certificates)| certificates)
+    }
+
+    /// A path that stays valid in another working directory. Empty: no TLS.
+    pub fn folder(&self) -> PathBuf {
+        self.certs
+            .clone()
+            .flatten()
+            .map(|(folder, _)| std::path::absolute(&folder).unwrap_or(folder))
+            .unwrap_or_default()
     }
 }
 
@@ -105,7 +128,7 @@ impl TypedValueParser for FolderParser {
 
     fn parse_ref(&self, _: &Command, _: Option<&Arg>, folder: &OsStr) -> Result<ClientFolder, clap::Error> {
         let load = || Certificates::load(in_folder(Path::new(folder), "client")?).map_err(|error| error.to_string());
-        let loaded = (!folder.is_empty()).then(load).transpose();
+        let loaded = (!folder.is_empty()).then(|| load().map(|loaded| (folder.into(), loaded))).transpose();
         loaded.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, format!("{why} (--certs or RAFTKV_CERTS)\n")))
     }
 }

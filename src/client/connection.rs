@@ -32,6 +32,8 @@ pub(super) trait Encryption: std::fmt::Debug + Send + Sync {
     fn read(&mut self, stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize>;
     fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize>;
     fn holds_input(&self) -> bool;
+    /// Whether the certificate files are unchanged. A stolen node would not close its connections after its revocation.
+    fn is_current(&self) -> bool;
 }
 
 impl Connection {
@@ -142,6 +144,7 @@ impl Connection {
         let peeked = rustix::net::recv(&self.stream, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT);
         self.pipeline.is_read_up()
             && !self.holds_input()
+            && self.encryption.as_ref().is_none_or(|encryption| encryption.is_current())
             && matches!(peeked, Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::call::TIMEOUT_MAX;
@@ -9,7 +10,7 @@ use super::connection::Encryption;
 use super::race::Race;
 use super::{Channel, Client, ClientSettings, Dialer, Patience};
 use crate::api::{Reply, Request};
-use crate::tls::{Certificates, TlsSession};
+use crate::tls::{Certificates, TlsSession, Trust};
 
 impl Client {
     /// Like [`Client::new`]. With `certificates`, the client uses only TLS, and checks the host name of each node.
@@ -42,20 +43,36 @@ impl Dialer for TlsDialer {
         patience: Patience<'_>,
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
         let race = Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, patience);
-        race.encrypted(&|| Ok(Box::new(self.0.dial(address)?))).greet()
+        let dial = || -> io::Result<Box<dyn Encryption>> {
+            let (certificates, trust) = (self.0.clone(), self.0.reloaded_trust());
+            Ok(Box::new(DialedSession { session: certificates.dial(address)?, certificates, trust }))
+        };
+        race.encrypted(&dial).greet()
     }
 }
 
-impl Encryption for TlsSession {
+#[derive(Debug)]
+struct DialedSession {
+    session: TlsSession,
+    certificates: Certificates,
+    /// The files before the handshake.
+    trust: Arc<Trust>,
+}
+
+impl Encryption for DialedSession {
     fn read(&mut self, stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize> {
-        TlsSession::read(self, stream, into)
+        self.session.read(stream, into)
     }
 
     fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize> {
-        TlsSession::write(self, stream, &[IoSlice::new(bytes)])
+        self.session.write(stream, &[IoSlice::new(bytes)])
     }
 
     fn holds_input(&self) -> bool {
-        TlsSession::holds_input(self)
+        self.session.holds_input()
+    }
+
+    fn is_current(&self) -> bool {
+        Arc::ptr_eq(&self.trust, &self.certificates.reloaded_trust())
     }
 }

@@ -82,8 +82,9 @@ pub(super) const FOREIGN_SNAPSHOT: &str =
 
 /// No snapshot is left that the log needs, and it may be unknown whether the cluster has other nodes.
 pub(super) const WITHOUT_SNAPSHOT: &str = "nothing was changed; if the cluster has other nodes, remove this one there (raftkv \
-                                           member remove), and start it with an empty directory and --join: it then gets \
-                                           the data from the others; never put back an older copy of its directory, because \
+                                           member remove), and start it with an empty directory and --join (with TLS, under \
+                                           a new id): it then gets the data from the others; never \
+                                           put back an older copy of its directory, because \
                                            it has forgotten what this node acknowledged; if this node is alone, restore a \
                                            backup (raftkv restore), or put back a copy of the whole directory";
 

@@ -161,7 +161,7 @@ fn replace(members: &Members, old: NodeId, new: NodeId, address: Option<&Arc<str
     if old == new {
         return Err(format!(
             "node {old} can't replace itself; to give it another data directory, run raftkv member remove {old}, and start \
-             it with an empty directory and --join"
+             it with an empty directory and --join; with TLS, it needs a new id and certificate"
         ));
     }
     if members.get(old).is_none() {

@@ -1,6 +1,7 @@
 //! Starts and stops a real node, with its data directory, log, listener and threads.
 
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -271,6 +272,10 @@ pub(crate) fn load_tls(
     warnings: &mut Vec<String>,
 ) -> Result<Option<NodeTls>, NodeError> {
     let Some(files) = more.tls.clone() else { return Ok(None) };
+    if files.key.metadata().is_ok_and(|about| about.mode() & 0o004 != 0) {
+        warnings
+            .push(format!("all users of this machine can read the key {}; run chmod o-r on it", files.key.display()));
+    }
     let certificates = Certificates::load_as(files, Some(settings.id));
     let tls = NodeTls {
         certificates: certificates.map_err(|error| NodeError::Configuration(error.to_string()))?,

@@ -193,8 +193,8 @@ impl Membership {
 
     pub fn why_removed(&self, at: LogIndex) -> String {
         format!(
-            "the cluster has removed node {id} with log entry {at}: it gets no data, and serves nobody. Stop it. To use its id \
-             again, start it with an empty directory and --join",
+            "the cluster has removed node {id} with log entry {at}: it gets no data, and serves nobody. Stop it. To bring it \
+             back, start it with an empty directory and --join; with TLS, it needs a new id and certificate",
             id = self.id
         )
     }

@@ -11,7 +11,7 @@ use super::{CertificateError, TlsFiles, TlsSession, Trust};
 use crate::base::limits::{CERTIFICATE_WARNING, TLS_RELOAD_INTERVAL};
 use crate::base::{NodeId, counted};
 
-/// A certificate, its key, and the authorities to trust. New connections follow changes of the files. Clones share all this.
+/// A certificate, its key, and the authorities to trust. Connections follow changes of the files. Clones share all this.
 #[derive(Clone)]
 pub struct Certificates(Arc<CertificateSource>);
 
@@ -61,10 +61,15 @@ impl Certificates {
     /// Begins a client's session with the node at `HOST:PORT`.
     #[doc(hidden)]
     pub fn dial(&self, address: &str) -> io::Result<TlsSession> {
+        self.reloaded_trust().dial(address.rsplit_once(':').map_or(address, |(host, _)| host))
+    }
+
+    /// For a client, which has no thread that follows the files.
+    pub(crate) fn reloaded_trust(&self) -> Arc<Trust> {
         if locked(&self.0.read).1.elapsed() >= TLS_RELOAD_INTERVAL {
             self.reload();
         }
-        self.trust().dial(address.rsplit_once(':').map_or(address, |(host, _)| host))
+        self.trust()
     }
 
     pub(crate) fn trust(&self) -> Arc<Trust> {
@@ -100,9 +105,41 @@ impl Certificates {
             false => format!("its certificate {when}: renew it (raftkv certs renew), and replace the file"),
         });
         let revoked = trust.is_revoked.then(|| "its certificate is revoked: stop it, or replace the files".to_string());
+        let unlisted = trust
+            .lacks_list
+            .then(|| "it has no crl.pem, so revoked certificates pass: copy the newest one".to_string());
         let failure = locked(&self.0.failure).clone();
         let failure = failure
             .map(|error| format!("it keeps its earlier certificates and revocations until this is fixed: {error}"));
-        expiry.into_iter().chain(revoked).chain(failure).collect()
+        expiry.into_iter().chain(revoked).chain(unlisted).chain(failure).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expired_certificate_in_use_blocks_no_reload_and_a_new_one_is_refused() {
+        let (folder, key) = (tempfile::tempdir().unwrap(), rcgen::KeyPair::generate().unwrap());
+        let write = |name, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+        let [own, other] = [2001, 2002].map(|year| {
+            let mut params = rcgen::CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            params.self_signed(&key).unwrap().pem()
+        });
+        write("key.pem", &key.serialize_pem());
+        write("cert.pem", &own);
+        write("ca.pem", &own);
+        // A client's load checks no date. The result equals a node whose certificate expired while it ran.
+        let mut certificates = Certificates::load(TlsFiles::in_directory(folder.path())).unwrap();
+        Arc::get_mut(&mut certificates.0).unwrap().node = NodeId::new(1);
+        let takes = |name| {
+            let before = certificates.trust();
+            write(name, &other);
+            certificates.reload();
+            !Arc::ptr_eq(&before, &certificates.trust())
+        };
+        assert_eq!(["ca.pem", "cert.pem"].map(takes), [true, false], "{:?}", certificates.problems());
     }
 }

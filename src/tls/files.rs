@@ -73,8 +73,14 @@ impl TlsFiles {
 /// Refuses the content of a PEM file in place of its name, before any message can show it.
 pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
     // The second form is the first one in base64, as stores for secrets keep it.
-    let is_content = ["-----BEGIN", "LS0tLS1CRUdJT"].iter().any(|start| name.to_string_lossy().contains(start));
-    match is_content && holds(Guard::SecretHidden) {
+    let name = name.to_string_lossy();
+    let is_content = ["-----BEGIN", "LS0tLS1CRUdJT"].iter().any(|start| name.contains(start));
+    // Without its first line, a key begins with a sequence in DER.
+    let is_base64 = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "+/=\r\n".contains(c));
+    let is_body = |text: &str| {
+        text.len() >= 64 && ["MI", "MH", "MC4C"].iter().any(|start| text.starts_with(start)) && is_base64(text)
+    };
+    match (is_content || name.split('=').any(is_body)) && holds(Guard::SecretHidden) {
         true => Err(CertificateError("the content of a PEM file stands in place of its name; name the file".into())),
         false => Ok(()),
     }

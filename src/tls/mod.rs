@@ -25,7 +25,7 @@ pub use files::{CertificateError, TlsFiles};
 pub use {
     files::check_file_name,
     session::TlsSession,
-    trust::{Anonymous, NODE_DOMAIN, Trust, node_name},
+    trust::{AUTHORITY_NAME, Anonymous, NODE_DOMAIN, Trust, node_name},
 };
 
 /// The connections that a node with certificates accepts.

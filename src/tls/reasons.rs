@@ -26,6 +26,7 @@ pub fn reason(error: &Error) -> String {
         }
         Error::NoCertificatesPresented => "it has shown no certificate".into(),
         Error::PeerIncompatible(what) => format!("it does not speak TLS 1.3 with a common cipher ({what:?})"),
+        Error::General(sentence) => sentence.clone(),
         other => other.to_string(),
     }
 }

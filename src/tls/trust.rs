@@ -8,7 +8,7 @@
 //!
 //! Sessions are never resumed, because a resumed session would skip the revocation lists.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,6 +22,8 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVeri
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig, ServerConnection};
+use x509_parser::extensions::GeneralName;
+use x509_parser::num_bigint::BigUint;
 
 use super::files::{PemFile, PemFiles};
 use super::reasons::{reason, refusal};
@@ -30,6 +32,9 @@ use crate::base::NodeId;
 
 /// Nobody looks these names up, and no public authority can certify them.
 pub const NODE_DOMAIN: &str = "raftkv.internal";
+
+/// The beginning of the name of each authority that `raftkv certs` makes.
+pub const AUTHORITY_NAME: &str = "raftkv authority";
 
 pub fn node_name(id: NodeId) -> String {
     format!("node{id}.{NODE_DOMAIN}")
@@ -53,6 +58,8 @@ pub struct Trust {
     /// The first expiry in the own chain, including its authority.
     pub expires: SystemTime,
     pub(super) authority_ends_first: bool,
+    /// `raftkv certs` has made the certificate, and gives each folder a revocation list. But there is none.
+    pub(super) lacks_list: bool,
     /// A running node takes a list that revokes itself. Otherwise it would miss the other revocations in that list.
     pub(super) is_revoked: bool,
     /// The error for an expired own certificate. A running node still takes new lists beside that certificate.
@@ -79,6 +86,7 @@ impl Trust {
         let expires = first_expiry(&own.cert, &files.authority.items("certificate")?);
         let mut trust = Trust {
             authority_ends_first: expires < first_expiry(&own.cert[..1], &[]),
+            lacks_list: node.is_some() && files.revocations.is_none() && is_from_own_authority(&own.cert[0]),
             is_revoked: false,
             expired: None,
             dialing: dialing(&provider, &own, nodes.clone()),
@@ -131,23 +139,48 @@ impl Trust {
             Some(id) => self
                 .nodes
                 .verify_server_cert(first, rest, &server_name(&node_name(id))?, &[], UnixTime::now())
-                .map(drop),
+                .and_then(|_| check_exact_name(first, &node_name(id))),
             None => self.clients.verify_client_cert(first, rest, UnixTime::now()).map(drop),
         }
     }
 }
 
-/// The names of authorities, in DER.
-type Issuers = BTreeSet<Vec<u8>>;
+fn is_from_own_authority(certificate: &CertificateDer<'_>) -> bool {
+    x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| {
+        parsed.issuer().iter_common_name().any(|name| name.as_str().is_ok_and(|name| name.starts_with(AUTHORITY_NAME)))
+    })
+}
+
+/// A wildcard would pass as every node, so a removed node could return under another id.
+fn check_exact_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), Error> {
+    let parsed = x509_parser::parse_x509_certificate(certificate).ok();
+    let names = parsed.as_ref().and_then(|(_, parsed)| parsed.subject_alternative_name().ok()?);
+    let is_exact =
+        |other: &GeneralName<'_>| matches!(other, GeneralName::DNSName(other) if other.eq_ignore_ascii_case(name));
+    match names.is_some_and(|names| names.value.general_names.iter().any(is_exact)) {
+        true => Ok(()),
+        false => Err(Error::General(format!("its certificate needs the name {name} itself, not a wildcard"))),
+    }
+}
+
+/// The lists by the names of their authorities, in DER.
+type Issuers = BTreeMap<Vec<u8>, ListSummary>;
+
+struct ListSummary {
+    number: Option<BigUint>,
+    revoked_count: usize,
+}
 
 /// rustls reads only the first list of each authority, so a second one would silently have no effect.
 fn revocation_lists(file: &PemFile) -> Result<(Vec<CertificateRevocationListDer<'static>>, Issuers), CertificateError> {
-    let (lists, mut issuers) = (file.items::<CertificateRevocationListDer<'_>>("revocation list")?, BTreeSet::new());
+    let (lists, mut issuers) = (file.items::<CertificateRevocationListDer<'_>>("revocation list")?, Issuers::new());
     for (_, list) in lists.iter().flat_map(|list| x509_parser::parse_x509_crl(list)) {
         if list.extensions().is_empty() {
             return Err(file.error("a list needs version 2 and a number; set crlnumber for openssl ca"));
         }
-        if !issuers.insert(list.issuer().as_raw().to_vec()) {
+        let summary =
+            ListSummary { number: list.crl_number().cloned(), revoked_count: list.iter_revoked_certificates().count() };
+        if issuers.insert(list.issuer().as_raw().to_vec(), summary).is_some() {
             return Err(file.error("it has two lists of one authority; keep only the newer list"));
         }
     }
@@ -219,13 +252,29 @@ fn first_expiry<'a>(chain: &'a [CertificateDer<'_>], authorities: &'a [Certifica
     Some(UNIX_EPOCH + Duration::from_secs(first.timestamp().try_into().unwrap_or(0)))
 }
 
-/// Refuses files that keep an authority but lack its earlier list. The wrong `crl.pem` would lift its revocations.
+/// Refuses files that keep an authority but lack its latest list. The wrong `crl.pem` would lift its revocations.
 pub(super) fn check_lists_stay(before: &PemFiles, after: &PemFiles) -> Result<(), CertificateError> {
     let (Some(old), Some(new)) = (&before.revocations, &after.revocations) else { return Ok(()) };
     let ((_, old_issuers), (_, new_issuers)) = (revocation_lists(old)?, revocation_lists(new)?);
     let trusted = roots(after.client_authority.iter().chain([&after.authority]))?.subjects();
-    match old_issuers.difference(&new_issuers).any(|issuer| trusted.iter().any(|name| name.as_ref() == issuer)) {
-        true => Err(new.error("it lacks the list of an authority that had one")),
-        false => Ok(()),
+    let keeps_authorities = before.authority == after.authority && before.client_authority == after.client_authority;
+    for (issuer, in_use) in &old_issuers {
+        // No file names an intermediate authority, so an unknown issuer may still count.
+        let may_count =
+            trusted.iter().any(|name| name.as_ref() == issuer) || (keeps_authorities && in_use.revoked_count > 0);
+        let list = match new_issuers.get(issuer) {
+            Some(list) => list,
+            None if may_count => {
+                return Err(
+                    new.error("it lacks the list of an authority that had one; put it back, or restart to drop it")
+                );
+            }
+            None => continue,
+        };
+        // An older list with as many revocations does no harm, and a newer list may drop expired certificates.
+        if list.number < in_use.number && list.revoked_count < in_use.revoked_count {
+            return Err(new.error("its list is older than the list in use; copy the newest crl.pem"));
+        }
     }
+    Ok(())
 }

@@ -39,6 +39,8 @@ fn a_fault_names_its_source() {
         ("peers = []", "n.toml:2: peers is no option of this file; a similar one is peer"),
         ("listen = 5001", "n.toml:2: listen: 5001 is a port without a host"),
         ("cluster = prod", "n.toml:2: this is not TOML"),
+        ("certs = \"\"", "n.toml:2: certs: it is empty"),
+        ("jsn = 2", "lists the options"),
         ("[tls]", "no sections"),
         ("ID = 2", "twice"),
         ("segment-mib = 9999", "(--segment-mib is from n.toml:2)"),
@@ -46,6 +48,8 @@ fn a_fault_names_its_source() {
         site.expect(&format!("printf 'id = 1\\n{line}' > n.toml; raftkv config check --config n.toml"), 10, part);
     }
     site.expect("RAFTKV_NODE_ID=x raftkv node", 10, "RAFTKV_NODE_ID: id: 'x' is not an id");
+    site.succeed("RAFTKV_NODE_ID=x RAFTKV_NODE_CLUSTER=c raftkv config check --id 1 --");
+    site.expect(": > n.toml; raftkv config check --config n.toml", 10, "the node has no id");
     site.expect("RAFTKV_NODE_PORT=1 raftkv config check --id 1", 0, "RAFTKV_NODE_PORT is no option");
     site.succeed(concat!(
         "raftkv config check --id 1 --config '",

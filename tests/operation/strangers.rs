@@ -139,10 +139,12 @@ fn the_strangers_of_one_address_take_only_their_share() {
             .unwrap();
         socket
     };
-    let _strangers: Vec<_> = (0..16).map(stranger).collect();
+    let strangers: Vec<_> = (0..16).map(stranger).collect();
+    site.cluster.await_log(1, "its address has 8 connections", 1);
     let mut known = Vec::new();
-    for _ in 0..10 {
+    for _ in 0..8 {
         known.push(site.talk_as("certs/client", &address.to_string()));
         known.last_mut().unwrap().say("PING").hear("PONG");
     }
+    drop(strangers);
 }

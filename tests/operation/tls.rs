@@ -135,6 +135,7 @@ fn a_later_list_counts_and_the_files_keep_other_authorities() {
          cat other/client/ca.pem >> certs/node1/ca.pem; cp certs/client/ca.pem other/client",
     );
     let site = site.start(&[]);
+    site.expect("raftkv status --certs certs/client", 0, "it has no crl.pem");
     let mut talk = site.talk_as("other/client", &site.cluster.address(1));
     talk.say("PING").hear("PONG");
     site.succeed("cp other/client/crl.pem certs/node1");
@@ -151,25 +152,64 @@ fn a_later_list_counts_and_the_files_keep_other_authorities() {
 }
 
 #[test]
+fn neither_an_older_list_nor_a_failed_add_lifts_a_revocation() {
+    let site = Site::prepare(1).secured();
+    site.succeed("raftkv certs add certs billing; cp -r certs/billing leaked; cp certs/authority/issued.txt old; raftkv certs revoke certs billing");
+    let site = site.start(&[]);
+    site.succeed("cp leaked/crl.pem certs/node1");
+    site.cluster.await_log(1, "older than the list in use", 1);
+    site.expect("raftkv get k --certs leaked --timeout-ms 2000", 3, "revoked");
+    site.expect("mv certs/billing aside; touch certs/billing; raftkv certs add certs billing", 1, "key.pem");
+    site.succeed("rm certs/billing; mv aside certs/billing; raftkv certs add certs billing");
+    site.expect("cmp leaked/key.pem certs/billing/key.pem", 1, "differ");
+    site.expect("cp old certs/authority/issued.txt; raftkv certs renew certs", 1, "is older than");
+}
+
+#[test]
+fn a_client_leaves_a_revoked_node_that_keeps_its_connection_open() {
+    let mut site = Site::prepare(1).secured();
+    site.succeed("cp -r certs/client own");
+    site.cluster.certificates = Some(site.certificates("own"));
+    let site = site.start(&[]);
+    let settings = ClientSettings::default();
+    let mut client = Client::with_tls(site.cluster.addresses(), settings, site.cluster.certificates.clone());
+    eventually("the client is connected", || client.get("k").is_ok());
+    site.succeed("cp -r certs copy; raftkv certs revoke copy node1; cp copy/client/crl.pem own");
+    eventually("the client refuses the node", || {
+        client.get("k").is_err_and(|error| error.to_string().contains("revoked"))
+    });
+}
+
+#[test]
 fn wrong_files_are_named_before_a_node_starts() {
     let site = Site::prepare(1).secured();
     site.succeed("raftkv certs new-cluster other --nodes 1=::1; cd certs/node1; sed 's/$/\\r/' key.pem | iconv -t UTF-16 > ../../wide
-                  openssl pkey -in key.pem -aes128 -passout pass:word -out ../../locked");
+                  openssl pkey -in key.pem -aes128 -passout pass:word -out ../../locked
+                  openssl req -x509 -key key.pem -CA ca.pem -CAkey ../authority/key.pem -subj /CN=any -out ../../wildcard \\
+                    -addext 'subjectAltName=DNS:*.raftkv.internal' -addext basicConstraints=CA:FALSE; chmod 644 ../../wide");
     for (options, status, part) in [
         ("--certs certs/node1 --tls-key wide", 0, "certs/node1"),
         ("--certs certs/node1 --advertise else.test:1", 0, "lacks the name else.test"),
         ("--certs certs/node2", 10, "lacks the name node1.raftkv.internal"),
+        ("--certs certs/node1 --tls-cert wildcard", 10, "not a wildcard"),
+        ("--certs absent --tls-cert certs/node1/cert.pem --tls-key wide --tls-ca certs/node1/ca.pem", 10, "absent"),
         ("--certs certs/client", 10, "another purpose"),
         ("--certs certs", 10, "such as certs/node1"),
         ("--certs certs/node1 --tls-key certs/node2/key.pem", 10, "is not the key of"),
         ("--certs certs/node1 --tls-key locked", 10, "passphrase"),
         ("--certs certs/node1 --tls-ca other/node1/ca.pem", 10, "another authority"),
         ("--tls-mode required", 10, "TLS needs --certs"),
+        ("--listen 0.0.0.0:7 --advertise a.test:7", 0, "--listen 0.0.0.0:7 is reachable from other machines"),
+        ("--certs certs/node1 --tls-key wide", 0, "all users of this machine can read"),
+        ("--data-dir wide", 10, "no folder"),
+        ("--http 0.0.0.0:8", 0, "--http 0.0.0.0:8 is reachable from other machines"),
+        ("--http-advertise a.test:8", 0, "no effect without --http"),
     ] {
         site.expect(&format!("raftkv config check --id 1 {options}"), status, part);
     }
     site.expect("raftkv certs new-cluster certs --nodes 1=a", 1, "not empty");
     site.expect("raftkv certs add certs 4=node1.raftkv.internal", 2, "can't name");
+    site.succeed("raftkv certs add certs 4=db4.raftkv.internal");
     assert_eq!(site.succeed("find certs -perm /077"), "");
 }
 
@@ -186,6 +226,7 @@ fn no_output_shows_a_key() {
             RAFTKV_NODE_CERTS=certs/node1 RAFTKV_NODE_TLS_KEY=$key RAFTKV_CERTS=$key raftkv $command
         done
         cat man/*; raftkv config show --id 1 --tls-key "$key"; raftkv config show --config $file; raftkv get k --certs "$key"
+        raftkv config check --id 1 --certs certs/node1 --tls-key "$(sed '1d; $d' $file)"; raftkv certs renew -- "$key"
         printf 'id = 1\ntls-key = """%s"""' "$key" > c.toml; raftkv config show --config c.toml
         echo "$key" | tr -d '\n' > $file; raftkv config check --id 1 --certs certs/node1; raftkv certs renew certs
         echo "$key" | sed '2s/^/!/' > $file"#,

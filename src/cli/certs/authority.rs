@@ -19,9 +19,11 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
 };
+use x509_parser::num_bigint::BigUint;
 
 use crate::cli::new_file::{IfExists, NewFile};
 use crate::json::hex;
+use crate::tls::AUTHORITY_NAME;
 
 const AUTHORITY_DAYS: u64 = 30 * 365;
 /// Dates begin this early, because the clocks of the machines differ.
@@ -59,7 +61,7 @@ impl Authority {
         }
         let key = new_key()?;
         let mut params = params(
-            &format!("raftkv authority {}", hex::encode(&key.public_key_raw()[1..9])),
+            &format!("{AUTHORITY_NAME} {}", hex::encode(&key.public_key_raw()[1..9])),
             Vec::new(),
             AUTHORITY_DAYS,
         )?;
@@ -81,8 +83,22 @@ impl Authority {
         let issuer = issuer.map_err(|_| about(&folder.join(CERTIFICATE), "it holds no certificate"))?;
         let issued = read(&folder.join(ISSUED))?.lines().map(Issued::parse).collect::<Option<_>>();
         let issued =
-            issued.ok_or_else(|| about(&folder.join(ISSUED), "a line is damaged; put a copy of this file back"))?;
-        Ok(Authority { folder: folder.to_path_buf(), certificate, issuer, issued, _lock })
+            issued.ok_or_else(|| about(&folder.join(ISSUED), "a line is damaged; put its newest copy back"))?;
+        let authority = Authority { folder: folder.to_path_buf(), certificate, issuer, issued, _lock };
+        authority.check_current().map(|()| authority)
+    }
+
+    /// An older copy of `issued.txt` would lift revocations, and use serial numbers again. The folders' lists expose it.
+    fn check_current(&self) -> io::Result<()> {
+        let own = ListHead::of(&self.revocations()?).expect("rcgen writes valid lists");
+        for entry in fs::read_dir(&self.folder)? {
+            let path = entry?.path().join("crl.pem");
+            if lists_in(&read_or_empty(&path)?).any(|(list, _)| list.issuer == own.issuer && list.number > own.number) {
+                let advice = format!("it is older than {}; put its newest copy back", path.display());
+                return Err(about(&self.folder.join(ISSUED), advice));
+            }
+        }
+        Ok(())
     }
 
     /// The subject of each valid certificate, oldest first.
@@ -106,8 +122,9 @@ impl Authority {
         params.extended_key_usages.extend(subject.hosts.first().map(|_| ExtendedKeyUsagePurpose::ServerAuth));
         self.issued.push(Issued { subject, is_valid: true });
         params.serial_number = Some((self.issued.len() as u64).into());
-        self.write_issued()?;
+        // The key comes first. Otherwise a retry after a failure would keep a revoked key.
         write(&folder.join("key.pem"), &key.serialize_pem())?;
+        self.write_issued()?;
         // The operator may have appended another authority.
         let trusted = read_or_empty(&folder.join("ca.pem"))?;
         if !trusted.contains(&self.certificate) {
@@ -199,14 +216,29 @@ fn read_or_empty(path: &Path) -> io::Result<String> {
 
 /// Keeps the revocation lists of other authorities.
 fn replace_list(path: &Path, list: &str) -> io::Result<()> {
-    let issuer = |text: &str| {
-        let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
-        Some(x509_parser::parse_x509_crl(&pem.contents).ok()?.1.issuer().as_raw().to_vec())
-    };
-    let before = read_or_empty(path)?;
-    let lists = before.split_inclusive("-----END X509 CRL-----").map(|text| format!("{}\n", text.trim()));
-    let others: String = lists.filter(|other| ![None, issuer(list)].contains(&issuer(other))).collect();
+    let (own, before) = (ListHead::of(list).expect("rcgen writes valid lists"), read_or_empty(path)?);
+    let others: String =
+        lists_in(&before).filter(|(other, _)| other.issuer != own.issuer).map(|(_, text)| text).collect();
     write(path, &(others + list))
+}
+
+struct ListHead {
+    issuer: Vec<u8>,
+    number: Option<BigUint>,
+}
+
+impl ListHead {
+    fn of(text: &str) -> Option<ListHead> {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
+        let (_, list) = x509_parser::parse_x509_crl(&pem.contents).ok()?;
+        Some(ListHead { issuer: list.issuer().as_raw().to_vec(), number: list.crl_number().cloned() })
+    }
+}
+
+/// The readable revocation lists in a file, each with its text.
+fn lists_in(file: &str) -> impl Iterator<Item = (ListHead, String)> {
+    let texts = file.split_inclusive("-----END X509 CRL-----").map(|text| format!("{}\n", text.trim()));
+    texts.filter_map(|text| Some((ListHead::of(&text)?, text)))
 }
 
 /// The parser's own error may quote the key.

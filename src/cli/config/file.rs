@@ -60,8 +60,10 @@ fn advice(name: &str, value: &Value) -> String {
     let error = partial().try_get_matches_from([format!("--{name:.40}")]).err();
     match error.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
         _ if value.is_table() => "the file has no sections".to_string(),
-        Some(similar) => format!("a similar one is {}", similar.to_string().trim_start_matches('-')),
-        None => "raftkv help node lists the options".to_string(),
+        Some(similar) if similar.to_string() != "--json" => {
+            format!("a similar one is {}", similar.to_string().trim_start_matches('-'))
+        }
+        _ => "raftkv help node lists the options".to_string(),
     }
 }
 

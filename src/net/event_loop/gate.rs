@@ -41,7 +41,7 @@ pub struct Stranger {
 pub struct Gate {
     pub tls: Option<NodeTls>,
     anonymous: Anonymous,
-    share: usize,
+    connections_max: usize,
     strangers: StrangerCounts,
     /// The files and the time of the last check of all connections.
     checked: Option<(Arc<Trust>, Instant)>,
@@ -52,15 +52,7 @@ pub struct Gate {
 impl Gate {
     pub fn new(tls: Option<NodeTls>, anonymous: Anonymous, connections_max: usize) -> Gate {
         let (strangers, checked, unchecked, warnings) = Default::default();
-        Gate {
-            tls,
-            anonymous,
-            share: connections_max.div_ceil(STRANGER_SHARES),
-            strangers,
-            checked,
-            unchecked,
-            warnings,
-        }
+        Gate { tls, anonymous, connections_max, strangers, checked, unchecked, warnings }
     }
 
     pub fn admit(&mut self, stream: TcpStream, remote: SocketAddr) -> io::Result<Transport> {
@@ -78,13 +70,15 @@ impl Gate {
             address => address,
         };
         let mut counts = self.strangers.lock();
-        let count = counts.entry(source).or_default();
-        if *count >= self.share && holds(Guard::StrangerShare) {
+        let count = counts.get(&source).copied().unwrap_or(0);
+        // A pool or a proxy opens many connections at once, which does no harm while the port has room.
+        let is_crowded = || counts.values().sum::<usize>() >= self.connections_max / 2;
+        if count >= self.connections_max.div_ceil(STRANGER_SHARES) && is_crowded() && holds(Guard::StrangerShare) {
             return Err(io::Error::other(format!(
                 "its address has {count} connections that have shown no certificate"
             )));
         }
-        *count += 1;
+        counts.insert(source, count + 1);
         Ok(Stranger { source, counts: self.strangers.clone() })
     }
 
