@@ -51,16 +51,10 @@ fn every_guard_has_a_row_and_every_row_its_guard() {
     assert!(there.len() >= 35, "{}", there.len());
 }
 
-/// Expiry and watch don't exist yet, so they have no guards.
 #[test]
-fn a_row_without_a_guard_says_why_and_only_what_is_not_there_is_not_caught_yet() {
-    const NOT_YET: [&str; 3] = ["28", "29", "41"];
+fn a_row_without_a_guard_says_why() {
     for row in rows().iter().filter(|row| row.guard.is_empty()) {
-        match row.caught_by.split_once(": ") {
-            Some(("not yet", _)) => assert!(NOT_YET.contains(&row.line), "line {}", row.line),
-            Some(("cannot be taken away", _)) => {}
-            _ => panic!("line {}: {:?}", row.line, row.caught_by),
-        }
+        assert!(row.caught_by.starts_with("cannot be taken away: "), "line {}: {:?}", row.line, row.caught_by);
     }
 }
 

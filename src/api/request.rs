@@ -404,6 +404,11 @@ pub struct Status {
     pub holds_lease: bool,
 }
 
+impl Status {
+    /// Stands for the id in [`Status::cluster`] while the node knows none.
+    pub(crate) const UNFORMED: &str = "(not formed yet)";
+}
+
 /// The progress of the node's search for damage in its log and its snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubStatus {

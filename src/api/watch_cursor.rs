@@ -5,7 +5,8 @@
 //! | none | | a linearizable read |
 //! | waited | shows no new revision | a linearizable read |
 //! | any | any other | waits |
-//! | any | an error | the other kind, as the caller chooses |
+//! | any, in the client | an error | a linearizable read |
+//! | a read, in a node | `no_leader` or `busy` | waits |
 //!
 //! A node that has stopped applying the log would answer waiting polls with empty pages for ever. The read exposes it.
 
@@ -27,7 +28,9 @@ impl WatchCursor {
         WatchCursor { poll: WatchPoll { watch, ..WatchPoll::default() }, waits: false }
     }
 
-    pub fn with_leases(mut self) -> WatchCursor {
+    /// Asks for the lease of each changed key, which only etcd's gateway shows.
+    #[cfg(feature = "cli")]
+    pub(crate) fn with_leases(mut self) -> WatchCursor {
         self.poll.with_leases = true;
         self
     }

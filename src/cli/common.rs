@@ -1,13 +1,14 @@
 //! The options that all client commands share.
 
 use std::ops::RangeInclusive;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use super::interrupt::Interrupt;
 use super::peers::Servers;
-use super::tls_args::ClientTlsArgs;
+use super::tls_args::{CERTS_VARIABLE, ClientTlsArgs};
 use crate::api::ReadBy;
 use crate::base::{LeaseId, Random, parse_time, time_text};
 use crate::client::{Client, ClientSettings};
@@ -101,6 +102,12 @@ impl TransferArgs {
             ..ClientSettings::default()
         };
         self.list.client(settings)
+    }
+
+    /// Makes each `raftkv` within `command` ask the same cluster.
+    pub fn pass_to(&self, command: &mut Command) {
+        command.env(SERVERS_VARIABLE, Servers::addresses(&self.list.servers).join(","));
+        command.env(CERTS_VARIABLE, self.list.tls.folder());
     }
 }
 

@@ -17,7 +17,7 @@ pub enum Exit {
     Absent = 5,
     /// A condition of a write or transaction did not hold, or a lock was not free in time.
     Unmet = 6,
-    /// `raftkv lock` has lost its lock, and has ended the command.
+    /// `raftkv lock` lost its lock before the command had finished.
     LockLost = 7,
     /// An option is out of its range, or contradicts another option or the data directory. Also a locked directory, or
     /// an address in use.

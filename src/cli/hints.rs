@@ -23,6 +23,11 @@ pub fn hint(line: &str) -> Option<String> {
             "the key begins with {quote}, which becomes part of the key; to quote it, use double quotes: \"a key\""
         ));
     }
+    if key.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic)) {
+        return Some(format!(
+            "{key} is a key here, and no option; HELP shows the words for a line, as in TTL 30s PUT key value"
+        ));
+    }
     let ends = OTHER_QUOTES.iter().any(|quote| value.len() > quote.len() && value.ends_with(quote));
     if let Some(quote) = OTHER_QUOTES.iter().find(|quote| is_put && ends && value.starts_with(**quote)) {
         return Some(format!("the value keeps its quotes ({quote}); leave them out, or use double quotes"));
@@ -50,6 +55,7 @@ mod tests {
             ("any get 'a'", "double quotes"),
             ("PUT a 'hello world'", "the value keeps its quotes"),
             ("PUT a \u{201c}hello\u{201d}", "the value keeps its quotes"),
+            ("put --ttl 30s a b", "--ttl is a key here"),
             ("LIST *", "LIST alone"),
             ("LIST user:*", "LIST user: lists"),
         ] {

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::ops::ControlFlow;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use serde_json::json;
@@ -224,6 +224,7 @@ impl Interpreter {
 
     /// Prints changes until Ctrl-C. A script has no way to end a watch, so its later lines would never run.
     fn watch(&mut self, watch: Watch, out: &mut dyn Write) -> io::Result<()> {
+        let from = watch.from;
         let begun = match self.client.settings().interrupt {
             Some(_) => self.client.watch(watch),
             None => Err(Error::Refused(api::Error::new(
@@ -235,9 +236,9 @@ impl Interpreter {
             Ok(watcher) => watcher,
             Err(error) => return self.printer.fail(&error, out),
         };
-        watch::announce(&watcher);
+        watch::announce(&watcher, from);
         loop {
-            match watch::next_despite_outage(&mut watcher, Duration::MAX) {
+            match watch::next_despite_outage(&mut watcher) {
                 Ok(changes) => out.write_all(&results::changes(&changes.unwrap_or_default(), self.printer.format))?,
                 Err(Error::Interrupted) => break,
                 Err(error) => return self.printer.fail(&error, out),

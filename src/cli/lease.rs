@@ -39,6 +39,7 @@ enum LeaseVerb {
     /// Begins the lease's time again
     Keep(NamedLease),
     /// Ends the lease, and deletes its keys
+    #[command(alias = "revoke")]
     End(NamedLease),
     /// Prints the time that the lease has left and the number of its keys, or (nil)
     Show {

@@ -9,8 +9,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::{Signal, kill_current_process_group};
-use signal_hook::consts::SIGINT;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, waitid};
+use signal_hook::consts::{SIGINT, SIGTTIN, SIGTTOU};
 use signal_hook::low_level::emulate_default_handler;
 
 use super::common::{TransferArgs, time_within};
@@ -24,7 +24,7 @@ use crate::base::time_text;
 use crate::client::{Candidate, Lock, LockQueue};
 use crate::threads::clock;
 
-/// A shorter lease would not outlast an election.
+/// A shorter lease would not outlast even a quick election.
 const LOCK_TTL_MIN: Duration = Duration::from_secs(1);
 /// The command gets SIGTERM this fraction of the time to live before SIGKILL, and SIGKILL half of that before the lease ends.
 const GRACES_PER_TTL: u32 = 10;
@@ -75,9 +75,11 @@ fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
     let loss = match watchdog.finish() {
         Supervision::InTime => None,
         Supervision::WatchdogKilled => Some("somebody has killed the process that supervises the command".to_string()),
+        Supervision::Overdue if lock.lease().is_broken() => {
+            Some("somebody has ended its lease or deleted its key".to_string())
+        }
         Supervision::Overdue => Some(format!(
-            "somebody has ended its lease or deleted its key, or the lease of {} got no keep-alive in time; \
-             a longer --ttl survives longer outages",
+            "the lease of {} got no keep-alive in time; a longer --ttl survives longer outages",
             time_text(args.ttl)
         )),
     };
@@ -150,15 +152,16 @@ fn run_command(
         Deadlines { term_at: kill_at - grace, kill_at }
     };
     watchdog.renew(deadlines());
-    if watchdog.is_overdue() {
+    if !watchdog.is_in_time() {
         return Err(Exit::LockLost);
     }
     watchdog.lend_terminal();
     let mut command = user_command::of(&args.command);
     command.env("RAFTKV_FENCING", lock.fencing().to_string()).env("RAFTKV_LEASE", lock.lease().id().to_string());
-    command.env("RAFTKV_SERVERS", args.server.client(interrupt).addresses().join(","));
+    args.server.pass_to(&mut command);
     let child = user_command::start(command.process_group(watchdog.group().as_raw_pid()))?;
     watchdog.adopt(&child);
+    let (process, mut has_told) = (Pid::from_child(&child), false);
     let ended = await_in_thread(child).map_err(|error| broken(&error))?;
     loop {
         if let Ok(status) = ended.recv_timeout(RENEW_EVERY) {
@@ -168,7 +171,18 @@ fn run_command(
         if let Some(signal) = interrupt.take_signal().and_then(Signal::from_named_raw) {
             watchdog.signal_command(signal);
         }
+        if !has_told && awaits_terminal(process) {
+            has_told = true;
+            complain(
+                "the command waits for the terminal, which it can't use in a pipeline; it still has the lock; Ctrl-C ends it",
+            );
+        }
     }
+}
+
+fn awaits_terminal(process: Pid) -> bool {
+    let state = waitid(WaitId::Pid(process), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT);
+    matches!(state.ok().flatten().and_then(|state| state.stopping_signal()), Some(SIGTTIN | SIGTTOU))
 }
 
 fn await_in_thread(mut child: Child) -> io::Result<mpsc::Receiver<io::Result<ExitStatus>>> {

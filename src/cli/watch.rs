@@ -46,6 +46,9 @@ pub struct WatchArgs {
     /// PREFIX is a whole key
     #[arg(long, conflicts_with = "before")]
     key: bool,
+    /// Has no effect; raftkv delete has this option
+    #[arg(long = "prefix", hide = true, conflicts_with_all = ["key", "before"])]
+    _is_prefix: bool,
     /// Watch the keys from PREFIX up to, but without, this key [default: the end of the prefix]
     #[arg(long, value_name = "END", allow_negative_numbers = true)]
     before: Option<OsString>,
@@ -79,6 +82,11 @@ pub fn run(args: &WatchArgs) -> ExitCode {
     if args.command.is_empty() {
         // Without the thread, the watch ends at its next write.
         let _ = std::thread::Builder::new().name("output".into()).spawn(exit_with_reader);
+    } else if args.command[0].as_bytes().starts_with(b"-") {
+        complain(
+            "a command follows --, and its name can't begin with -; to watch keys that begin with -, use WATCH at the prompt",
+        );
+        return Exit::Usage.into();
     } else if args.previous && !args.server.answers.json {
         complain("a command gets the previous value only in the object of the change; add --json");
         return Exit::Usage.into();
@@ -98,11 +106,11 @@ fn exit_with_reader() {
 fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
     let mut watcher = args.server.reader(args.read).watch(args.watch().map_err(Error::Refused)?)?;
     if io::stderr().is_terminal() {
-        announce(&watcher);
+        announce(&watcher, args.from.map(Revision));
     }
     let mut left = args.limit.unwrap_or(u64::MAX);
     while left > 0 {
-        let Some(changes) = next_despite_outage(&mut watcher, Duration::MAX)? else { continue };
+        let Some(changes) = next_despite_outage(&mut watcher)? else { continue };
         let delivered = match args.command.is_empty() {
             true => emit_part(&results::changes(&changes, format(&args.server))).map_break(ExitCode::from),
             false => {
@@ -117,13 +125,14 @@ fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub fn announce(watcher: &Watcher) {
-    complain(&format!("watching from revision {}; Ctrl-C ends the watch", watcher.next_revision()));
+/// The watcher has already passed the revisions after `from` that change no watched key.
+pub fn announce(watcher: &Watcher, from: Option<Revision>) {
+    complain(&format!("watching from revision {}; Ctrl-C ends the watch", from.unwrap_or(watcher.next_revision())));
 }
 
 /// Like [`Watcher::next_within`], but reports an outage of the cluster and waits for its end.
-pub fn next_despite_outage(watcher: &mut Watcher, wait: Duration) -> Result<Option<Vec<Change>>, Error> {
-    match watcher.next_within(wait) {
+pub fn next_despite_outage(watcher: &mut Watcher) -> Result<Option<Vec<Change>>, Error> {
+    match watcher.next_within(Duration::MAX) {
         Err(error) if is_outage(&error) => {
             complain(&format!("{}; the watch waits at revision {}", error.message(), watcher.next_revision()))
         }
@@ -171,6 +180,9 @@ fn run_command(args: &WatchArgs, change: &Change, following: usize) -> ControlFl
     if status.is_ok_and(|status| status.success()) {
         return ControlFlow::Continue(());
     }
-    complain(&format!("the command has failed for a change of revision {revision}; --from {revision} resumes there"));
+    let key = wire::sentence(&String::from_utf8_lossy(key));
+    complain(&format!(
+        "the command has failed for {key}; --from {revision} resumes with the first change of that revision"
+    ));
     ControlFlow::Break(status.map_or_else(ExitCode::from, user_command::exit_code))
 }

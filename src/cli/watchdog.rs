@@ -16,7 +16,8 @@
 //! | any | the time for SIGKILL | returns the terminal; SIGKILL to the command and to itself | |
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use crate::threads::clock;
 
 /// The only argument of the watchdog's process.
 pub const ARGUMENT: &str = "--lock-watchdog";
+const TERMINAL: &str = "/dev/tty";
 /// A wait does not count suspended time, so the watchdog reads the clock this often.
 const WAIT_SLICE: Duration = Duration::from_millis(50);
 
@@ -128,10 +130,15 @@ impl Watchdog {
 
     /// Lets the command read the terminal. In a pipeline, the terminal stays with the other programs, such as a pager.
     pub fn lend_terminal(&mut self) {
-        let is_piped = fstat(io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
-        if !is_piped && tcgetpgrp(io::stdin()).is_ok_and(|group| Some(group) == group_of(getpid())) {
+        // A script gives `/dev/null` to its jobs in the background. A command that reads a file may still ask for a password.
+        let is_in_front = io::stdin().is_terminal() || has_type(io::stdin(), FileType::RegularFile);
+        if is_in_front
+            && !has_type(io::stdout(), FileType::Fifo)
+            && let Ok(terminal) = File::open(TERMINAL)
+            && tcgetpgrp(&terminal).is_ok_and(|group| Some(group) == group_of(getpid()))
+        {
             // After a failure, the command runs like a job in the background.
-            self.has_terminal = tcsetpgrp(io::stdin(), self.group()).is_ok();
+            self.has_terminal = tcsetpgrp(&terminal, self.group()).is_ok();
         }
     }
 
@@ -152,9 +159,9 @@ impl Watchdog {
         }
     }
 
-    /// Whether the time for SIGTERM had passed at any call of [`Watchdog::renew`].
-    pub fn is_overdue(&self) -> bool {
-        self.is_overdue
+    /// Whether each call of [`Watchdog::renew`] came before the time for SIGTERM, and reached the watchdog.
+    pub fn is_in_time(&self) -> bool {
+        !self.is_overdue && !self.is_gone
     }
 
     pub fn signal_command(&mut self, signal: Signal) {
@@ -192,6 +199,10 @@ impl Watchdog {
     }
 }
 
+fn has_type(file: impl AsFd, wanted: FileType) -> bool {
+    fstat(file).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == wanted)
+}
+
 /// The watchdog's process. It returns only if `raftkv lock` has not started it.
 pub fn run() -> Exit {
     let (parent_group, keys) = (getppid().and_then(group_of), PressedKeys::default());
@@ -201,7 +212,7 @@ pub fn run() -> Exit {
     report();
     let mut supervised = Supervised::new(getpid());
     watch(&mut supervised, &keys);
-    if let (Ok(terminal), Some(parent_group)) = (File::open("/dev/tty"), parent_group)
+    if let (Ok(terminal), Some(parent_group)) = (File::open(TERMINAL), parent_group)
         && tcgetpgrp(&terminal) == Ok(supervised.group)
     {
         let _ = tcsetpgrp(&terminal, parent_group);

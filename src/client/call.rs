@@ -78,6 +78,8 @@ struct CurrentNode {
     address: String,
     /// The node's id, from its answer to the greeting.
     node: NodeId,
+    /// [`Status::cluster`] of the node.
+    cluster: String,
     channel: Box<dyn Channel>,
     /// When the node last named the members.
     learned_at: Instant,
@@ -200,6 +202,15 @@ impl Client {
     /// The address and the id of the connected node.
     pub fn server(&self) -> Option<(&str, Option<NodeId>)> {
         self.link.as_ref().map(|link| (link.address.as_str(), Some(link.node)))
+    }
+
+    /// The name and the id of the connected node's cluster. `None`: the node knows no id, or the connection has broken.
+    pub(super) fn cluster(&mut self) -> Option<&str> {
+        let is_unformed = |link: &CurrentNode| link.cluster.ends_with(Status::UNFORMED);
+        if let Some(link) = self.link.take_if(|link| is_unformed(link)) {
+            self.learn_again(link, self.settings.clone().patience());
+        }
+        self.link.as_ref().filter(|link| !is_unformed(link)).map(|link| link.cluster.as_str())
     }
 
     /// The leader that an answer has named last.
@@ -420,12 +431,18 @@ impl Client {
     /// The members may change while the client stays with one node. It asks this node for them now and then, so that it still
     /// knows living nodes when this one fails.
     fn maybe_learn_again(&mut self, patience: Patience<'_>) {
-        let Some(mut link) = self.link.take_if(|link| link.learned_at.elapsed() >= LEARN_AGAIN) else { return };
+        if let Some(link) = self.link.take_if(|link| link.learned_at.elapsed() >= LEARN_AGAIN) {
+            self.learn_again(link, patience);
+        }
+    }
+
+    /// Keeps `link` only if its node answers.
+    fn learn_again(&mut self, mut link: CurrentNode, patience: Patience<'_>) {
         link.channel.queue(&Request::Status, IfNotLeading::Refuse);
         let answer = link.channel.flush(patience).and_then(|()| link.channel.receive(patience));
         if let Ok((_, Reply { result: Ok(Outcome::Status(status)), .. })) = answer {
             self.addresses.on_status(&status);
-            self.link = Some(CurrentNode { learned_at: Instant::now(), ..link });
+            self.link = Some(CurrentNode { learned_at: Instant::now(), cluster: status.cluster, ..link });
         }
     }
 
@@ -449,7 +466,13 @@ impl Client {
         let (channel, status) = greeted.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;
         self.addresses.on_status(&status);
         let learned_at = Instant::now();
-        self.link = Some(CurrentNode { address: address.to_string(), node: status.id, channel, learned_at });
+        self.link = Some(CurrentNode {
+            address: address.to_string(),
+            node: status.id,
+            cluster: status.cluster,
+            channel,
+            learned_at,
+        });
         Ok(())
     }
 

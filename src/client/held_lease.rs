@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::call::Failure;
 use super::{Client, ClientSettings, Error};
-use crate::api::{self, ErrorCode, ReadBy};
+use crate::api::{self, ErrorCode, LeaseCommand, ReadBy, Request};
 use crate::base::limits::LEASE_DRIFT_PERCENT;
 use crate::base::{LeaseId, Moment, time_text};
 use crate::guard::{Guard, holds};
@@ -50,6 +51,8 @@ struct LeaseDeadline {
     /// The lease certainly lasts until then. Read the clock under this lock, or a lost lease could come back.
     until: Mutex<Moment>,
     lost: Condvar,
+    /// The lease was lost before its deadline.
+    is_broken: AtomicBool,
     required_key: OnceLock<Bytes>,
 }
 
@@ -110,9 +113,7 @@ fn keep(mut client: Client, id: LeaseId, ttl: Duration, deadline: &LeaseDeadline
         match with_deadline(ttl, || client.keep_lease(id)) {
             Ok((_, until)) => {
                 deadline.extend(until);
-                if deadline.required_key.get().is_some_and(|key| client.get(key.clone()) == Ok(None)) {
-                    deadline.lose();
-                }
+                deadline.check_key(&mut client);
             }
             Err(error) if error.is(ErrorCode::LeaseExpired) => deadline.lose(),
             Err(_) => client.leave(),
@@ -136,8 +137,16 @@ impl LeaseDeadline {
         }
     }
 
+    fn check_key(&self, client: &mut Client) {
+        if self.required_key.get().is_some_and(|key| client.get(key.clone()) == Ok(None)) {
+            self.lose();
+        }
+    }
+
     fn lose(&self) {
-        *self.until() = Moment::ZERO;
+        let mut until = self.until();
+        self.is_broken.fetch_or(clock::now() < *until, Ordering::Relaxed);
+        *until = Moment::ZERO;
         self.lost.notify_all();
     }
 
@@ -171,7 +180,12 @@ impl HeldLease {
 
     /// Ends the lease, and deletes its keys. After an error, the lease expires by itself.
     pub fn end(mut self) -> Result<(), Error> {
-        self.end_once().map(drop)
+        self.end_once()
+    }
+
+    /// Whether somebody has ended the lease or deleted its required key, while it had time left.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.time_left().is_zero() && self.deadline.is_broken.load(Ordering::Relaxed)
     }
 
     /// Waits for a keep-alive if little time is left. Returns whether the lease is still held.
@@ -185,15 +199,34 @@ impl HeldLease {
         self.deadline.required_key.get_or_init(|| key);
     }
 
-    /// Returns the number of keys that the lease still had.
-    pub(super) fn end_once(&mut self) -> Result<u64, Error> {
+    /// Reads the required key now, and not only after the next keep-alive.
+    pub(super) fn check_key(&mut self) {
+        if let (Some(client), false) = (&mut self.client, self.deadline.time_left().is_zero()) {
+            self.deadline.check_key(client);
+        }
+    }
+
+    fn end_once(&mut self) -> Result<(), Error> {
         self.deadline.lose();
         self.interrupt.store(true, Ordering::Relaxed);
-        match self.client.take().map(|mut client| client.end_lease(self.id)) {
-            Some(Err(error)) if !error.is(ErrorCode::LeaseExpired) => Err(error),
-            Some(Ok(keys)) => Ok(keys),
-            _ => Ok(0),
+        self.client.take().map_or(Ok(()), |mut client| end_without_session(&mut client, self.id))
+    }
+}
+
+/// A repeated end does no harm. A session for each unlock would cost a durable write, and displace the sessions of others.
+fn end_without_session(client: &mut Client, id: LeaseId) -> Result<(), Error> {
+    let request = Request::Lease(LeaseCommand::End(id));
+    // This node may hang, so half of the time remains for the others.
+    let ended = client.with_retries(|client, patience| match client.attempt(&request, patience.half()) {
+        Err(Failure::Final(error @ Error::OutcomeUnknown { .. })) => {
+            client.leave();
+            Err(Failure::Again(error))
         }
+        other => other,
+    });
+    match ended {
+        Err(error) if !error.is(ErrorCode::LeaseExpired) => Err(error),
+        _ => Ok(()),
     }
 }
 

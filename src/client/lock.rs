@@ -18,7 +18,6 @@ use crate::api::{self, Comparison, Condition, ErrorCode, Expected, Found, IntoBy
 use crate::base::limits::LOCK_NAME_BYTES_MAX;
 use crate::base::{LeaseId, Revision};
 use crate::guard::{Guard, holds};
-use crate::threads::clock;
 
 /// A candidate that loses its lease joins the queue again. It gives up after this many early losses in a row.
 const EARLY_LOSSES_MAX: usize = 3;
@@ -214,12 +213,13 @@ impl Lock {
 
     /// Releases the lock. After an error, the lock becomes free when its lease expires.
     pub fn unlock(self) -> Result<(), Error> {
-        self.release().map(drop)
+        self.lease.end()
     }
 
     /// Like [`Lock::unlock`]. Returns whether somebody had broken the lock before its lease could expire.
     pub(crate) fn release(mut self) -> Result<bool, Error> {
-        let until = clock::now() + self.lease.time_left();
-        Ok(self.lease.end_once()? == 0 && clock::now() < until)
+        self.lease.check_key();
+        let is_broken = self.lease.is_broken();
+        self.unlock().map(|()| is_broken)
     }
 }

@@ -22,6 +22,8 @@ pub struct Watcher {
     received: VecDeque<Change>,
     /// The highest revision that any node has named.
     newest: Revision,
+    /// The cluster that has answered the polls so far.
+    cluster: Option<String>,
     /// A later poll could succeed in another cluster, so the watcher keeps this error.
     gap: Option<Error>,
 }
@@ -35,6 +37,7 @@ impl Client {
             cursor: WatchCursor::new(watch),
             received: VecDeque::new(),
             newest: Revision::ZERO,
+            cluster: None,
             gap: None,
         };
         watcher.poll(Duration::ZERO)?;
@@ -101,19 +104,27 @@ impl Watcher {
             Outcome::Changes { revision, page } => (revision, page),
             other => return Err(self.client.unexpected(&request, &other)),
         };
+        match (self.cluster.as_deref(), self.client.cluster()) {
+            (Some(own), Some(other)) if own != other => {
+                let why = format!("the node belongs to {other}, not to {own}");
+                return Err(self.end(&why));
+            }
+            // The page may come from any cluster, so the next poll reads it again.
+            (Some(_), None) => return Ok(false),
+            (None, named) => self.cluster = named.map(String::from),
+            (Some(_), Some(_)) => {}
+        }
         if revision < self.newest && request.wait().is_none() {
-            let message = format!(
-                "the revision went back from {} to {revision}, so this is another cluster; read the keys again",
-                self.newest
-            );
-            return Err(self
-                .gap
-                .insert(Error::Refused(api::Error::new(ErrorCode::RevisionCompacted, message)))
-                .clone());
+            return Err(self.end(&format!("the revision went back from {} to {revision}", self.newest)));
         }
         self.newest = self.newest.max(revision);
         self.cursor.advance(revision, &page);
         self.received.extend(page.changes);
         Ok(page.next > revision)
+    }
+
+    fn end(&mut self, why: &str) -> Error {
+        let message = format!("{why}, so this is another cluster; read the keys again");
+        self.gap.insert(Error::Refused(api::Error::new(ErrorCode::RevisionCompacted, message))).clone()
     }
 }

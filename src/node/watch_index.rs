@@ -41,19 +41,17 @@ impl WatchIndex {
         self.stems.entry(stem(range)).or_default().entry(range.clone()).or_default().insert(connection);
     }
 
-    /// Returns whether the index had the poll.
-    pub fn remove(&mut self, range: &KeyRange, connection: ConnectionId) -> bool {
+    pub fn remove(&mut self, range: &KeyRange, connection: ConnectionId) {
         let stem = stem(range);
-        let Some(ranges) = self.stems.get_mut(&stem) else { return false };
-        let Some(connections) = ranges.get_mut(range) else { return false };
-        let was_there = connections.remove(&connection);
+        let Some(ranges) = self.stems.get_mut(&stem) else { return };
+        let Some(connections) = ranges.get_mut(range) else { return };
+        connections.remove(&connection);
         if connections.is_empty() {
             ranges.remove(range);
         }
         if ranges.is_empty() {
             self.stems.remove(&stem);
         }
-        was_there
     }
 
     /// The stems that are prefixes of `key`, the longest first.
@@ -149,7 +147,8 @@ mod tests {
                     ranges.extract_if(.., |_, range| range.contains(&key)).map(|(id, _)| id).collect();
                 assert_eq!(found, expected, "seed {seed}, key {key:?}");
             }
-            assert!(ranges.iter().all(|(id, range)| index.remove(range, *id)) && index.is_empty(), "seed {seed}");
+            ranges.iter().for_each(|(id, range)| index.remove(range, *id));
+            assert!(index.is_empty(), "seed {seed}");
         }
     }
 }

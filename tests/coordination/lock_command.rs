@@ -25,6 +25,13 @@ fn the_exit_status_tells_what_became_of_the_command() {
         ("lock --wait 10ms taken", "exit 0", 6, &format!("process {} on", holder.process.id())),
         ("lock a", &format!("{RAFTKV} lease end $RAFTKV_LEASE"), 7, "lost"),
         ("lock a", "kill -KILL $(cut -d ' ' -f 5 /proc/$$/stat); sleep 600", 7, "somebody has killed"),
+        (
+            "lock a",
+            &format!("{RAFTKV} lease end $RAFTKV_LEASE; sleep 600"),
+            7,
+            "was ended: somebody has ended its lease",
+        ),
+        ("lock a", &format!("{RAFTKV} put --lease $RAFTKV_LEASE k v; {RAFTKV} delete lock/a/$RAFTKV_LEASE"), 7, "lost"),
         ("lock a true", "", 2, "write -- before"),
         ("lock ", "exit 0", 1, "0 bytes"),
     ] {
@@ -43,14 +50,16 @@ fn a_holder_without_a_cluster_kills_a_command_that_ignores_sigterm() {
     let cluster = Processes::start(1);
     let mut holder = Running::start(
         &cluster,
-        "lock --ttl 4s a",
+        "lock --ttl 8s a",
         "timeout 600 sh -c \"trap 'echo warned' TERM; echo held; for turn in 1 2 3 4; do sleep 200; done\"; true",
     );
     holder.talk.hear("held");
     cluster.signal(1, Signal::STOP);
     let (status, output) = holder.end();
     assert!(
-        status == Some(7) && output.contains("warned") && output.contains("the lock is lost"),
+        status == Some(7)
+            && output.contains("warned")
+            && output.contains("was ended: the lease of 8s got no keep-alive"),
         "{status:?} {output}"
     );
 }
@@ -108,13 +117,18 @@ fn the_command_reads_the_terminal_and_gives_it_back() {
     }
     let cluster = Processes::start(1);
     let ask = "sh -c 'echo name?; read name; echo hello $name'";
-    let line = format!("{RAFTKV} lock --server {} a -- {ask}; {ask}", cluster.address(1));
+    let lock = format!("{RAFTKV} lock --server {} a --", cluster.address(1));
+    let line = format!("{lock} {ask}; {lock} {} < {RAFTKV}; {ask}", ask.replace("read name", "read name < /dev/tty"));
     let mut terminal = Terminal::run(&line, cluster.directory.path());
-    for (keys, answer) in [("\x1aada\r", "hello ada"), ("bob\r", "hello bob")] {
+    for (keys, answer) in [("\x1aada\r", "hello ada"), ("eve\r", "hello eve"), ("bob\r", "hello bob")] {
         terminal.expect("name?");
         terminal.type_in(keys);
         terminal.expect(answer);
     }
+    let mut terminal = Terminal::run(&format!("{lock} {ask} | cat"), cluster.directory.path());
+    terminal.expect("the command waits for the terminal");
+    terminal.type_in("\x03");
+    terminal.end();
 }
 
 #[test]

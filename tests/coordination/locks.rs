@@ -24,6 +24,15 @@ fn a_lock_has_one_holder_and_similar_names_are_other_locks() {
     assert_eq!(client.count(KeyRange::default(), None), Ok(0));
 }
 
+/// Leases and sessions take their ids from one series.
+#[test]
+fn an_unlock_opens_no_session() {
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    let [first, second] = [(); 2].map(|()| client.lock("a", LONG).unwrap().lease().id());
+    assert_eq!(second.0, first.0 + 1);
+}
+
 #[test]
 fn a_lock_outlasts_its_time_to_live_but_not_its_key() {
     let cluster = Processes::start(1);

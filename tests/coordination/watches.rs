@@ -161,6 +161,21 @@ fn the_command_waits_through_an_outage() {
 }
 
 #[test]
+fn another_cluster_at_the_same_address_ends_a_watch() {
+    let mut cluster = Processes::start(1);
+    let mut watcher = cluster.client().watch(Watch::default()).unwrap();
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.directory.path().join("node1")).unwrap();
+    cluster.start_all();
+    cluster.client().put("k", "v").unwrap();
+    let error = watcher.next_within(PATIENCE).unwrap_err();
+    assert!(
+        error.is(raftkv::api::ErrorCode::RevisionCompacted) && error.message().contains("another cluster"),
+        "{error}"
+    );
+}
+
+#[test]
 fn a_command_runs_for_each_change_until_it_fails() {
     let cluster = Processes::start(1);
     netcat(&cluster, 1).say("PUT $(x) a b\nPUT \"\\x00\" c\nDELETE $(x)\nPUT k v").hear("OK\nOK\nOK\nOK");

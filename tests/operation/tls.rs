@@ -21,7 +21,7 @@ fn all_protocols_work_inside_tls_and_a_new_node_joins() {
     for (script, part) in [
         ("raftkv status", "certificate of node 3: expires 20"),
         ("echo 'PUT a 1' | raftkv client", "OK"),
-        ("raftkv lock l -- echo held", "held"),
+        ("unset RAFTKV_CERTS; raftkv lock --certs certs/client l -- sh -c 'cd / && $RAFTKV get a'", "1"),
         ("raftkv watch a --from 1 --limit 1", "2 PUT a 1"),
         ("raftkv backup b && raftkv member list && raftkv support s.tar.gz && raftkv scrub", ""),
         ("curl $AS_CLIENT https://$HTTP/v1/kv/large | wc -c", "1048576"),

@@ -15,6 +15,8 @@ pub(super) struct Expiring {
     /// The last entry that this node has proposed. The next one waits until that entry is applied.
     proposed: (Term, LogIndex),
     last: LastExpiry,
+    /// A peer may have restarted. Its clock then counts from the last stamp, and lags until it applies a newer one.
+    pub owes_stamp: bool,
 }
 
 #[derive(Debug, Default)]
@@ -52,12 +54,17 @@ impl Replica {
             return;
         }
         let has_proposed = self.expiring.proposed > (self.raft.term_and_leader().0, self.applied);
-        if has_proposed || !self.knows_time() || self.clock.now_ms() < self.next_stamp_ms(deadline_ms) {
+        let is_due = self.expiring.owes_stamp || self.clock.now_ms() >= self.next_stamp_ms(deadline_ms);
+        if has_proposed || !self.knows_time() || !is_due {
             return;
         }
         match self.propose_own(now, CommandKind::Expire, effects) {
             Ok(proposed) => {
-                self.expiring = Expiring { proposed: (proposed.term, proposed.index), last: LastExpiry::Proposed }
+                self.expiring = Expiring {
+                    proposed: (proposed.term, proposed.index),
+                    last: LastExpiry::Proposed,
+                    owes_stamp: false,
+                }
             }
             Err(_) => self.expiring.last = LastExpiry::Refused,
         }

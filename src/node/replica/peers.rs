@@ -81,6 +81,7 @@ impl PeerLink {
 impl Replica {
     pub(super) fn on_link_up(&mut self, now: Moment, peer: NodeId, level: u32, directory: (InstanceId, bool)) {
         self.levels.on_announced(peer, level);
+        self.expiring.owes_stamp = self.knows_time() && self.served.store().view().next_deadline_ms().is_some();
         let known = self.peers.get_mut(&peer);
         let link = known.unwrap_or_else(|| self.guests.entry(peer).or_insert_with(PeerLink::of_guest));
         link.down_because.clear();

@@ -24,7 +24,7 @@ impl Replica {
             id: self.id,
             cluster: match self.cluster {
                 Some(cluster) => format!("{} {cluster}", self.cluster_name),
-                None => format!("{} (not formed yet)", self.cluster_name),
+                None => format!("{} {}", self.cluster_name, Status::UNFORMED),
             },
             role: view.role,
             term: view.term,

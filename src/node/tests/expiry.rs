@@ -43,6 +43,17 @@ fn an_idle_log_gets_stamps_while_a_key_can_expire() {
 }
 
 #[test]
+fn a_peer_that_connects_gets_a_stamp_at_once() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    rig.ask(put_for(8000));
+    commit(&mut rig);
+    let link_up =
+        FromNet::LinkUp { peer: node(2), level: EXPIRY_LEVEL, data_bytes_max: 0, instance: instance(2), is_new: false };
+    rig.replica.on_net(rig.now, link_up, &mut Effects::default());
+    assert_eq!(await_proposal(&mut rig), 10);
+}
+
+#[test]
 fn a_new_leader_stamps_nothing_before_it_has_applied_the_older_entries() {
     let mut rig = Rig::start(0);
     rig.win([(2, false), (3, false)]);

@@ -157,6 +157,9 @@ fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineComm
         b"PING" => alone("PING", rest, LineCommand::Ping),
         b"HELP" => alone("HELP", rest, LineCommand::Help),
         b"QUIT" => alone("QUIT", rest, LineCommand::Quit),
+        verb @ (b"KEEP" | b"END" | b"SHOW") if front.lifetime.is_some() => {
+            Err(bad_arguments(format!("the id comes last: LEASE {} id", shown(verb))))
+        }
         _ if !front.expected.is_empty() => Err(bad_arguments(format!(
             "PUT, DELETE or ADD must follow the condition, not {}: IF ABSENT PUT key value, IF VALUE \"old\" PUT key new; \
              a condition stands alone only after TXN",

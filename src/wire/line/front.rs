@@ -45,6 +45,9 @@ impl Front {
                 _ if is("REVERSE") => replace(&mut front.is_reverse, true),
                 _ if is("AT") => front.at.replace(Revision(take_number("AT", &mut after)?)).is_some(),
                 _ if is("CONFIRM") => front.confirmed.replace(take_number("CONFIRM", &mut after)?).is_some(),
+                _ if (is("PREFIX") || is("RANGE") || is("KEY")) && front.extent.is_some() => {
+                    return Err(bad_arguments("use only one of KEY, PREFIX and RANGE"));
+                }
                 _ if is("PREFIX") => front.extent.replace(Extent::Prefix).is_some(),
                 _ if is("RANGE") => front.extent.replace(Extent::Range).is_some(),
                 _ if is("KEY") => front.extent.replace(Extent::Key).is_some(),
@@ -88,8 +91,8 @@ impl Front {
     /// Refuses a word that the command has not taken.
     pub fn check_all_used(&self) -> Result<(), Error> {
         let left = [
-            (self.is_any, "ANY stands before a read: ANY GET key, or ANY LIST"),
-            (self.at.is_some(), "AT stands before a read: AT 12 GET key, AT 12 LIST or AT 12 SCAN"),
+            (self.is_any, "ANY stands before a read of keys: ANY GET key, or ANY LIST"),
+            (self.at.is_some(), "AT stands before a read of keys: AT 12 GET key, AT 12 LIST or AT 12 SCAN"),
             (self.is_reverse, "REVERSE stands before LIST or SCAN"),
             (
                 !self.expected.is_empty(),

@@ -12,9 +12,9 @@ const FORMS: &str = "LEASE GRANT 30s, LEASE KEEP id, LEASE END id, LEASE SHOW id
 pub fn take_time(keyword: &str, rest: &mut &[u8]) -> Result<Duration, Error> {
     let word = take_verb(rest).unwrap_or_default();
     str::from_utf8(word).ok().and_then(parse_time).ok_or_else(|| {
-        let hint = if keyword == "TTL" { "; EXPIRY key shows how long a key has left" } else { "" };
-        let wrong = shown(word);
-        bad_arguments(format!("{keyword} needs a whole number with a unit (500ms, 30s, 5m, 2h, 7d), not {wrong}{hint}"))
+        let hint = if keyword == "TTL" && rest.is_empty() { "; EXPIRY key shows how long a key has left" } else { "" };
+        let wrong = if word.is_empty() { String::new() } else { format!(", not {}", shown(word)) };
+        bad_arguments(format!("{keyword} needs a whole number with a unit (500ms, 30s, 5m, 2h, 7d){wrong}{hint}"))
     })
 }
 
@@ -37,6 +37,7 @@ pub fn parse_lease(mut rest: &[u8]) -> Result<Request, Error> {
         b"KEEP" => Request::Lease(LeaseCommand::Keep(take_lease_id(&mut rest)?)),
         b"END" => Request::Lease(LeaseCommand::End(take_lease_id(&mut rest)?)),
         b"SHOW" => Request::LeaseTimeLeft(take_lease_id(&mut rest)?),
+        b"" => return Err(bad_arguments(format!("LEASE needs further words; write {FORMS}"))),
         _ => return Err(bad_arguments(format!("{} can't follow LEASE; write {FORMS}", shown(verb)))),
     };
     match take_verb(&mut rest) {
