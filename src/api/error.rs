@@ -122,6 +122,19 @@ pub struct Error {
 }
 
 impl Error {
+    /// For a client that has named no revision, and would take `revision_compacted` as final.
+    pub(crate) fn listing_overtaken() -> Error {
+        Error::new(
+            ErrorCode::Busy,
+            "the history has dropped the revision of the first page again and again; read fewer keys",
+        )
+    }
+
+    /// A leader with a fault could cause this, so it is no assertion.
+    pub(crate) fn unexpected_answer() -> Error {
+        Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request")
+    }
+
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Error {
         Error { code, message: message.into() }
     }

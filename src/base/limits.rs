@@ -268,6 +268,9 @@ pub const HTTP_BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 pub const HTTP_JSON_MARKS_MAX: usize = 16 * TRANSACTION_KEYS_MAX;
 /// Memory of all connections together. Reached: the connection with the largest buffers closes.
 pub const HTTP_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The part of that memory within which a write must find room for its largest answer. Reached: the write waits, and gets
+/// `busy` after the time for a request.
+pub const HTTP_ANSWER_ROOM_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 4 * 3;
 /// Time for a whole request, and for reading a part of a stream. Reached: the connection closes.
 pub const HTTP_DEADLINE: Duration = Duration::from_secs(30);
 /// The same from an answer until the next request.
@@ -275,6 +278,9 @@ pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Most bytes of keys and values in one answer of etcd's `kv/range`. Reached: an error that asks for a limit.
 pub const GATEWAY_RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// How often Redis's `KEYS` and etcd's `kv/range` begin again because the history has dropped the revision of their first
+/// page. Reached: `busy`.
+pub const LISTING_RESTARTS_MAX: u32 = 3;
 /// Most conditions or operations in one list of etcd's `kv/txn`, as in etcd. Also the most keep-alives in one body.
 pub const GATEWAY_OPERATIONS_MAX: usize = 128;
 /// Most messages in the body of etcd's `watch`.

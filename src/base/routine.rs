@@ -3,8 +3,8 @@
 //! A routine differs from a [`Transaction`](super::Transaction) in these ways:
 //!
 //! - Its branches nest, and some claims see the changes of earlier instructions.
-//! - An instruction can yield a [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
-//! - A routine that changes nothing is a read, and needs no log entry.
+//! - An instruction can yield an [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
+//! - A routine without a writing instruction is a read, and needs no log entry.
 //! - It has no session, and is no part of the interface for programs.
 
 use bytes::Bytes;
@@ -303,6 +303,9 @@ impl Demands {
                 self.reads_time |= claims.iter().any(|claim| matches!(claim, Claim::Life { .. }));
             }
             Get(_) => self.answer_bytes += VALUE_BYTES_MAX,
+            Scan { scan, .. } if scan.range.only_key().is_some() => {
+                self.answer_bytes += scan.range.bytes() + VALUE_BYTES_MAX
+            }
             Scan { .. } | Page { .. } => self.answer_bytes += ROUTINE_ANSWER_BYTES_MAX,
             TimeLeft(_) => self.reads_time = true,
             Lease { .. } | Leases => {

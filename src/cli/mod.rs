@@ -134,6 +134,7 @@ Examples:
   raftkv client 127.0.0.1:5001                           a prompt
   raftkv put greeting 'hello world' && raftkv get greeting
   printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc 127.0.0.1 5001    every node answers commands in plain text
+  redis-cli -p 5001 INCR visits                          see raftkv manual redis, and raftkv manual etcd
 
 Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e), 6 unmet,
 7 lock lost.

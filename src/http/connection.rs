@@ -4,11 +4,15 @@
 //! |---|---|---|
 //! | idle, reading | a complete request | performing |
 //! | performing | a step asks the node | asking |
+//! | performing | a write's answer may be larger than the free buffers | awaiting room |
+//! | awaiting room | room; or the deadline | asking; or performing, with `busy` |
+//! | performing | a step for later | pausing |
+//! | pausing | the deadline | performing |
 //! | asking | the answer, a broken link, or the deadline | performing |
 //! | performing | an answer | idle; ending after the last request, or after a stream |
 //! | ending | the output is written | lingering |
 //! | lingering | the client's end | closed |
-//! | any but asking | the deadline | closed |
+//! | any other state | the deadline | closed |
 
 use std::io;
 use std::mem::{replace, take};
@@ -20,12 +24,15 @@ use mio::{Registry, Token};
 
 use super::request::RequestParser;
 use super::response::HttpResponse;
-use super::routes::{Caller, Continuation, Handled, HttpStep, Site, route};
+use super::routes::{Caller, Continuation, Handled, HttpStep, Site, is_watch, route};
 use super::upstream::{PolledSocket, Upstream};
 use crate::api::{Error, ErrorCode, Request};
-use crate::base::limits::{HTTP_DEADLINE, HTTP_IDLE_DEADLINE, LINGER_DEADLINE};
+use crate::base::limits::{HTTP_ANSWER_ROOM_BYTES, HTTP_DEADLINE, HTTP_IDLE_DEADLINE, LINGER_DEADLINE};
 use crate::net::{LocalAccess, Transport};
 use crate::wire::input::take_with;
+
+/// The least time until an [`HttpStep::Later`].
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// The parts of the server that each connection uses.
 pub struct Services {
@@ -36,6 +43,10 @@ pub struct Services {
     /// The node answers each request within this time, unless it hangs.
     pub node_timeout: Duration,
     pub now: Instant,
+    /// The buffers of all connections.
+    pub held_bytes: usize,
+    /// The sum of [`HttpConnection::promised_bytes`].
+    pub promised_bytes: usize,
 }
 
 pub struct HttpConnection {
@@ -50,7 +61,11 @@ pub struct HttpConnection {
     until: Instant,
     is_last: bool,
     wants_body: bool,
-    pub is_streaming: bool,
+    is_streaming: bool,
+    /// A watch takes its slot from its request on, so that a burst of watches can't pass their limit.
+    pub has_watch: bool,
+    /// The room for the answer to the write in progress.
+    pub promised_bytes: usize,
     /// The body of the current request. Its continuation may hold it.
     request_bytes: usize,
 }
@@ -59,6 +74,8 @@ enum HttpState {
     Idle,
     Reading,
     Performing(Box<Handled>),
+    AwaitingRoom(Request, Continuation),
+    Pausing(Box<HttpStep>),
     Asking {
         then: Continuation,
         if_lost: ErrorCode,
@@ -91,6 +108,8 @@ impl HttpConnection {
             is_last: false,
             wants_body: true,
             is_streaming: false,
+            has_watch: false,
+            promised_bytes: 0,
             request_bytes: 0,
         }
     }
@@ -108,7 +127,15 @@ impl HttpConnection {
     }
 
     pub fn owes_answer(&self) -> bool {
-        matches!(self.state, HttpState::Performing(_) | HttpState::Asking { .. }) || !self.output.is_empty()
+        matches!(self.state, HttpState::Performing(_)) || self.awaits_node() || !self.output.is_empty()
+    }
+
+    pub fn awaits_room(&self) -> bool {
+        matches!(self.state, HttpState::AwaitingRoom(..))
+    }
+
+    fn awaits_node(&self) -> bool {
+        matches!(self.state, HttpState::AwaitingRoom(..) | HttpState::Pausing(_) | HttpState::Asking { .. })
     }
 
     pub fn held_bytes(&mut self) -> usize {
@@ -123,7 +150,7 @@ impl HttpConnection {
     /// Does a bounded amount of work.
     pub fn step(&mut self, services: &mut Services) -> io::Result<AfterStep> {
         self.client.write(&mut self.output)?;
-        if services.now >= self.deadline() && !matches!(self.state, HttpState::Asking { .. }) {
+        if services.now >= self.deadline() && !self.awaits_node() {
             return Ok(AfterStep::Close);
         }
         if !self.output.is_empty() {
@@ -138,6 +165,15 @@ impl HttpConnection {
                 return self.read_request(services);
             }
             HttpState::Performing(handled) => self.perform(*handled, services),
+            HttpState::Pausing(step) if services.now < self.until => {
+                self.state = HttpState::Pausing(step);
+                return Ok(AfterStep::Wait);
+            }
+            HttpState::Pausing(step) => self.perform(Ok(*step), services),
+            HttpState::AwaitingRoom(request, then) => {
+                self.state = self.ask(request, then, services);
+                return Ok(if self.awaits_room() { AfterStep::Wait } else { AfterStep::Again });
+            }
             HttpState::Asking { then, if_lost } => return Ok(self.await_node(then, if_lost, services)),
             HttpState::Ending => {
                 self.client.transport.end_output()?;
@@ -177,6 +213,7 @@ impl HttpConnection {
             }
             Err(_) => (true, true, 0),
         };
+        self.has_watch = taken.as_ref().is_ok_and(is_watch);
         self.perform(taken.and_then(|request| route(request, caller, &services.site)), services);
         Ok(AfterStep::Again)
     }
@@ -201,24 +238,46 @@ impl HttpConnection {
                 (self.is_streaming, self.is_last) = (true, true);
                 next.map_or(HttpState::Ending, |next| HttpState::Performing(Box::new(Ok(*next))))
             }
-            HttpStep::Ask(request, then) => match self.send(&request, services) {
-                Ok(()) => HttpState::Asking {
-                    then,
-                    if_lost: if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout },
-                },
-                Err(error) => {
-                    let error = Error::new(ErrorCode::Busy, format!("the node takes no further connection: {error}"));
-                    HttpState::Performing(Box::new(then(Err(error), &mut services.site)))
-                }
-            },
+            HttpStep::Later(step) => {
+                self.until = services.now + PAUSE;
+                HttpState::Pausing(step)
+            }
+            HttpStep::Ask(request, then) => {
+                self.until = services.now + services.node_timeout;
+                self.ask(request, then, services)
+            }
         };
+    }
+
+    /// The node can refuse the large answer of a read, but not that of a write. So a write first needs room for its answer,
+    /// as a frame and as JSON.
+    fn ask(&mut self, request: Request, then: Continuation, services: &mut Services) -> HttpState {
+        let wanted_bytes = if request.is_write() { 2 * request.answer_bytes_max() } else { 0 };
+        let taken_bytes = services.held_bytes + services.promised_bytes;
+        let sent = match wanted_bytes == 0 || taken_bytes + wanted_bytes <= HTTP_ANSWER_ROOM_BYTES {
+            true => {
+                self.send(&request, services).map_err(|error| format!("the node takes no further connection: {error}"))
+            }
+            false if services.now < self.until => return HttpState::AwaitingRoom(request, then),
+            false => Err("unread answers take the memory of the HTTP port; try again".to_string()),
+        };
+        if let Err(why) = sent {
+            self.until = services.now + HTTP_DEADLINE;
+            return HttpState::Performing(Box::new(then(Err(Error::new(ErrorCode::Busy, why)), &mut services.site)));
+        }
+        self.promised_bytes = wanted_bytes;
+        services.promised_bytes += wanted_bytes;
+        HttpState::Asking {
+            then,
+            if_lost: if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout },
+        }
     }
 
     fn respond(&mut self, response: HttpResponse, now: Instant) -> HttpState {
         let response = if self.is_last { response.with("Connection", "close") } else { response };
         response.write_head(&mut self.output);
         self.output.extend(response.body.filter(|_| self.wants_body));
-        (self.request_bytes, self.until) = (0, now + HTTP_IDLE_DEADLINE);
+        (self.request_bytes, self.has_watch, self.until) = (0, false, now + HTTP_IDLE_DEADLINE);
         if self.is_last { HttpState::Ending } else { HttpState::Idle }
     }
 
@@ -249,6 +308,7 @@ impl HttpConnection {
                 Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping"))
             }
         };
+        services.promised_bytes -= take(&mut self.promised_bytes);
         self.perform(then(answer, &mut services.site), services);
         AfterStep::Again
     }

@@ -51,7 +51,13 @@ impl Exposition {
     }
 
     fn consensus(&mut self, status: &Status) {
-        let about = [label("id", status.id), label("cluster_name", &status.cluster), label("version", &status.version)];
+        let (name, id) = status.cluster.split_once(' ').unwrap_or((&status.cluster, ""));
+        let about = [
+            label("id", status.id),
+            label("cluster_name", name),
+            label("cluster_id", id),
+            label("version", &status.version),
+        ];
         self.family("node_info", "The node, its cluster and its version.", [(about.join(","), 1)]);
         let roles = [Role::Leader, Role::Follower, Role::PreCandidate, Role::Candidate, Role::Uncounted];
         self.family(

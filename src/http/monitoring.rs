@@ -90,7 +90,9 @@ fn counts_json(Site { counters, stages, .. }: &Site) -> Value {
 fn members_json(list: &MemberList) -> Value {
     let member = |MemberStatus { id, address, role, matched, problem, .. }: &MemberStatus| {
         let problem = Some(problem).filter(|problem| !problem.is_empty());
-        json!({ "id": id.get(), "address": &**address, "role": role.as_str(), "lag": list.commit.0.saturating_sub(matched.0), "problem": problem })
+        // A leader knows nothing about a member that has not answered it yet.
+        let lag = (matched.0 > 0).then(|| list.commit.0.saturating_sub(matched.0));
+        json!({ "id": id.get(), "address": &**address, "role": role.as_str(), "lag": lag, "problem": problem })
     };
     list.members.iter().map(member).collect()
 }

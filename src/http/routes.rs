@@ -17,6 +17,8 @@ use crate::tls::Certificates;
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
                            img-src data:; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'";
 
+const WATCH_PATH: &str = "/v1/watch";
+
 /// The state that all handlers share.
 #[derive(Default)]
 pub struct Site {
@@ -50,6 +52,8 @@ pub type Continuation = Box<dyn FnOnce(Result<Outcome, Error>, &mut Site) -> Han
 pub enum HttpStep {
     Respond(HttpResponse),
     Ask(Request, Continuation),
+    /// The step follows after a short time, because no event reports that the node has a leader again.
+    Later(Box<HttpStep>),
     /// Sends a part of an answer that lasts until the connection ends. The next step follows after the client has taken it.
     Stream(Vec<u8>, Option<Box<HttpStep>>),
 }
@@ -63,9 +67,12 @@ pub fn respond(response: HttpResponse) -> Handled {
     Ok(HttpStep::Respond(response))
 }
 
-/// A leader with a fault could send this, so it is no assertion.
 pub fn unexpected() -> Handled {
-    Err(Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request").into())
+    Err(Error::unexpected_answer().into())
+}
+
+pub fn is_watch(request: &HttpRequest) -> bool {
+    request.path == WATCH_PATH || gateway::method_of(&request.path) == Some("watch")
 }
 
 pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
@@ -83,7 +90,7 @@ pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
         "/metrics" => ("GET, HEAD", &|_| monitoring::metrics()),
         "/v1/status" => ("GET, HEAD", &|_| monitoring::status()),
         "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),
-        "/v1/watch" => ("GET", &|request| events::watch(&request, site)),
+        WATCH_PATH => ("GET", &|request| events::watch(&request, site)),
         "/v1/txn" => ("POST", &|request| transaction::run(&request)),
         "/version" => ("GET, HEAD", &|_| respond(gateway::version())),
         _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, site))),
@@ -97,6 +104,10 @@ pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
     if methods.split(", ").all(|method| method != request.method) {
         let error = HttpError::new(405, "unknown_command", format!("this path takes only {methods}"));
         return respond(error.response().with("Allow", methods));
+    }
+    // The store would keep the compressed bytes, and no reader would learn their coding.
+    if request.header("content-encoding").is_some_and(|coding| !coding.eq_ignore_ascii_case("identity")) {
+        return Err(HttpError::bad("send the body without Content-Encoding"));
     }
     handler(request)
 }

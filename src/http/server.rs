@@ -64,6 +64,8 @@ impl HttpServer {
             chunk: vec![0; READ_CHUNK_BYTES],
             node_timeout: 2 * request_timeout,
             now,
+            held_bytes: 0,
+            promised_bytes: 0,
         };
         let run = move || {
             let (connections, ready) = (Slots::with_capacity(connections_max), BTreeSet::new());
@@ -78,7 +80,7 @@ impl HttpServer {
                 streams_max: connections_max - connections_max / 8,
                 ready,
                 handshakes: VecDeque::new(),
-                held_bytes: 0,
+                awaiting_room: VecDeque::new(),
                 sweep_at: now,
                 stop_at: None,
             };
@@ -102,7 +104,7 @@ struct HttpLoop {
     listener: Listener,
     gate: Gate,
     services: Services,
-    /// Each connection with its share of `held_bytes`.
+    /// Each connection with its share of [`Services::held_bytes`].
     connections: Slots<(HttpConnection, usize)>,
     /// The number of free slots.
     room: usize,
@@ -111,7 +113,8 @@ struct HttpLoop {
     ready: BTreeSet<ConnectionId>,
     /// The ready connections that wait for a step of their handshake.
     handshakes: VecDeque<ConnectionId>,
-    held_bytes: usize,
+    /// The connections whose writes wait for room for their answers, the oldest first. Some may have gone on since.
+    awaiting_room: VecDeque<ConnectionId>,
     sweep_at: Instant,
     stop_at: Option<Instant>,
 }
@@ -131,6 +134,7 @@ impl HttpLoop {
             self.recheck_certificates();
             self.sweep();
             self.serve_ready();
+            self.serve_awaiting_room();
             self.accept();
         }
         Ok(())
@@ -235,15 +239,30 @@ impl HttpLoop {
         }
     }
 
+    fn serve_awaiting_room(&mut self) {
+        while let Some(&id) = self.awaiting_room.front() {
+            self.serve(id);
+            if self.connections.get(id).is_some_and(|(open, _)| open.awaits_room()) {
+                return;
+            }
+            self.awaiting_room.pop_front();
+        }
+    }
+
     fn serve(&mut self, id: ConnectionId) {
         let Some((open, counted_bytes)) = self.connections.get_mut(id) else { return };
         self.services.site.is_full_of_watches = self.streams.len() >= self.streams_max;
+        let has_awaited_room = open.awaits_room();
         let last = (0..TURN_STEPS_MAX)
             .map(|_| open.step(&mut self.services))
             .find(|step| !matches!(step, Ok(AfterStep::Again)));
-        self.held_bytes -= std::mem::replace(counted_bytes, open.held_bytes());
-        self.held_bytes += *counted_bytes;
-        self.streams.extend(open.is_streaming.then_some(id));
+        self.services.held_bytes -= std::mem::replace(counted_bytes, open.held_bytes());
+        self.services.held_bytes += *counted_bytes;
+        self.awaiting_room.extend((open.awaits_room() && !has_awaited_room).then_some(id));
+        match open.has_watch {
+            true => self.streams.insert(id),
+            false => self.streams.remove(&id),
+        };
         match last {
             None => drop(self.ready.insert(id)),
             Some(Ok(AfterStep::Wait)) => {}
@@ -253,7 +272,7 @@ impl HttpLoop {
             }
             Some(_) => self.close(id),
         }
-        while self.held_bytes > HTTP_BUFFERED_BYTES_MAX {
+        while self.services.held_bytes > HTTP_BUFFERED_BYTES_MAX {
             let (_, id, remote) = self
                 .all()
                 .map(|(id, open, bytes)| (bytes, id, open.remote))
@@ -266,8 +285,9 @@ impl HttpLoop {
     }
 
     fn close(&mut self, id: ConnectionId) {
-        if let Some((_, counted_bytes)) = self.connections.remove(id) {
-            self.held_bytes -= counted_bytes;
+        if let Some((open, counted_bytes)) = self.connections.remove(id) {
+            self.services.promised_bytes -= open.promised_bytes;
+            self.services.held_bytes -= counted_bytes;
             self.room += 1;
             self.streams.remove(&id);
         }

@@ -19,6 +19,11 @@ use crate::wire::{self, LineForm};
 
 pub fn run(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;
+    if request.header("if-match").or(request.header("if-none-match")).is_some() {
+        return Err(HttpError::bad(
+            "a transaction has its conditions in the body; If-Match and If-None-Match need one key",
+        ));
+    }
     let transaction = Arc::new(Fields::read(parse_json(&request.body)?, transaction)?);
     ask(Request::Transaction(transaction.clone()), move |outcome, _| {
         let Outcome::Transaction(result) = outcome? else { return unexpected() };
@@ -92,6 +97,10 @@ impl Fields {
             .transpose()
     }
 
+    fn text(&mut self, name: &str, kind: &str) -> Result<Option<Bytes>, HttpError> {
+        self.take(name, kind, |value| value.as_str().map(|text| text.to_string().into()))
+    }
+
     fn bytes(&mut self, name: &str) -> Result<Option<Bytes>, HttpError> {
         self.take(name, "a string, or an object with the field hex", |value| match value {
             Value::String(text) => Some(text.into()),
@@ -163,7 +172,10 @@ fn action(fields: &mut Fields) -> Result<Action, HttpError> {
         "put" => Action::put_for(
             key,
             required(fields.bytes("value")?, "'value'")?,
-            query::lifetime(fields.bytes("ttl")?, fields.bytes("lease")?)?,
+            query::lifetime(
+                fields.text("ttl", "a string such as \"30s\"")?,
+                fields.text("lease", "its id as a string")?,
+            )?,
         ),
         "get" => Action::Get { key },
         "delete" => Action::Delete { key },

@@ -324,8 +324,8 @@ impl Replica {
     fn publish_lease(&self, effects: &Effects) {
         let goes_on = !self.is_draining() && effects.fatal.is_none();
         let until = self.raft.lease_until(self.applied).filter(|_| goes_on);
+        self.served.publish_term(self.raft.term_and_leader().0);
         if until.is_some() || holds(Guard::LeaseGivenUp) {
-            self.served.publish_term(self.raft.term_and_leader().0);
             self.served.publish(until);
         }
     }

@@ -42,7 +42,7 @@ pub fn of_refusal(refusal: &TransactionError) -> Error {
         }
         TransactionError::TooManyKeys => {
             let what = format!("the command would touch more than {TRANSACTION_KEYS_MAX} keys, which is the limit");
-            (ErrorCode::TooManyKeys, what, "use several smaller ranges, or fewer keys at once")
+            (ErrorCode::TooManyKeys, what, "use fewer keys at once, or several smaller ranges")
         }
         TransactionError::ReadsTooMuch => {
             let what = format!(

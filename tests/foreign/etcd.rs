@@ -51,6 +51,21 @@ fn a_range_and_a_compaction_cover_many_pages() {
 }
 
 #[test]
+fn a_burst_of_transactions_with_large_answers_closes_no_connection() {
+    let site = Site::prepare(1).start(&["--request-timeout-ms", "60000"]);
+    let mut idle = Redis::to(&site.cluster.address(1));
+    (0..7).for_each(|key| idle.expect(&format!("SETRANGE {key} 1048575 x"), ":1048576"));
+    let request = format!(r#"kv/txn {{"success":[{{"request_range":{{{ALL}}}}},{{"request_put":{{"key":"YQ=="}}}}]}}"#);
+    std::thread::scope(|scope| {
+        for mut gateway in (0..40).map(|_| Gateway::to(&site.http(1))) {
+            let request = &request;
+            scope.spawn(move || assert_eq!(gateway.succeed(request)["succeeded"], true));
+        }
+    });
+    idle.expect("PING", "+PONG");
+}
+
+#[test]
 fn a_watch_can_begin_at_the_revision_of_a_read_in_a_restored_cluster() {
     let mut site = Site::prepare(1).start(&[]);
     site.succeed("raftkv put a 1");
@@ -63,7 +78,7 @@ fn a_watch_can_begin_at_the_revision_of_a_read_in_a_restored_cluster() {
 }
 
 #[test]
-fn the_watches_of_one_stream_outlast_a_leader_and_end_without_a_majority() {
+fn the_watches_of_one_stream_outlast_a_leader_and_a_lost_majority() {
     let mut site = Site::prepare(3).start(&[]);
     let leader = site.cluster.leader();
     let follower = leader % 3 + 1;
@@ -75,11 +90,15 @@ fn the_watches_of_one_stream_outlast_a_leader_and_end_without_a_majority() {
     site.cluster.kill(leader);
     site.succeed("raftkv put b 1; raftkv put c 1; raftkv delete c");
     assert_eq!(events(watch.next()), json!([null, ["6"]]));
+    let strict = Gateway::watch_with(&site.http(follower), &create(ALL), "Grpc-Metadata-Hasleader: true\r\n");
     site.cluster.kill(follower % 3 + 1);
-    assert_eq!(watch.last().unwrap()["error"]["grpc_code"], 14);
+    assert_eq!(strict.last().unwrap()["error"]["grpc_code"], 14);
     let mut gateway = Gateway::to(&site.http(follower));
     assert_eq!(gateway.ask(r#"kv/put {"key":"YQ=="}"#).1["error"], "etcdserver: no leader");
     assert_eq!(gateway.succeed("maintenance/status")["errors"][0], "etcdserver: no leader");
+    site.cluster.spawn(leader);
+    site.succeed("raftkv put a 2 --timeout-ms 60000");
+    assert_eq!(events(watch.next()), json!(["7", ["7"]]));
 }
 
 #[test]

@@ -87,7 +87,8 @@ fn malformed_input_gets_its_cause_after_the_earlier_answers() {
 fn a_client_may_write_a_long_pipeline_before_it_reads() {
     let ((_cluster, mut redis), word) = (single(), "w".repeat(500));
     redis.0.get_ref().set_write_timeout(Some(PATIENCE)).unwrap();
-    redis.expect(&format!("SET {word} {word}{word};{};DBSIZE", each(28_000, |_| format!("GET {word}"))), ":1");
+    redis.expect(&format!("SET {word} {word}{word}"), "+OK");
+    redis.expect_each(28_000, &format!("GET {word}"), "$www");
 }
 
 #[test]
@@ -110,11 +111,10 @@ fn a_client_that_reads_nothing_costs_bounded_memory() {
 fn pipelines_of_large_values_are_neither_cut_nor_refused() {
     let (cluster, value) = (Processes::start(2), "v".repeat(1 << 20));
     for mut redis in [1, 2].map(|node| Redis::to(&cluster.address(node))) {
-        redis.send(&each(50, |_| format!("SET k {value}"))).unwrap();
-        (0..50).for_each(|_| assert_eq!(redis.receive().unwrap().text, "+OK"));
-        redis.expect(&each(50, |_| "GET absent".into()), "$-1");
-        redis.expect(&each(60, |_| "GET k".into()), "$vvv");
-        redis.expect(&each(8, |_| "MGET k k k k k k k".into()), "*7 $vvv");
+        redis.expect_each(50, &format!("SET k {value}"), "+OK");
+        redis.expect_each(50, "GET absent", "$-1");
+        redis.expect_each(60, "GET k", "$vvv");
+        redis.expect_each(8, "MGET k k k k k k k", "*7 $vvv");
     }
 }
 

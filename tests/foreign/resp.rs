@@ -61,6 +61,16 @@ impl Redis {
         self.try_ask(commands).unwrap()
     }
 
+    /// Sends a command `count` times in a pipeline, and checks each answer.
+    #[track_caller]
+    pub fn expect_each(&mut self, count: usize, command: &str, start: &str) {
+        self.send(&vec![command; count].join(";")).unwrap();
+        for at in 0..count {
+            let answer = self.receive().unwrap().flat();
+            assert!(answer.starts_with(start), "{command:.200}, answer {at}: expected {start:.300}, got {answer:.300}");
+        }
+    }
+
     #[track_caller]
     pub fn expect(&mut self, commands: &str, start: &str) {
         let answer = self.ask(commands).flat();

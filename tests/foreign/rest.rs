@@ -16,10 +16,12 @@ impl Gateway {
     }
 
     /// `request` is a method and a body. Returns the status, and the length of a body without chunks.
-    fn begin(&mut self, request: &str) -> (u16, Option<usize>) {
+    fn begin(&mut self, request: &str, headers: &str) -> (u16, Option<usize>) {
         let (method, body) = request.split_once(' ').unwrap_or((request, ""));
-        let text =
-            format!("POST /v3/{method} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let text = format!(
+            "POST /v3/{method} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
         self.0.0.get_mut().write_all(text.as_bytes()).unwrap();
         let head: Vec<_> = std::iter::repeat_with(|| self.0.line()).take_while(|line| !line.is_empty()).collect();
         (
@@ -43,7 +45,7 @@ impl Gateway {
     }
 
     pub fn ask(&mut self, request: &str) -> (u16, Value) {
-        let (status, length) = self.begin(request);
+        let (status, length) = self.begin(request, "");
         let body = match length {
             Some(length) => self.bytes(length),
             None => std::iter::from_fn(|| self.chunk()).flatten().collect(),
@@ -60,8 +62,13 @@ impl Gateway {
 
     /// The messages of a watch, without their wrapper `result`. Each chunk must be one message.
     pub fn watch(address: &str, body: &str) -> impl Iterator<Item = Value> + use<> {
+        Gateway::watch_with(address, body, "")
+    }
+
+    /// Each of the `headers` ends with CRLF.
+    pub fn watch_with(address: &str, body: &str, headers: &str) -> impl Iterator<Item = Value> + use<> {
         let mut gateway = Gateway::to(address);
-        assert_eq!(gateway.begin(&format!("watch {body}")), (200, None));
+        assert_eq!(gateway.begin(&format!("watch {body}"), headers), (200, None));
         let chunks = std::iter::from_fn(move || gateway.chunk()).filter(|chunk| chunk != b"\n");
         chunks
             .map(|chunk| serde_json::from_slice::<Value>(&chunk).unwrap())

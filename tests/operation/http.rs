@@ -38,6 +38,8 @@ fn curl_reads_and_writes_keys_under_conditions() {
             ("/v1/kv/k $W -T huge", 413, "the body has more"),
             ("/v1/kv/k?tll=1h -X PUT $W -d v", 400, "'tll' is unknown"),
             ("/v1/kv/k?ttl=30 -X PUT $W -d v", 400, "with a unit"),
+            ("/v1/kv/k -X PUT $W -H 'Content-Encoding: gzip' -d v", 400, "without Content-Encoding"),
+            ("/v1/txn $W -H 'If-Match: 9' -d {}", 400, "conditions in the body"),
             ("/v1/kv/100%", 400, "%25"),
             ("/v1/kv/k $W -d v", 405, "Allow: GET, HEAD, PUT, DELETE"),
             ("/v2", 404, "the paths are"),

@@ -4,6 +4,7 @@ use std::io::{BufReader, Write};
 use std::net::TcpStream;
 
 use raftkv::base::limits::{DESCRIPTORS_RESERVED, HTTP_BODY_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX};
+use rustix::process::Signal;
 
 use crate::common::talk::Talk;
 use crate::site::{Site, connect};
@@ -40,7 +41,13 @@ fn a_new_connection_displaces_only_the_longest_idle_one() {
 #[test]
 fn watches_leave_a_slot_for_probes() {
     let site = small_site();
-    let _watches: Vec<_> = (1..SLOTS).map(|_| open(&site, "GET /v1/watch")).collect();
+    // The node finds all requests at once, as after a restart.
+    site.cluster.signal(1, Signal::STOP);
+    let mut watches: Vec<_> = (0..SLOTS).map(|_| Talk(BufReader::new(connect(&site.http(1))))).collect();
+    watches.iter_mut().for_each(|talk| _ = talk.say("GET /v1/watch HTTP/1.1\nConnection: close\n"));
+    site.cluster.signal(1, Signal::CONT);
+    watches.retain_mut(|talk| talk.line().ends_with("OK"));
+    assert_eq!(watches.len() as u64, SLOTS - 1);
     site.expect("curl $HTTP/v1/watch", 0, "no room for a further watch");
     site.succeed("curl -f $HTTP/health");
 }

@@ -63,6 +63,8 @@ fn browse_many_keys(browser: &Browser, client: &mut Client) {
         let put = |at| Operation::Put { key: format!("k/{at:05}").into(), value: "v".into() };
         client.call(&Request::Writes((first..first + 1000).map(put).collect())).unwrap();
     }
+    client.put("k/00003", "v".repeat(300_000)).unwrap();
+    browser.shows("#keys", "vvvv");
     browser.shows("#facts", "100,000");
     browser.shows("#keys", "k/00019");
     browser.click("#next");

@@ -37,9 +37,8 @@ impl GatewayError {
         GatewayError::new(GrpcCode::InvalidArgument, message)
     }
 
-    /// A leader with a fault could cause this, so it is no assertion.
     pub fn unexpected() -> GatewayError {
-        Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request").into()
+        Error::unexpected_answer().into()
     }
 
     fn status(&self) -> u16 {

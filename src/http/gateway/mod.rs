@@ -35,23 +35,23 @@ pub fn method_of(path: &str) -> Option<&str> {
 }
 
 pub fn serve(request: &HttpRequest, site: &Site) -> HttpStep {
-    dispatch(method_of(&request.path).unwrap_or_default(), &request.body, site).unwrap_or_else(GatewayError::step)
+    dispatch(request, site).unwrap_or_else(GatewayError::step)
 }
 
-fn dispatch(method: &str, body: &[u8], site: &Site) -> GatewayStep {
-    let message = || JsonMessage::only(body);
-    match method {
+fn dispatch(request: &HttpRequest, site: &Site) -> GatewayStep {
+    let message = || JsonMessage::only(&request.body);
+    match method_of(&request.path).unwrap_or_default() {
         "kv/range" => range::serve(message()?, site),
         "kv/put" => txn::serve_put(message()?),
         "kv/deleterange" => txn::serve_delete(message()?),
         "kv/txn" => txn::serve_txn(message()?),
         "kv/compaction" => history::compact(message()?),
         "lease/grant" => lease::grant(message()?),
-        "lease/keepalive" => lease::keep_alive(body),
+        "lease/keepalive" => lease::keep_alive(&request.body),
         "lease/revoke" | "kv/lease/revoke" => lease::revoke(message()?),
         "lease/timetolive" | "kv/lease/timetolive" => lease::time_to_live(message()?),
         "lease/leases" | "kv/lease/leases" => lease::list(),
-        "watch" => watch::serve(body, site),
+        "watch" => watch::serve(request, site),
         "cluster/member/list" => cluster::members(site),
         "maintenance/status" => cluster::status(),
         // Clients go on without a token after this sentence.

@@ -14,8 +14,8 @@ use super::error::GatewayError;
 use super::message::JsonMessage;
 use super::object::JsonObject;
 use super::{GatewayStep, ask, history, run};
-use crate::api::{Error, ErrorCode, Found, Order, Scan, ScanContent};
-use crate::base::limits::{GATEWAY_RANGE_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX};
+use crate::api::{Error, ErrorCode, Found, KeyRange, Order, Outcome, Scan, ScanContent};
+use crate::base::limits::{GATEWAY_RANGE_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX, LISTING_RESTARTS_MAX};
 use crate::base::{Instruction, LeaseId, Revision, RoutineResult, Yield};
 
 pub struct LeasedPair {
@@ -162,6 +162,9 @@ struct PagedRange {
     share: GatheredShare,
     /// The current revision at the first page.
     revision: Option<Revision>,
+    /// The range and the content of the first page.
+    first: (KeyRange, ScanContent),
+    restarts: u32,
 }
 
 struct GatheredShare {
@@ -185,7 +188,9 @@ impl Drop for GatheredShare {
 
 pub fn serve(message: JsonMessage, site: &Site) -> GatewayStep {
     let share = GatheredShare { bytes: 0, total: site.gathered_bytes.clone() };
-    let range = PagedRange { read: RangeRead::parse(message)?, share, revision: None };
+    let read = RangeRead::parse(message)?;
+    let range =
+        PagedRange { first: (read.scan.range.clone(), read.scan.content), read, share, revision: None, restarts: 0 };
     run(range.page(), |first, site| match range.read.at {
         // The read goes on even if a full cluster refuses the write.
         None if first.revision < history::compacted_revision(&first) => {
@@ -202,7 +207,23 @@ impl PagedRange {
     }
 
     fn read_on(self) -> GatewayStep {
-        run(self.page(), |result, site| self.on_page(result, site))
+        ask(self.page().into(), |outcome, site| match outcome {
+            Ok(Outcome::Routine(result)) => self.on_page(*result, site),
+            Ok(_) => Err(GatewayError::unexpected()),
+            Err(Error { code: ErrorCode::RevisionCompacted, .. }) if self.read.at.is_none() => self.restart(),
+            Err(error) => Err(error.into()),
+        })
+    }
+
+    fn restart(mut self) -> GatewayStep {
+        if self.restarts == LISTING_RESTARTS_MAX {
+            return Err(Error::listing_overtaken().into());
+        }
+        let RangeRead { scan, pairs, pairs_bytes, count, .. } = &mut self.read;
+        (scan.range, scan.content) = self.first.clone();
+        (*pairs, *pairs_bytes, *count, self.revision) = Default::default();
+        self.restarts += 1;
+        self.read_on()
     }
 
     fn on_page(mut self, result: RoutineResult, site: &Site) -> GatewayStep {

@@ -8,15 +8,16 @@ use std::fmt::Write;
 use bytes::{Bytes, BytesMut};
 
 use super::super::events::{POLL_WAIT, check_room, stream_head};
+use super::super::request::HttpRequest;
 use super::super::routes::{HttpStep, Site};
 use super::error::GatewayError;
 use super::history::compacted_revision;
 use super::message::JsonMessage;
 use super::object::JsonObject;
 use super::{GatewayStep, ask, read_revisions};
-use crate::api::{Change, ChangePage, Error, ErrorCode, KeyRange, Outcome, Watch, WatchCursor};
+use crate::api::{Change, ChangePage, Error, ErrorCode, KeyRange, Outcome, Request, Watch, WatchCursor};
 use crate::base::limits::{ENCODED_BYTES_TARGET, GATEWAY_WATCHES_MAX};
-use crate::base::{Instruction, Revision};
+use crate::base::{Instruction, Revision, Role};
 
 /// The id in an answer that belongs to no watch.
 const NO_WATCH: i64 = -1;
@@ -49,14 +50,17 @@ enum WatchMessage {
 struct WatchStream {
     subscriptions: BTreeMap<i64, Subscription>,
     out: BytesMut,
+    /// As in etcd, the stream outlasts a time without a leader unless its client asks otherwise.
+    requires_leader: bool,
 }
 
-pub fn serve(body: &[u8], site: &Site) -> GatewayStep {
+pub fn serve(request: &HttpRequest, site: &Site) -> GatewayStep {
     check_room(site)?;
     let messages: Vec<_> =
-        JsonMessage::all(body, GATEWAY_WATCHES_MAX)?.into_iter().map(parse).collect::<Result<_, _>>()?;
-    read_revisions(|now, site| {
-        let mut stream = WatchStream { subscriptions: BTreeMap::new(), out: BytesMut::new() };
+        JsonMessage::all(&request.body, GATEWAY_WATCHES_MAX)?.into_iter().map(parse).collect::<Result<_, _>>()?;
+    let requires_leader = request.header("grpc-metadata-hasleader") == Some("true");
+    read_revisions(move |now, site| {
+        let mut stream = WatchStream { subscriptions: BTreeMap::new(), out: BytesMut::new(), requires_leader };
         stream_head("application/json").with("Transfer-Encoding", "chunked").write_head(&mut stream.out);
         messages.into_iter().for_each(|message| stream.on_message(message, now.revision, site));
         stream.begin(compacted_revision(&now), site)
@@ -165,6 +169,9 @@ impl WatchStream {
                 self.poll(cursor)
             }
             Err(error) if cursor.survive(&error) => self.poll(cursor),
+            Err(error @ Error { code: ErrorCode::NoLeader, .. }) if !self.requires_leader => {
+                self.poll_later(cursor, error)
+            }
             Err(Error { code: ErrorCode::RevisionCompacted, .. }) => {
                 ask(Instruction::nothing().into(), |now, site| match now {
                     Ok(Outcome::Routine(now)) => self.begin(compacted_revision(&now), site),
@@ -174,6 +181,15 @@ impl WatchStream {
             other => self.end(other.err()),
         })?;
         Ok(HttpStep::Stream(written.into(), Some(Box::new(next))))
+    }
+
+    /// A removed node never gets a leader again, so its streams end with `error`.
+    fn poll_later(self, cursor: WatchCursor, error: Error) -> GatewayStep {
+        let step = ask(Request::Status, |status, _| match status {
+            Ok(Outcome::Status(status)) if status.role != Role::Uncounted => self.poll(cursor),
+            _ => self.end(Some(error)),
+        })?;
+        Ok(HttpStep::Later(Box::new(step)))
     }
 
     /// Returns whether all watches have got the page. Otherwise the output is full, and the next poll repeats the page.

@@ -1,9 +1,9 @@
 //! Transactions, scans and trims do a bounded amount of work.
 
 use super::*;
-use crate::base::KeyRange;
 use crate::base::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
-use crate::kv::TransactionError;
+use crate::base::{Attribute, Claim, Comparison, Instruction, KeyRange, Routine};
+use crate::kv::{RoutineError, TransactionError};
 
 fn key(number: usize) -> String {
     format!("k{number:05}")
@@ -92,4 +92,22 @@ fn trims_reach_the_budget_of_bytes_and_of_time_in_bounded_steps() {
     assert_eq!(trim(u64::MAX, 2500).0, 1999);
     assert!((98_000..=100_000).contains(&trim(100_000, 0).1));
     assert_eq!(trim(0, 0), (30_000, 0));
+}
+
+#[test]
+fn the_ranges_of_a_routine_share_one_limit() {
+    let claim = Claim::Each { range: KeyRange::default(), how: Comparison::Equal, attribute: Attribute::Version(1) };
+    let compare = Instruction::If { claims: vec![claim], then: vec![], otherwise: vec![] };
+    let scan = Instruction::Scan { scan: Box::default(), at: None };
+    let run = |then: Vec<Instruction>| {
+        let routine = Routine::new(Instruction::If { claims: vec![], then, otherwise: vec![] });
+        match filled(TRANSACTION_KEYS_MAX / 2 + 1, 1).apply(&CommandKind::Routine(routine.into()).into()) {
+            CommandResult::Routine(result) => result.err(),
+            other => panic!("{other:?}"),
+        }
+    };
+    for range in [compare.clone(), scan, Instruction::DeleteRange(KeyRange::default())] {
+        assert_eq!(run(vec![range.clone()]), None);
+        assert_eq!(run(vec![compare.clone(), range]), Some(RoutineError::Transaction(TransactionError::TooManyKeys)));
+    }
 }

@@ -23,7 +23,9 @@ use bytes::{Bytes, BytesMut};
 
 use crate::api::{ErrorCode, IfNotLeading, Reply, Request};
 use crate::base::Step;
-use crate::base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::base::limits::{
+    KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use crate::guard::{Guard, holds};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
@@ -51,10 +53,12 @@ enum RequestState {
         if_not_leading: IfNotLeading,
     },
     /// With consensus. `cost_bytes`: the memory that the request holds meanwhile. `promised_bytes`: the room for its answer.
+    /// `copied_bytes`: its share of [`RequestQueue::copying_bytes`].
     Dispatched {
         is_write: bool,
         cost_bytes: usize,
         promised_bytes: usize,
+        copied_bytes: usize,
     },
     Answered(Reply),
     /// The protocol has answered without consensus.
@@ -88,6 +92,9 @@ pub struct RequestQueue {
     writes_in_flight: usize,
     /// Memory of the writes in flight.
     writing_bytes: usize,
+    /// The values that the writes in flight may copy. The leader takes a bounded amount in each round, and all later writes
+    /// wait, also the keep-alives of other clients. So a connection gets one round at most.
+    copying_bytes: usize,
     /// The sum of [`Request::answer_bytes_max`] over the requests in flight.
     promised_bytes: usize,
     pub pacing: Pacing,
@@ -109,6 +116,7 @@ impl RequestQueue {
             reads_are_here: false,
             writes_in_flight: 0,
             writing_bytes: 0,
+            copying_bytes: 0,
             promised_bytes: 0,
             pacing: Pacing::Eager,
             held_bytes: 0,
@@ -197,10 +205,11 @@ impl RequestQueue {
         let Some(slot) = place.and_then(|place| self.slots.get_mut(place)) else {
             return log::error!("net: an answer for sequence {sequence}, which waits for none");
         };
-        let RequestState::Dispatched { is_write, cost_bytes, promised_bytes } = slot.state else {
+        let RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes } = slot.state else {
             return log::error!("net: a second answer for sequence {sequence}");
         };
         self.promised_bytes -= promised_bytes;
+        self.copying_bytes -= copied_bytes;
         let is_in_parts = slot.length == Length::Parts;
         let others_bytes = self.held_bytes - cost_bytes;
         let mut reply_bytes = reply_cost_bytes(&reply);
@@ -316,8 +325,8 @@ impl RequestQueue {
         let RequestState::NextPart { request, if_not_leading } = state else { return };
         let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
         limit_part(&mut request, admission.memory());
-        *state =
-            RequestState::Dispatched { is_write: false, cost_bytes: request_cost_bytes(&request), promised_bytes: 0 };
+        let cost_bytes = request_cost_bytes(&request);
+        *state = RequestState::Dispatched { is_write: false, cost_bytes, promised_bytes: 0, copied_bytes: 0 };
         admission.take();
         // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
         // That is allowed, because a listing is not atomic.
@@ -333,13 +342,15 @@ impl RequestQueue {
                     return;
                 }
                 let promised_bytes = request.answer_bytes_max();
+                let copied_bytes = request.demands().map_or(0, |demands| demands.copied_bytes);
                 self.promised_bytes += promised_bytes;
+                self.copying_bytes += copied_bytes;
                 if is_write {
                     self.writing_bytes += cost_bytes;
                 } else {
                     self.reads_are_here = *if_not_leading == IfNotLeading::Read;
                 }
-                let dispatched = RequestState::Dispatched { is_write, cost_bytes, promised_bytes };
+                let dispatched = RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes };
                 let slot = &mut self.slots[self.cursor];
                 if let RequestState::Waiting { mut request, if_not_leading } =
                     std::mem::replace(&mut slot.state, dispatched)
@@ -365,6 +376,7 @@ impl RequestQueue {
         if request.is_write() {
             // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
             return self.reads_in_flight == 0
+                && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
                 && (largest_bytes == self.promised_bytes || self.has_room_for(largest_bytes, memory))
                 && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
         }

@@ -557,3 +557,12 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
         assert_eq!(piped.admission.requests(), 0, "seed {seed}");
     }
 }
+
+#[test]
+fn a_connection_has_one_round_of_copying_commands_in_flight() {
+    let mut talk = talk();
+    talk.says("*3\r\n$6\r\nAPPEND\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(100));
+    assert_eq!(talk.asked.len(), 64);
+    talk.answer(0, Reply::refused(crate::api::ErrorCode::Busy, "try again", None));
+    assert_eq!((talk.asked.len(), talk.asked[63].sequence), (64, 64));
+}

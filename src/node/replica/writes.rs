@@ -27,8 +27,8 @@ impl Replica {
     }
 
     /// Step 4: encodes the writes of the turn, once, and appends them to the log. Each turn proposes all collected
-    /// writes that `copies` allows.
-    /// Waiting for larger batches gained nothing, neither until 60 requests wait, nor for 100 us to 1 ms.
+    /// writes that `copies` allows. Waiting for larger batches gained nothing, neither until 60 requests wait, nor for 100 us
+    /// to 1 ms.
     pub(super) fn propose_writes(&mut self, now: Moment, effects: &mut Effects) {
         if self.prepare_commands(now, effects).is_break() || self.admitted.writes.is_empty() {
             return;

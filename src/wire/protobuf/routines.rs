@@ -241,3 +241,15 @@ fn unpack_attribute(from: &mut Unpacker<'_>) -> Option<Attribute> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The golden directories hold the other instructions.
+    #[test]
+    fn a_move_keeps_its_bytes() {
+        let routine = Routine::new(Instruction::Move { from: "a".into(), to: "b".into() });
+        assert_eq!(encode(&routine), &b"\x14\0\0\0\x01a\0\0\0\x01b"[..]);
+    }
+}

@@ -199,8 +199,8 @@ impl Protocol for Lines {
 
 /// Explains the refusal to a user of a browser or curl, and to a user whose first line looks like HTTP by chance.
 fn http_answer() -> Bytes {
-    const TEXT: &str = "This is a port of raftkv. It speaks lines and frames, not HTTP. The option --http opens a port for \
-                        HTTP. Nothing was done. If your first line is a command, put its value in double quotes.\n";
+    const TEXT: &str = "This is a port of raftkv. It speaks lines, frames and Redis's protocol, not HTTP. The option --http \
+                        opens a port for HTTP. Nothing was done. If your first line is a command, put its value in double quotes.\n";
     let length = TEXT.len();
     let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length:";
     format!("{head} {length}\r\n\r\n{TEXT}").into()

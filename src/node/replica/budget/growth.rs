@@ -123,8 +123,8 @@ fn of_instruction(instruction: &Instruction, stored: View) -> u64 {
         Instruction::Splice { key, offset: Some(offset), bytes } => {
             written(key, (*offset).min(VALUE_BYTES_MAX as u64) as usize + bytes.len(), NewEnd::Kept)
         }
-        // Writes that are not applied yet may enlarge the value, or put the moved key again. So these three never pass above
-        // the limit, and exceed it only once, by the bound in `copies`.
+        // Unapplied writes may enlarge the value, or put the moved key again, so these three estimates can be too low. A store
+        // above its limit refuses them, because each counts as growth. `copies` bounds the excess.
         Instruction::Splice { key, bytes, .. } => {
             written(key, length(key) + bytes.len(), NewEnd::Kept).max(bytes.len() as u64)
         }

@@ -146,8 +146,12 @@ pub fn count(call: RespCall, sign: i64) -> Planned {
 }
 
 pub fn incrbyfloat(call: RespCall) -> Planned {
-    Shape::Plain.of(Instruction::AddDecimal {
-        key: call.key(),
-        amount: Decimal::parse(&call.word(1)).ok_or_else(RespValue::no_float)?,
-    })
+    let word = call.word(1);
+    let refusal = || match str::from_utf8(&word).ok().and_then(|text| text.parse::<f64>().ok()) {
+        Some(number) if number.is_finite() && number.abs() > 1e21 => {
+            RespValue::error("value is out of range; the limit is 1.7e21")
+        }
+        _ => RespValue::no_float(),
+    };
+    Shape::Plain.of(Instruction::AddDecimal { key: call.key(), amount: Decimal::parse(&word).ok_or_else(refusal)? })
 }

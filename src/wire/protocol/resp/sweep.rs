@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use super::glob::Glob;
 use super::value::{RespValue, write_bulk};
 use crate::api::{Error, ErrorCode, KeyRange, Order, Outcome, Request, Scan, ScanPage};
-use crate::base::limits::{FRAME_BYTES_MAX, WRITES_MAX};
+use crate::base::limits::{FRAME_BYTES_MAX, LISTING_RESTARTS_MAX, WRITES_MAX};
 use crate::base::{Operation, Revision};
 
 #[derive(Debug, Default)]
@@ -26,6 +26,7 @@ pub struct Sweep {
     /// The keys that are listed or deleted so far.
     count: usize,
     listed: BytesMut,
+    restarts: u32,
 }
 
 type SweepStep = ControlFlow<RespValue, Request>;
@@ -51,7 +52,7 @@ impl Sweep {
 
     /// Returns the next request, or the answer.
     pub fn advance(&mut self, result: &Result<Outcome, Error>) -> SweepStep {
-        use ErrorCode::{OutcomeUnknown, TooManyKeys, TransactionTooLarge};
+        use ErrorCode::{OutcomeUnknown, RevisionCompacted, TooManyKeys, TransactionTooLarge};
         match (std::mem::take(&mut self.tries_one_step), result) {
             (true, Ok(_)) => Break(RespValue::OK),
             (true, Err(Error { code: TooManyKeys | TransactionTooLarge, .. })) => Continue(self.page_from(&[], None)),
@@ -64,8 +65,17 @@ impl Sweep {
             (_, Err(Error { message, .. })) if self.count > 0 && self.glob.is_none() => {
                 fail(OutcomeUnknown, format!("{} keys are deleted; the next step has failed: {message}", self.count))
             }
+            (_, Err(Error { code: RevisionCompacted, .. })) => self.restart(),
             (_, Err(error)) => Break(error.into()),
         }
+    }
+
+    fn restart(&mut self) -> SweepStep {
+        if self.restarts == LISTING_RESTARTS_MAX {
+            return Break((&Error::listing_overtaken()).into());
+        }
+        (self.restarts, self.count, self.listed) = (self.restarts + 1, 0, BytesMut::new());
+        Continue(self.page_from(&[], None))
     }
 
     fn on_page(&mut self, revision: Revision, page: &ScanPage) -> SweepStep {
@@ -98,5 +108,21 @@ impl Sweep {
     fn page_from(&self, key: &[u8], revision: Option<Revision>) -> Request {
         let range = self.glob.as_ref().map_or(KeyRange::default(), Glob::range).starting_at(key, Order::Ascending);
         Request::Scan { scan: Box::new(Scan::keys(range).limit(WRITES_MAX as u64)), revision }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_whose_revision_is_gone_begins_again_a_few_times() {
+        let (first, mut sweep) = Sweep::listing(Glob::new(b"*").unwrap());
+        let gone = Err(Error::new(ErrorCode::RevisionCompacted, ""));
+        for _ in 0..LISTING_RESTARTS_MAX {
+            sweep.count = 1;
+            assert!(matches!(sweep.advance(&gone), Continue(again) if again == first) && sweep.count == 0);
+        }
+        assert!(matches!(sweep.advance(&gone), Break(RespValue::Error(text)) if text.contains("busy")));
     }
 }

@@ -62,9 +62,8 @@ impl RespValue {
         RespValue::error(format_args!("wrong number of arguments for '{name}' command"))
     }
 
-    /// A leader with a fault could cause this, so it is no assertion.
     pub fn unexpected() -> RespValue {
-        (&Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request")).into()
+        (&Error::unexpected_answer()).into()
     }
 
     pub fn encoded(&self, version: RespVersion) -> BytesMut {
