@@ -1,4 +1,4 @@
-//! What an operation costs the machine: processor time by process and thread, context switches, and fdatasyncs. The figures
+//! Measures the cost of one operation: processor time by process and thread, context switches, and fdatasyncs. The figures
 //! come from /proc, so they exist only on Linux.
 
 use std::collections::BTreeMap;
@@ -12,18 +12,18 @@ use crate::machine;
 use crate::systems::Running;
 use crate::table::{Spread, spread};
 
-/// What one thread, or several with the same name, have used.
+/// The processor time and the sleeps of all threads with one name.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Use {
+struct ThreadUsage {
     us: f64,
-    /// How often it has waited for an event.
+    /// The number of waits for an event.
     sleeps: f64,
 }
 
-type Threads = BTreeMap<String, Use>;
+type Threads = BTreeMap<String, ThreadUsage>;
 
-/// What everything has used until now.
-struct Usage {
+/// The counters of the machine and of all processes at one moment.
+struct Sample {
     machine: machine::Usage,
     /// This process, which is the load generator.
     generator: Threads,
@@ -31,11 +31,11 @@ struct Usage {
     syncs: Option<f64>,
 }
 
-impl Usage {
-    fn now(on: &Running) -> Option<Usage> {
+impl Sample {
+    fn now(on: &Running) -> Option<Sample> {
         let servers = on.process_ids().map(threads).collect();
         let generator = threads(std::process::id());
-        Some(Usage { machine: machine::usage()?, generator, servers, syncs: on.syncs() })
+        Some(Sample { machine: machine::usage()?, generator, servers, syncs: on.syncs() })
     }
 }
 
@@ -51,21 +51,21 @@ fn threads(process: u32) -> Threads {
     threads
 }
 
-fn thread_use(thread: &Path) -> Option<(String, Use)> {
+fn thread_use(thread: &Path) -> Option<(String, ThreadUsage)> {
     let read = |file: &str| fs::read_to_string(thread.join(file)).ok();
     let nanos: f64 = read("schedstat")?.split(' ').next()?.parse().ok()?;
     let sleeps = machine::field(&thread.join("status"), "voluntary_ctxt_switches")?.parse().ok()?;
     // The names of raftkv's threads end with the id of the node, and every node may lead.
     let name =
         read("comm")?.trim().trim_end_matches(|digit: char| digit.is_ascii_digit()).trim_end_matches('-').to_string();
-    Some((name, Use { us: nanos / 1000.0, sleeps }))
+    Some((name, ThreadUsage { us: nanos / 1000.0, sleeps }))
 }
 
 /// Measures a load from its first second to its last one.
 pub struct Meter<'a> {
     on: &'a Running,
-    begin: Option<Usage>,
-    end: Option<Usage>,
+    begin: Option<Sample>,
+    end: Option<Sample>,
     operations: f64,
 }
 
@@ -76,7 +76,7 @@ impl<'a> Meter<'a> {
 
     /// Call this after each second of the load.
     pub fn on_second(&mut self, second: &Second) {
-        let usage = Usage::now(self.on);
+        let usage = Sample::now(self.on);
         if self.begin.is_none() {
             self.begin = usage;
         } else {
@@ -87,14 +87,19 @@ impl<'a> Meter<'a> {
 
     /// The cost of one operation. Null: the load was shorter than two seconds, or the system does not report it.
     pub fn json(&self) -> Value {
-        let (Some(begin), Some(end), true) = (&self.begin, &self.end, self.operations > 0.0) else {
-            return Value::Null;
-        };
-        let each = |begin: f64, end: f64| (end - begin) / self.operations;
+        let samples = self.begin.as_ref().zip(self.end.as_ref()).filter(|_| self.operations > 0.0);
+        samples.map_or(Value::Null, |(begin, end)| Sample::cost(begin, end, self.operations))
+    }
+}
+
+impl Sample {
+    /// The cost of each of the `operations` between two samples.
+    fn cost(begin: &Sample, end: &Sample, operations: f64) -> Value {
+        let each = |begin: f64, end: f64| (end - begin) / operations;
         let of = |begin: &Threads, end: &Threads| -> Threads {
-            let each = |(name, end): (&String, &Use)| {
+            let each = |(name, end): (&String, &ThreadUsage)| {
                 let begin = begin.get(name).copied().unwrap_or_default();
-                (name.clone(), Use { us: each(begin.us, end.us), sleeps: each(begin.sleeps, end.sleeps) })
+                (name.clone(), ThreadUsage { us: each(begin.us, end.us), sleeps: each(begin.sleeps, end.sleeps) })
             };
             end.iter().map(each).collect()
         };
@@ -102,12 +107,15 @@ impl<'a> Meter<'a> {
         let generator = of(&begin.generator, &end.generator);
         let mut servers: Vec<Threads> =
             begin.servers.iter().zip(&end.servers).map(|(begin, end)| of(begin, end)).collect();
+        // The busiest server counts as the leader.
         servers.sort_by(|one, other| us(other).total_cmp(&us(one)));
         let sleeps = servers.iter().chain([&generator]).flat_map(BTreeMap::values).map(|used| used.sleeps).sum::<f64>();
-        let syncs = begin.syncs.zip(end.syncs).map(|(begin, end)| self.operations / (end - begin));
-        let leader = servers.first().map(us);
-        let followers = servers.get(1..).filter(|followers| !followers.is_empty());
-        let follower = followers.map(|followers| followers.iter().map(us).sum::<f64>() / followers.len() as f64);
+        let syncs = begin
+            .syncs
+            .zip(end.syncs)
+            .filter(|(begin, end)| end > begin)
+            .map(|(begin, end)| operations / (end - begin));
+        let [leader, follower] = [0, 1].map(|at| servers.get(at).map(us));
         let threads =
             |threads: &Threads| threads.iter().map(|(name, used)| (name.clone(), json!(used.us))).collect::<Value>();
         json!({
@@ -125,7 +133,7 @@ impl<'a> Meter<'a> {
 }
 
 /// The column headings for [`cells`].
-pub const FIGURES: &str = "processor time, whole machine | user mode's part | leader | each follower | load generator | \
+pub const FIGURES: &str = "processor time, whole machine | user mode's part | leader | busiest follower | load generator | \
                            context switches | sleeps | operations for each fdatasync";
 
 /// The cells of one row: the cost of one operation. `None`: no round has measured it.
@@ -151,4 +159,25 @@ fn by_thread(rounds: &[Value], server: usize) -> String {
     });
     let costs: Vec<String> = costs.collect();
     if costs.len() < 2 { String::new() } else { format!(" ({})", costs.join(", ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(busy_us: f64, servers_us: [f64; 3], syncs: f64) -> Sample {
+        let threads =
+            |us| Threads::from(["net", "wal"].map(|name| (name.to_string(), ThreadUsage { us, sleeps: 0.0 })));
+        let machine = machine::Usage { busy_us, user_us: 0.0, switches: 0.0 };
+        Sample { machine, generator: threads(0.0), servers: servers_us.map(threads).into(), syncs: Some(syncs) }
+    }
+
+    #[test]
+    fn the_threads_of_a_server_add_up_to_its_cost() {
+        let cost = Sample::cost(&sample(100.0, [5.0; 3], 1.0), &sample(600.0, [25.0, 95.0, 35.0], 3.0), 10.0);
+        assert_eq!(
+            cells(&[json!({ "cost": cost })]).unwrap(),
+            "50.0 us (50.0-50.0) | 0.0 us | 18.0 us (net 9.0, wal 9.0) | 6.0 us (net 3.0, wal 3.0) | 0.0 us | 0.0 | 0.0 | 5.0"
+        );
+    }
 }
