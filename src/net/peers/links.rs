@@ -107,6 +107,15 @@ impl Link {
         self.addresses.announce(address);
     }
 
+    /// The peer has connected to this node, so it runs. A restarted follower would otherwise wait for the end of the pause.
+    pub fn on_greeted(&mut self, now: Instant) {
+        if let LinkState::Waiting { until } = &mut self.state
+            && self.flaps < LINK_FLAPS_MAX
+        {
+            *until = now;
+        }
+    }
+
     fn connection(&self) -> Option<ConnectionId> {
         match self.state {
             LinkState::Waiting { .. } | LinkState::Resolving => None,
@@ -196,6 +205,18 @@ mod tests {
 
     use super::*;
     use crate::base::{InstanceId, NodeId, Random};
+
+    #[test]
+    fn a_peer_that_connects_ends_the_pause_unless_its_link_flaps() {
+        let (limits, now) = (NetLimits::default(), Instant::now());
+        let (peer, later) =
+            (Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() }, now + LINK_STEADY_AFTER);
+        for (flaps, expected) in [(0, now), (LINK_FLAPS_MAX, later)] {
+            let mut link = Link { flaps, ..Link::new(peer.clone(), &limits, later) };
+            link.on_greeted(now);
+            assert_eq!(link.deadline(&limits), Some(expected));
+        }
+    }
 
     #[test]
     fn pauses_grow_while_links_end_as_soon_as_they_are_up_and_not_after_a_steady_link() {

@@ -85,6 +85,7 @@ impl Net {
         if let Some(link) = self.links.get_mut(&from.id) {
             if !self.rivalries.get(&from.id).is_some_and(Rivalry::are_two) {
                 link.is_announced_at(&from.address);
+                link.on_greeted(self.now);
             }
             return;
         }
