@@ -122,7 +122,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// For a client that has named no revision, and would take `revision_compacted` as final.
+    /// The error after the last restart of a listing. The client named no revision, so `revision_compacted` would mislead it.
     pub(crate) fn listing_overtaken() -> Error {
         Error::new(
             ErrorCode::Busy,
@@ -130,7 +130,7 @@ impl Error {
         )
     }
 
-    /// A leader with a fault could cause this, so it is no assertion.
+    /// The answer does not fit the request. A faulty leader can cause this, so it is no assertion.
     pub(crate) fn unexpected_answer() -> Error {
         Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request")
     }

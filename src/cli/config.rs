@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::error::Error;
 use std::ffi::OsString;
+use std::net::ToSocketAddrs;
 use std::path::Path;
 
 use clap::parser::ValueSource;
@@ -255,7 +256,8 @@ fn warnings(args: &NodeArgs) -> Result<Vec<String>, String> {
     let tls = load_tls(&settings, &args.more_settings()?, &mut warnings).map_err(|error| error.to_string())?;
     for (option, address) in [("--listen", Some(&args.listen)), ("--http", args.http.http.as_ref())] {
         let Some(address) = address.map(ToString::to_string) else { continue };
-        warnings.extend(address.parse().ok().and_then(|bound| about_open_port(option, &address, bound, tls.as_ref())));
+        let bound = address.to_socket_addrs().ok().and_then(|mut all| all.next());
+        warnings.extend(bound.and_then(|bound| about_open_port(option, &address, bound, tls.as_ref())));
     }
     Ok([settings.warnings, warnings, tls.map_or(Vec::new(), |tls| tls.certificates.problems())].concat())
 }

@@ -66,7 +66,7 @@ pub fn run(args: &LockArgs) -> ExitCode {
 fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
     let interrupt = Interrupt::watch()?;
     let mut watchdog = Watchdog::start().map_err(|error| broken(&error))?;
-    let lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
+    let mut lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
     interrupt.survive_all();
     let status = run_command(args, &lock, &mut watchdog, &interrupt);
     let was_ctrl_c =
@@ -89,20 +89,27 @@ fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
             if status.is_ok() { "was ended" } else { "has not run" }
         ));
     }
-    let released = lock.release();
-    match &released {
-        Ok(true) if loss.is_none() => {
-            complain("the lock was lost before the command had finished: its lease or its key is gone")
-        }
-        Ok(_) => {}
-        Err(error) => complain(&format!("the lock becomes free only when its lease expires: {}", error.why())),
+    let is_lost = loss.is_some() || is_broken_at_end(&mut lock);
+    if let Err(error) = lock.unlock() {
+        complain(&format!("the lock becomes free only when its lease expires: {}", error.why()));
     }
     if was_ctrl_c {
         // The terminal has told only the command's group. A script around this process must end too.
         let _ = kill_current_process_group(Signal::INT);
         let _ = emulate_default_handler(SIGINT);
     }
-    if loss.is_some() || released == Ok(true) { Err(Exit::LockLost) } else { status }
+    if is_lost { Err(Exit::LockLost) } else { status }
+}
+
+/// Somebody may have broken the lock since the last keep-alive. Reports that.
+fn is_broken_at_end(lock: &mut Lock) -> bool {
+    let checked = lock.check_broken();
+    match &checked {
+        Ok(true) => complain("the lock was lost before the command had finished: its lease or its key is gone"),
+        Ok(false) => {}
+        Err(error) => complain(&format!("the lock has not expired, but somebody may have broken it: {}", error.why())),
+    }
+    checked == Ok(true)
 }
 
 fn broken(error: &io::Error) -> Exit {
@@ -174,7 +181,8 @@ fn run_command(
         if !has_told && awaits_terminal(process) {
             has_told = true;
             complain(
-                "the command waits for the terminal, which it can't use in a pipeline; it still has the lock; Ctrl-C ends it",
+                "the command waits for the terminal, and keeps the lock; it gets the terminal only in the foreground, and not in a \
+                 pipeline; SIGINT or Ctrl-C ends it",
             );
         }
     }

@@ -139,7 +139,7 @@ pub struct NodeArgs {
     #[arg(long, value_name = "US", value_parser = number::<u64>(SPIN_US))]
     pub spin_us: Option<u64>,
 
-    /// Size of a new log segment, in MiB
+    /// Size of a new log segment, in MiB: 4 to 1024
     #[arg(long, value_name = "MIB", value_parser = number::<u64>(SEGMENT_MIB))]
     #[arg(default_value_t = limits::SEGMENT_BYTES / MIB)]
     pub segment_mib: u64,

@@ -46,7 +46,7 @@ pub struct WatchArgs {
     /// PREFIX is a whole key
     #[arg(long, conflicts_with = "before")]
     key: bool,
-    /// Has no effect; raftkv delete has this option
+    /// Has no effect. Accepted because raftkv delete has the same option
     #[arg(long = "prefix", hide = true, conflicts_with_all = ["key", "before"])]
     _is_prefix: bool,
     /// Watch the keys from PREFIX up to, but without, this key [default: the end of the prefix]
@@ -125,7 +125,7 @@ fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The watcher has already passed the revisions after `from` that change no watched key.
+/// Prints `from` if the user gave it, because the first poll may already have moved the watcher past it.
 pub fn announce(watcher: &Watcher, from: Option<Revision>) {
     complain(&format!("watching from revision {}; Ctrl-C ends the watch", from.unwrap_or(watcher.next_revision())));
 }

@@ -131,8 +131,8 @@ impl Watchdog {
     /// Lets the command read the terminal. In a pipeline, the terminal stays with the other programs, such as a pager.
     pub fn lend_terminal(&mut self) {
         // A script gives `/dev/null` to its jobs in the background. A command that reads a file may still ask for a password.
-        let is_in_front = io::stdin().is_terminal() || has_type(io::stdin(), FileType::RegularFile);
-        if is_in_front
+        let may_prompt = io::stdin().is_terminal() || has_type(io::stdin(), FileType::RegularFile);
+        if may_prompt
             && !has_type(io::stdout(), FileType::Fifo)
             && let Ok(terminal) = File::open(TERMINAL)
             && tcgetpgrp(&terminal).is_ok_and(|group| Some(group) == group_of(getpid()))

@@ -205,6 +205,7 @@ impl Client {
     }
 
     /// The name and the id of the connected node's cluster. `None`: the node knows no id, or the connection has broken.
+    /// Asks the node again if it knew no id, which can take the client's timeout.
     pub(super) fn cluster(&mut self) -> Option<&str> {
         let is_unformed = |link: &CurrentNode| link.cluster.ends_with(Status::UNFORMED);
         if let Some(link) = self.link.take_if(|link| is_unformed(link)) {

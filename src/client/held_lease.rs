@@ -113,7 +113,8 @@ fn keep(mut client: Client, id: LeaseId, ttl: Duration, deadline: &LeaseDeadline
         match with_deadline(ttl, || client.keep_lease(id)) {
             Ok((_, until)) => {
                 deadline.extend(until);
-                deadline.check_key(&mut client);
+                // The next keep-alive checks again.
+                let _ = deadline.check_key(&mut client);
             }
             Err(error) if error.is(ErrorCode::LeaseExpired) => deadline.lose(),
             Err(_) => client.leave(),
@@ -137,10 +138,13 @@ impl LeaseDeadline {
         }
     }
 
-    fn check_key(&self, client: &mut Client) {
-        if self.required_key.get().is_some_and(|key| client.get(key.clone()) == Ok(None)) {
+    fn check_key(&self, client: &mut Client) -> Result<(), Error> {
+        if let Some(key) = self.required_key.get()
+            && client.get(key.clone())?.is_none()
+        {
             self.lose();
         }
+        Ok(())
     }
 
     fn lose(&self) {
@@ -183,7 +187,8 @@ impl HeldLease {
         self.end_once()
     }
 
-    /// Whether somebody has ended the lease or deleted its required key, while it had time left.
+    /// Whether somebody has ended the lease or deleted its required key, while it had time left. The last check counts.
+    #[cfg(feature = "cli")]
     pub(crate) fn is_broken(&self) -> bool {
         self.time_left().is_zero() && self.deadline.is_broken.load(Ordering::Relaxed)
     }
@@ -200,10 +205,10 @@ impl HeldLease {
     }
 
     /// Reads the required key now, and not only after the next keep-alive.
-    pub(super) fn check_key(&mut self) {
-        if let (Some(client), false) = (&mut self.client, self.deadline.time_left().is_zero()) {
-            self.deadline.check_key(client);
-        }
+    #[cfg(feature = "cli")]
+    pub(super) fn check_key(&mut self) -> Result<(), Error> {
+        let client = self.client.as_mut().filter(|_| !self.deadline.time_left().is_zero());
+        client.map_or(Ok(()), |client| self.deadline.check_key(client))
     }
 
     fn end_once(&mut self) -> Result<(), Error> {

@@ -216,10 +216,9 @@ impl Lock {
         self.lease.end()
     }
 
-    /// Like [`Lock::unlock`]. Returns whether somebody had broken the lock before its lease could expire.
-    pub(crate) fn release(mut self) -> Result<bool, Error> {
-        self.lease.check_key();
-        let is_broken = self.lease.is_broken();
-        self.unlock().map(|()| is_broken)
+    /// Asks the cluster whether somebody has broken the lock before its lease could expire.
+    #[cfg(feature = "cli")]
+    pub(crate) fn check_broken(&mut self) -> Result<bool, Error> {
+        self.lease.check_key().map(|()| self.lease.is_broken())
     }
 }

@@ -18,7 +18,7 @@ use crate::base::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
 /// Older versions remove only files that end with `.new`, and refuse other unknown names.
 pub const OBSOLETE_ENDING: &str = ".obsolete.new";
 
-/// The files of at most two drops of the log.
+/// The dropped files that still take space. They come from the last two drops of the log.
 pub struct ObsoleteFiles {
     disk: Arc<dyn Disk>,
     /// The oldest first.
@@ -50,7 +50,8 @@ impl ObsoleteFiles {
         Ok(())
     }
 
-    /// Takes the name from a file. The caller must sync its folder before the next step, and nobody may read the file again.
+    /// Renames the file as obsolete, or removes it if the disk is nearly full. The caller must sync its folder before the next
+    /// step, and nobody may read the file again.
     pub(super) fn add(&mut self, name: &str) -> io::Result<()> {
         if self.has_room()? {
             let obsolete = format!("{name}{OBSOLETE_ENDING}");

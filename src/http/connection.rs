@@ -27,7 +27,10 @@ use super::response::HttpResponse;
 use super::routes::{Caller, Continuation, Handled, HttpStep, Site, is_watch, route};
 use super::upstream::{PolledSocket, Upstream};
 use crate::api::{Error, ErrorCode, Request};
-use crate::base::limits::{HTTP_ANSWER_ROOM_BYTES, HTTP_DEADLINE, HTTP_IDLE_DEADLINE, LINGER_DEADLINE};
+use crate::base::limits::{
+    HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE,
+    LINGER_DEADLINE,
+};
 use crate::net::{LocalAccess, Transport};
 use crate::wire::input::take_with;
 
@@ -47,6 +50,8 @@ pub struct Services {
     pub held_bytes: usize,
     /// The sum of [`HttpConnection::promised_bytes`].
     pub promised_bytes: usize,
+    /// No earlier write than that of the current connection waits for room.
+    pub is_first_for_room: bool,
 }
 
 pub struct HttpConnection {
@@ -253,13 +258,17 @@ impl HttpConnection {
     /// as a frame and as JSON.
     fn ask(&mut self, request: Request, then: Continuation, services: &mut Services) -> HttpState {
         let wanted_bytes = if request.is_write() { 2 * request.answer_bytes_max() } else { 0 };
-        let taken_bytes = services.held_bytes + services.promised_bytes;
-        let sent = match wanted_bytes == 0 || taken_bytes + wanted_bytes <= HTTP_ANSWER_ROOM_BYTES {
+        // The waiting requests take memory too. Without a write in progress, they could wait for each other.
+        let is_only = services.is_first_for_room && services.promised_bytes == 0;
+        let room_bytes = if is_only { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
+        let fits = services.held_bytes + services.promised_bytes + wanted_bytes <= room_bytes;
+        let may_wait = services.now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX);
+        let sent = match wanted_bytes == 0 || (services.is_first_for_room && fits) {
             true => {
                 self.send(&request, services).map_err(|error| format!("the node takes no further connection: {error}"))
             }
-            false if services.now < self.until => return HttpState::AwaitingRoom(request, then),
-            false => Err("unread answers take the memory of the HTTP port; try again".to_string()),
+            false if may_wait => return HttpState::AwaitingRoom(request, then),
+            false => Err("requests and unread answers take the memory of the HTTP port; try again".to_string()),
         };
         if let Err(why) = sent {
             self.until = services.now + HTTP_DEADLINE;

@@ -66,6 +66,7 @@ impl HttpServer {
             now,
             held_bytes: 0,
             promised_bytes: 0,
+            is_first_for_room: true,
         };
         let run = move || {
             let (connections, ready) = (Slots::with_capacity(connections_max), BTreeSet::new());
@@ -252,6 +253,7 @@ impl HttpLoop {
     fn serve(&mut self, id: ConnectionId) {
         let Some((open, counted_bytes)) = self.connections.get_mut(id) else { return };
         self.services.site.is_full_of_watches = self.streams.len() >= self.streams_max;
+        self.services.is_first_for_room = self.awaiting_room.front().is_none_or(|first| *first == id);
         let has_awaited_room = open.awaits_room();
         let last = (0..TURN_STEPS_MAX)
             .map(|_| open.step(&mut self.services))

@@ -75,7 +75,7 @@ pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
     // The second form is the first one in base64, as stores for secrets keep it.
     let name = name.to_string_lossy();
     let is_content = ["-----BEGIN", "LS0tLS1CRUdJT"].iter().any(|start| name.contains(start));
-    // Without its first line, a key begins with a sequence in DER.
+    // A key without its BEGIN line starts with one of these prefixes: a DER sequence in base64.
     let is_base64 = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "+/=\r\n".contains(c));
     let is_body = |text: &str| {
         text.len() >= 64 && ["MI", "MH", "MC4C"].iter().any(|start| text.starts_with(start)) && is_base64(text)

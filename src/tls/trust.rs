@@ -8,7 +8,7 @@
 //!
 //! Sessions are never resumed, because a resumed session would skip the revocation lists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -168,7 +168,8 @@ type Issuers = BTreeMap<Vec<u8>, ListSummary>;
 
 struct ListSummary {
     number: Option<BigUint>,
-    revoked_count: usize,
+    /// The serial numbers.
+    revoked: BTreeSet<BigUint>,
 }
 
 /// rustls reads only the first list of each authority, so a second one would silently have no effect.
@@ -178,8 +179,8 @@ fn revocation_lists(file: &PemFile) -> Result<(Vec<CertificateRevocationListDer<
         if list.extensions().is_empty() {
             return Err(file.error("a list needs version 2 and a number; set crlnumber for openssl ca"));
         }
-        let summary =
-            ListSummary { number: list.crl_number().cloned(), revoked_count: list.iter_revoked_certificates().count() };
+        let revoked = list.iter_revoked_certificates().map(|entry| entry.serial().clone()).collect();
+        let summary = ListSummary { number: list.crl_number().cloned(), revoked };
         if issuers.insert(list.issuer().as_raw().to_vec(), summary).is_some() {
             return Err(file.error("it has two lists of one authority; keep only the newer list"));
         }
@@ -261,7 +262,7 @@ pub(super) fn check_lists_stay(before: &PemFiles, after: &PemFiles) -> Result<()
     for (issuer, in_use) in &old_issuers {
         // No file names an intermediate authority, so an unknown issuer may still count.
         let may_count =
-            trusted.iter().any(|name| name.as_ref() == issuer) || (keeps_authorities && in_use.revoked_count > 0);
+            trusted.iter().any(|name| name.as_ref() == issuer) || (keeps_authorities && !in_use.revoked.is_empty());
         let list = match new_issuers.get(issuer) {
             Some(list) => list,
             None if may_count => {
@@ -271,8 +272,8 @@ pub(super) fn check_lists_stay(before: &PemFiles, after: &PemFiles) -> Result<()
             }
             None => continue,
         };
-        // An older list with as many revocations does no harm, and a newer list may drop expired certificates.
-        if list.number < in_use.number && list.revoked_count < in_use.revoked_count {
+        // A newer list may drop expired certificates. An older list must keep every revocation.
+        if list.number < in_use.number && !list.revoked.is_superset(&in_use.revoked) {
             return Err(new.error("its list is older than the list in use; copy the newest crl.pem"));
         }
     }

@@ -66,6 +66,30 @@ fn a_burst_of_transactions_with_large_answers_closes_no_connection() {
 }
 
 #[test]
+fn a_transaction_without_room_for_its_answer_is_not_applied() {
+    let site = Site::prepare(1).start(&["--request-timeout-ms", "2000"]);
+    let mut redis = Redis::to(&site.cluster.address(1));
+    (0..7).for_each(|key| redis.expect(&format!("SETRANGE {key} 1048575 x"), ":1048576"));
+    let mut deaf: Vec<_> = (0..30).map(|_| Gateway::to(&site.http(1))).collect();
+    let refused = deaf.iter_mut().zip('a'..='z').find_map(|(gateway, letter)| {
+        let put = format!(r#"{{"request_put":{{"key":"YWF{letter}"}}}}"#);
+        let status = gateway.status_of(&format!(r#"kv/txn {{"success":[{{"request_range":{{{ALL}}}}},{put}]}}"#));
+        (status == 429).then_some(letter)
+    });
+    let read = format!(r#"kv/range {{"key":"YWF{}"}}"#, refused.expect("the unread answers fill the room"));
+    assert_eq!(Gateway::to(&site.http(1)).succeed(&read)["kvs"], Value::Null);
+}
+
+#[test]
+fn a_removed_node_ends_its_watches() {
+    let site = Site::prepare(3).start(&[]);
+    site.succeed("raftkv put a 1");
+    let watch = Gateway::watch(&site.http(3), &create(ALL));
+    site.succeed("raftkv member remove 3 --force");
+    assert_eq!(watch.last().unwrap()["error"]["grpc_code"], 14);
+}
+
+#[test]
 fn a_watch_can_begin_at_the_revision_of_a_read_in_a_restored_cluster() {
     let mut site = Site::prepare(1).start(&[]);
     site.succeed("raftkv put a 1");

@@ -30,6 +30,11 @@ impl Gateway {
         )
     }
 
+    /// Returns the status, and leaves the body unread.
+    pub fn status_of(&mut self, request: &str) -> u16 {
+        self.begin(request, "").0
+    }
+
     fn bytes(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         self.0.0.read_exact(&mut bytes).unwrap();

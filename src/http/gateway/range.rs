@@ -187,10 +187,7 @@ impl Drop for GatheredShare {
 }
 
 pub fn serve(message: JsonMessage, site: &Site) -> GatewayStep {
-    let share = GatheredShare { bytes: 0, total: site.gathered_bytes.clone() };
-    let read = RangeRead::parse(message)?;
-    let range =
-        PagedRange { first: (read.scan.range.clone(), read.scan.content), read, share, revision: None, restarts: 0 };
+    let range = PagedRange::new(RangeRead::parse(message)?, site);
     run(range.page(), |first, site| match range.read.at {
         // The read goes on even if a full cluster refuses the write.
         None if first.revision < history::compacted_revision(&first) => {
@@ -202,6 +199,11 @@ pub fn serve(message: JsonMessage, site: &Site) -> GatewayStep {
 }
 
 impl PagedRange {
+    fn new(read: RangeRead, site: &Site) -> PagedRange {
+        let share = GatheredShare { bytes: 0, total: site.gathered_bytes.clone() };
+        PagedRange { first: (read.scan.range.clone(), read.scan.content), read, share, revision: None, restarts: 0 }
+    }
+
     fn page(&self) -> Instruction {
         Instruction::Page { scan: Box::new(self.read.scan.clone()), at: self.read.at.or(self.revision) }
     }
@@ -243,5 +245,27 @@ impl PagedRange {
         }
         self.read.scan.range = rest.range;
         self.read_on()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::routes::HttpStep;
+    use super::*;
+    use crate::api::Request;
+
+    #[test]
+    fn a_range_whose_revision_is_gone_begins_again_a_few_times() {
+        let (mut site, message) =
+            (Site::default(), JsonMessage::only(br#"{"key":"YQ==","range_end":"eg=="}"#).unwrap());
+        let mut range = PagedRange::new(RangeRead::parse(message).unwrap(), &site);
+        let first = Request::from(range.page());
+        (range.read.scan, range.revision) = (Scan::count(KeyRange::between("m", "z")), Some(Revision(7)));
+        let (mut step, mut requests) = (range.read_on().unwrap(), Vec::new());
+        while let HttpStep::Ask(request, then) = step {
+            requests.push(request);
+            step = then(Err(Error::new(ErrorCode::RevisionCompacted, "")), &mut site).unwrap();
+        }
+        assert_eq!(requests[1..], vec![first; LISTING_RESTARTS_MAX as usize]);
     }
 }

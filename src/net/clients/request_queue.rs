@@ -92,8 +92,8 @@ pub struct RequestQueue {
     writes_in_flight: usize,
     /// Memory of the writes in flight.
     writing_bytes: usize,
-    /// The values that the writes in flight may copy. The leader takes a bounded amount in each round, and all later writes
-    /// wait, also the keep-alives of other clients. So a connection gets one round at most.
+    /// The bytes that the writes in flight may copy. Such writes delay all later writes, also the keep-alives of other
+    /// clients. So a connection may have [`UNAPPLIED_COPIES_BYTES_MAX`] in flight.
     copying_bytes: usize,
     /// The sum of [`Request::answer_bytes_max`] over the requests in flight.
     promised_bytes: usize,

@@ -559,7 +559,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
 }
 
 #[test]
-fn a_connection_has_one_round_of_copying_commands_in_flight() {
+fn a_connection_has_a_bounded_number_of_copying_commands_in_flight() {
     let mut talk = talk();
     talk.says("*3\r\n$6\r\nAPPEND\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(100));
     assert_eq!(talk.asked.len(), 64);
