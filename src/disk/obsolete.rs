@@ -3,7 +3,7 @@
 //!
 //! A file system with the option `discard` tells the device about all blocks of a removed file at once. Meanwhile, the
 //! wal's fsync waits: on one virtual disk, 160 ms for 400 MiB. All nodes drop their logs at about the same time, so the
-//! majority does not hide this stall.
+//! majority does not hide this stall. With steps, pipelined writes have 0.76 times the p99 and 0.47 times the p99.9.
 //!
 //! An obsolete file first gets a name that every start removes. It shrinks only after that name is durable. Otherwise a
 //! loss of power could bring back half a file under its old name.
