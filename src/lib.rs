@@ -150,57 +150,44 @@
 //! This page shows only the modules that programs use. The others are public for tests and tools, and may change at any
 //! time.
 
-#![deny(unsafe_code)]
-// Without the feature `node`, some code of the shared modules is unused, and some links in comments lead to missing
-// modules.
-#![cfg_attr(not(feature = "node"), allow(dead_code, rustdoc::broken_intra_doc_links))]
+// Without the features, some links on this page lead to missing modules.
+#![cfg_attr(not(feature = "node"), allow(rustdoc::broken_intra_doc_links))]
 
-pub mod api;
-pub mod base;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod cli;
-pub mod client;
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod disk;
-#[doc(hidden)]
-pub mod guard;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod http;
-#[cfg(feature = "cli")]
-mod json;
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod kv;
-pub mod manual;
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod metrics;
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod net;
-#[cfg(feature = "node")]
-pub mod node;
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod raft;
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod reads;
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod threads;
-/// The client needs only the clock.
-#[cfg(not(feature = "node"))]
-mod threads {
-    pub mod clock;
+/// Ids, revisions and limits.
+pub mod base {
+    #[doc(hidden)]
+    pub use raftkv_base::*;
+    #[doc(inline)]
+    pub use raftkv_base::{
+        LeaseId, LogIndex, NodeId, Operation, Revision, Role, SessionId, Stage, Term, Value, Written, limits,
+    };
 }
-#[cfg(feature = "tls")]
-pub mod tls;
-#[doc(hidden)]
-pub mod wire;
 
-/// The version in `Cargo.toml`.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+#[doc(hidden)]
+pub use raftkv_base::guard;
+/// A client needs only the frames.
+#[cfg(not(feature = "node"))]
+#[doc(hidden)]
+pub use raftkv_base::protobuf as wire;
+#[doc(inline)]
+pub use raftkv_base::{VERSION, api};
+#[doc(inline)]
+pub use raftkv_client as client;
+#[doc(inline)]
+pub use raftkv_manual as manual;
+#[cfg(feature = "node")]
+#[doc(inline)]
+pub use raftkv_server::node;
+#[cfg(feature = "tls")]
+#[doc(inline)]
+pub use raftkv_tls as tls;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use {raftkv_cli as cli, raftkv_http as http};
+#[cfg(feature = "node")]
+#[doc(hidden)]
+pub use {
+    raftkv_disk as disk, raftkv_kv as kv, raftkv_raft as raft,
+    raftkv_server::{metrics, net, reads, threads},
+    raftkv_wire as wire,
+};

@@ -1,4 +1,4 @@
-//! The program `raftkv`. Its code is in the module `cli` of the library. This file adds the allocator and the commit.
+//! The program `raftkv`. Its code is in the crate `raftkv-cli`. This file adds the allocator and the commit.
 
 use std::process::ExitCode;
 
@@ -14,5 +14,5 @@ fn main() -> ExitCode {
     // huge pages.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    raftkv::cli::main(std::env::args_os(), env!("RAFTKV_COMMIT"))
+    raftkv::cli::main(std::env::args_os(), raftkv_commit::commit!())
 }

@@ -118,7 +118,7 @@ impl<T: Clone> FromIterator<T> for ChunkedQueue<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Random;
+    use crate::Random;
 
     #[test]
     fn it_does_what_a_queue_of_the_standard_library_does() {

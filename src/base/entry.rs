@@ -2,7 +2,7 @@
 //!
 //! Consensus, the write-ahead log and the peers' protocol treat an entry's data as opaque bytes, which are encoded
 //! once. The data are decoded when the entry is applied: `Commands` hold an [`Envelope`], `Members` hold a
-//! [`crate::base::Members`], a `Level` holds a number, and a `Noop` has none.
+//! [`crate::Members`], a `Level` holds a number, and a `Noop` has none.
 
 use std::sync::Arc;
 
@@ -260,7 +260,8 @@ pub enum Written {
 
 impl Written {
     /// The numbers are part of the disk and wire formats.
-    pub(crate) fn to_byte(self) -> u8 {
+    #[doc(hidden)]
+    pub fn to_byte(self) -> u8 {
         match self {
             Written::Put => 0,
             Written::Deleted { existed: true } => 1,
@@ -268,7 +269,8 @@ impl Written {
         }
     }
 
-    pub(crate) fn from_byte(byte: u8) -> Option<Written> {
+    #[doc(hidden)]
+    pub fn from_byte(byte: u8) -> Option<Written> {
         match byte {
             0 => Some(Written::Put),
             1 | 2 => Some(Written::Deleted { existed: byte == 1 }),

@@ -51,6 +51,13 @@ pub struct TimeLeft {
     pub keys: u64,
 }
 
+impl TimeLeft {
+    #[doc(hidden)]
+    pub fn new(time: Duration, lease: Option<LeaseId>, keys: u64) -> TimeLeft {
+        TimeLeft { time, lease, keys }
+    }
+}
+
 /// Rounds up, so that nothing ends early.
 pub fn whole_ms(time: Duration) -> u64 {
     time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)

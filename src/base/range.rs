@@ -66,7 +66,8 @@ impl KeyRange {
     }
 
     /// The key of a range from [`KeyRange::key`].
-    pub(crate) fn only_key(&self) -> Option<&Bytes> {
+    #[doc(hidden)]
+    pub fn only_key(&self) -> Option<&Bytes> {
         (self.end.as_ref()?.strip_suffix(&[0])? == self.start).then_some(&self.start)
     }
 
@@ -75,12 +76,14 @@ impl KeyRange {
     }
 
     /// The end is never before the start, because the standard maps panic at such bounds.
-    pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    #[doc(hidden)]
+    pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let start = &self.start[..];
         (Bound::Included(start), self.end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(start))))
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
         self.start.len() + self.end.as_ref().map_or(0, Bytes::len)
     }
 }
@@ -112,7 +115,8 @@ pub enum ScanContent {
 }
 
 impl ScanContent {
-    pub(crate) fn from_number(number: u64) -> Option<ScanContent> {
+    #[doc(hidden)]
+    pub fn from_number(number: u64) -> Option<ScanContent> {
         [ScanContent::Pairs, ScanContent::Keys, ScanContent::Count].into_iter().find(|known| *known as u64 == number)
     }
 }
@@ -129,6 +133,11 @@ pub struct Scan {
 }
 
 impl Scan {
+    #[doc(hidden)]
+    pub fn new(range: KeyRange, order: Order, content: ScanContent, limit: u64) -> Scan {
+        Scan { range, order, content, limit }
+    }
+
     /// Reads the keys and their values.
     pub fn pairs(range: KeyRange) -> Scan {
         Scan { range, ..Scan::default() }
@@ -176,7 +185,8 @@ pub struct ScanPage {
 
 impl ScanPage {
     /// The most bytes that the page takes in an answer.
-    pub(crate) fn cost_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cost_bytes(&self) -> usize {
         let pairs: usize = self.pairs.iter().map(|(key, found)| key.len() + found.cost_bytes()).sum();
         pairs + self.next.as_ref().map_or(0, Bytes::len)
     }

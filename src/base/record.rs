@@ -122,12 +122,12 @@ impl Record {
 
     /// Prefetches as many bytes as most records have. The exact size is in the record itself, so it would have to be
     /// fetched first.
-    pub(crate) fn prefetch(&self) {
+    pub fn prefetch(&self) {
         prefetch(self.0.as_ptr(), PREFETCHED_BYTES);
     }
 
     /// Prefetches the reference count, which is the first word.
-    pub(crate) fn prefetch_count(&self) {
+    pub fn prefetch_count(&self) {
         prefetch(self.0.as_ptr(), size_of::<usize>());
     }
 
@@ -217,7 +217,8 @@ pub struct Found {
 
 impl Found {
     /// The most bytes that the value and its numbers take in an answer.
-    pub(crate) fn cost_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cost_bytes(&self) -> usize {
         self.value.len() + FOUND_OVERHEAD_BYTES
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A routine differs from a [`Transaction`](super::Transaction) in these ways:
 //!
-//! - Its branches nest, and some claims see the changes of earlier instructions.
+//! - Its branches nest, and some conditions see the changes of earlier instructions.
 //! - An instruction can yield an [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
 //! - A routine without a writing instruction is a read, and needs no log entry.
 //! - It has no session, and is no part of the interface for programs.
@@ -16,31 +16,31 @@ use super::limits::{
 };
 use super::{Comparison, KeyRange, LeaseId, Revision, Scan, ScanPage, Value};
 
-/// Each comment names the [`Yield`], unless that is [`Yield::Done`].
+/// Each comment names the [`InstructionResult`], unless that is [`InstructionResult::Done`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Instruction {
-    /// Runs `then` if all claims hold. Yields a branch.
+    /// Runs `then` if all conditions hold. Returns a branch.
     If {
-        claims: Vec<Claim>,
+        conditions: Vec<RoutineCondition>,
         then: Vec<Instruction>,
         otherwise: Vec<Instruction>,
     },
     /// Fails the whole routine with `bad_arguments` and this sentence.
     Refuse(Bytes),
-    /// Yields the value, or nothing.
+    /// Returns the value, or nothing.
     Get(Bytes),
-    /// Yields the length of the value, or nothing.
+    /// Returns the length of the value, or nothing.
     Length(Bytes),
-    /// Yields the remaining life of the key in ms, -1 for a permanent key, or nothing.
+    /// Returns the remaining life of the key in ms, -1 for a permanent key, or nothing.
     TimeLeft(Bytes),
-    /// Yields the number of all keys.
+    /// Returns the number of all keys.
     CountKeys,
-    /// Yields a page with all keys up to the scan's limit. With `at`, it reads that revision.
+    /// Returns a page with all keys up to the scan's limit. With `at`, it reads that revision.
     Scan {
         scan: Box<Scan>,
         at: Option<Revision>,
     },
-    /// Yields the first page of a scan of any length. It sees no changes of this routine.
+    /// Returns the first page of a scan of any length. It sees no changes of this routine.
     Page {
         scan: Box<Scan>,
         at: Option<Revision>,
@@ -50,12 +50,12 @@ pub enum Instruction {
         value: Bytes,
         end: NewEnd,
     },
-    /// Writes the present value again, with another end. Yields 1, or 0 for an absent key.
+    /// Writes the present value again, with another end. Returns 1, or 0 for an absent key.
     Retime {
         key: Bytes,
         end: NewEnd,
     },
-    /// Copies the value and its end. Yields 1, or 0 for an absent key.
+    /// Copies the value and its end. Returns 1, or 0 for an absent key.
     Copy {
         from: Bytes,
         to: Bytes,
@@ -65,37 +65,37 @@ pub enum Instruction {
         from: Bytes,
         to: Bytes,
     },
-    /// Overwrites the value from `offset` on, or appends to it. Zero bytes fill a gap. Yields the new length.
+    /// Overwrites the value from `offset` on, or appends to it. Zero bytes fill a gap. Returns the new length.
     Splice {
         key: Bytes,
         offset: Option<u64>,
         bytes: Bytes,
     },
-    /// Yields the sum as a number.
+    /// Returns the sum as a number.
     Add {
         key: Bytes,
         amount: i64,
     },
-    /// Yields the sum as a value.
+    /// Returns the sum as a value.
     AddDecimal {
         key: Bytes,
         amount: Decimal,
     },
-    /// Yields the number of deleted keys.
+    /// Returns the number of deleted keys.
     Delete(Bytes),
-    /// Yields the number of deleted keys.
+    /// Returns the number of deleted keys.
     DeleteRange(KeyRange),
-    /// Begins a lease with an id of the client's choice, after the routine. Yields 1, or 0 if the id is taken.
+    /// Begins a lease with an id of the client's choice, after the routine. Returns 1, or 0 if the id is taken.
     Grant {
         id: LeaseId,
         ttl_ms: u64,
     },
-    /// Yields the state of a live lease, or nothing.
+    /// Returns the state of a live lease, or nothing.
     Lease {
         id: LeaseId,
         with_keys: bool,
     },
-    /// Yields the ids of all live leases.
+    /// Returns the ids of all live leases.
     Leases,
     /// Drops a bounded part of the history before this revision, after the routine.
     Trim(Revision),
@@ -112,7 +112,7 @@ pub enum NewEnd {
 
 /// The first three kinds see the earlier changes of the routine. The others see the state before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Claim {
+pub enum RoutineCondition {
     Exists(Bytes),
     Absent(Bytes),
     /// Compares the remaining life of an existing key. `None` stands for a permanent key, and is the longest life.
@@ -126,7 +126,7 @@ pub enum Claim {
         key: Bytes,
         since: Revision,
     },
-    /// Compares each key of the range. An empty range has the number 0, and meets no claim on a value.
+    /// Compares each key of the range. An empty range has the number 0, and meets no condition on a value.
     Each {
         range: KeyRange,
         how: Comparison,
@@ -145,7 +145,7 @@ pub enum Attribute {
 
 /// The result of one instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Yield {
+pub enum InstructionResult {
     Done,
     Nothing,
     Number(i64),
@@ -154,7 +154,7 @@ pub enum Yield {
     Fault(InstructionFault),
     Branch {
         held: bool,
-        yields: Vec<Yield>,
+        results: Vec<InstructionResult>,
     },
     /// `leases` has one element for each pair. The history has no leases, so a replaced version has none.
     Page {
@@ -185,24 +185,29 @@ pub struct RoutineResult {
     pub revision: Revision,
     /// The first readable revision after the routine.
     pub oldest: Revision,
-    pub yielded: Yield,
+    pub returned: InstructionResult,
 }
 
-impl Yield {
+impl InstructionResult {
     /// The most bytes that the keys, values and ids take in an answer.
     pub fn read_bytes(&self) -> usize {
         match self {
-            Yield::Done | Yield::Nothing | Yield::Number(_) | Yield::Fault(_) => 0,
-            Yield::Value(value) => value.len(),
-            Yield::Branch { yields, .. } => yields.iter().map(|inner| inner.read_bytes() + FOUND_OVERHEAD_BYTES).sum(),
-            Yield::Page { page, .. } => page.cost_bytes(),
-            Yield::Lease { keys, .. } => keys.iter().map(|key| key.len() + FOUND_OVERHEAD_BYTES).sum(),
-            Yield::Leases(ids) => ids.len() * FOUND_OVERHEAD_BYTES,
+            InstructionResult::Done
+            | InstructionResult::Nothing
+            | InstructionResult::Number(_)
+            | InstructionResult::Fault(_) => 0,
+            InstructionResult::Value(value) => value.len(),
+            InstructionResult::Branch { results, .. } => {
+                results.iter().map(|inner| inner.read_bytes() + FOUND_OVERHEAD_BYTES).sum()
+            }
+            InstructionResult::Page { page, .. } => page.cost_bytes(),
+            InstructionResult::Lease { keys, .. } => keys.iter().map(|key| key.len() + FOUND_OVERHEAD_BYTES).sum(),
+            InstructionResult::Leases(ids) => ids.len() * FOUND_OVERHEAD_BYTES,
         }
     }
 }
 
-/// Bytes of a client in an instruction or a claim. Each kind has its own limit.
+/// Bytes of a client in an instruction or a condition. Each kind has its own limit.
 #[derive(Clone, Copy)]
 pub enum Operand<'a> {
     Key(&'a Bytes),
@@ -210,13 +215,14 @@ pub enum Operand<'a> {
     Range(&'a KeyRange),
 }
 
-impl Claim {
+impl RoutineCondition {
     fn operands<'a>(&'a self, visit: &mut impl FnMut(Operand<'a>)) {
         match self {
-            Claim::Exists(key) | Claim::Absent(key) | Claim::Life { key, .. } | Claim::Unchanged { key, .. } => {
-                visit(Operand::Key(key))
-            }
-            Claim::Each { range, attribute, .. } => {
+            RoutineCondition::Exists(key)
+            | RoutineCondition::Absent(key)
+            | RoutineCondition::Life { key, .. }
+            | RoutineCondition::Unchanged { key, .. } => visit(Operand::Key(key)),
+            RoutineCondition::Each { range, attribute, .. } => {
                 visit(Operand::Range(range));
                 if let Attribute::Value(value) = attribute {
                     visit(Operand::Value(value));
@@ -227,8 +233,8 @@ impl Claim {
 }
 
 impl Instruction {
-    pub fn when(claims: Vec<Claim>, then: Vec<Instruction>) -> Instruction {
-        Instruction::If { claims, then, otherwise: Vec::new() }
+    pub fn when(conditions: Vec<RoutineCondition>, then: Vec<Instruction>) -> Instruction {
+        Instruction::If { conditions, then, otherwise: Vec::new() }
     }
 
     /// As a whole routine, it reads only the revisions.
@@ -252,7 +258,7 @@ impl Instruction {
     fn operands<'a>(&'a self, visit: &mut impl FnMut(Operand<'a>)) {
         use Instruction::*;
         match self {
-            If { claims, .. } => claims.iter().for_each(|claim| claim.operands(visit)),
+            If { conditions, .. } => conditions.iter().for_each(|condition| condition.operands(visit)),
             Refuse(sentence) => visit(Operand::Value(sentence)),
             Get(key) | Length(key) | TimeLeft(key) | Delete(key) => visit(Operand::Key(key)),
             Retime { key, .. } | Add { key, .. } | AddDecimal { key, .. } => visit(Operand::Key(key)),
@@ -281,7 +287,7 @@ pub struct Demands {
     pub reads_time: bool,
     /// Whether it may visit keys that it does not name.
     pub scans: bool,
-    /// Instructions and claims.
+    /// Instructions and conditions.
     pub parts: usize,
     pub depth: usize,
     /// In a log entry.
@@ -298,9 +304,10 @@ impl Demands {
         use Instruction::*;
         self.parts += 1;
         match instruction {
-            If { claims, .. } => {
-                self.parts += claims.len();
-                self.reads_time |= claims.iter().any(|claim| matches!(claim, Claim::Life { .. }));
+            If { conditions, .. } => {
+                self.parts += conditions.len();
+                self.reads_time |=
+                    conditions.iter().any(|condition| matches!(condition, RoutineCondition::Life { .. }));
             }
             Get(_) => self.answer_bytes += VALUE_BYTES_MAX,
             Scan { scan, .. } if scan.range.only_key().is_some() => {

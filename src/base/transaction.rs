@@ -56,10 +56,11 @@ pub enum Comparison {
 }
 
 impl Comparison {
-    pub(crate) const ALL: [Comparison; 4] =
-        [Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater];
+    #[doc(hidden)]
+    pub const ALL: [Comparison; 4] = [Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater];
 
-    pub(crate) fn accepts(self, ordering: Ordering) -> bool {
+    #[doc(hidden)]
+    pub fn accepts(self, ordering: Ordering) -> bool {
         match self {
             Comparison::Equal => ordering.is_eq(),
             Comparison::NotEqual => ordering.is_ne(),
@@ -69,12 +70,15 @@ impl Comparison {
     }
 
     /// The sign on a line.
-    pub(crate) fn sign(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn sign(self) -> &'static str {
         ["=", "!=", "<", ">"][self as usize]
     }
 }
 
 /// One operation of a transaction.
+// This enum is frozen, like `Operation`: a new command is a routine (`routine.rs`). Each variant costs code in every
+// codec, a version of the log entry, and a place in the released interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
@@ -115,7 +119,8 @@ impl From<Operation> for Action {
 
 impl Condition {
     /// The most bytes that the condition takes in a log entry.
-    pub(crate) fn cost_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cost_bytes(&self) -> usize {
         let value = if let Expected::Value(_, value) = &self.expected { value.len() } else { 0 };
         self.key.len() + value + COMMAND_OVERHEAD_BYTES
     }
@@ -123,7 +128,8 @@ impl Condition {
 
 impl Action {
     /// The key of an action on a single key.
-    pub(crate) fn key(&self) -> Option<&Bytes> {
+    #[doc(hidden)]
+    pub fn key(&self) -> Option<&Bytes> {
         match self {
             Action::Put { key, .. }
             | Action::PutExpiring { key, .. }
@@ -135,7 +141,8 @@ impl Action {
     }
 
     /// The most bytes that the action takes in a log entry.
-    pub(crate) fn cost_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cost_bytes(&self) -> usize {
         let bytes = match self {
             Action::Put { key, value } | Action::PutExpiring { key, value, .. } => key.len() + value.len(),
             Action::Delete { key } | Action::Add { key, .. } | Action::Get { key } => key.len(),
@@ -147,12 +154,14 @@ impl Action {
 
 impl Transaction {
     /// The actions of both lists.
-    pub(crate) fn actions(&self) -> impl Iterator<Item = &Action> {
+    #[doc(hidden)]
+    pub fn actions(&self) -> impl Iterator<Item = &Action> {
         self.then.iter().chain(&self.otherwise)
     }
 
     /// The number of conditions and actions.
-    pub(crate) fn parts(&self) -> usize {
+    #[doc(hidden)]
+    pub fn parts(&self) -> usize {
         self.conditions.len() + self.then.len() + self.otherwise.len()
     }
 
@@ -166,12 +175,14 @@ impl Transaction {
     }
 
     /// Whether the answer can be much larger than the transaction.
-    pub(crate) fn reads(&self) -> bool {
+    #[doc(hidden)]
+    pub fn reads(&self) -> bool {
         self.actions().any(|action| matches!(action, Action::Get { .. } | Action::Scan(_)))
     }
 
     /// The most keys that the transaction can touch. A session copies the answer, so reads count as further keys.
-    pub(crate) fn keys_max(&self) -> usize {
+    #[doc(hidden)]
+    pub fn keys_max(&self) -> usize {
         if self.actions().any(|action| action.key().is_none()) {
             return TRANSACTION_KEYS_MAX;
         }
@@ -179,7 +190,8 @@ impl Transaction {
     }
 
     /// Each key that may get a value, and the greatest length of that value. A lifetime counts as further bytes.
-    pub(crate) fn puts(&self) -> impl Iterator<Item = (&[u8], usize)> {
+    #[doc(hidden)]
+    pub fn puts(&self) -> impl Iterator<Item = (&[u8], usize)> {
         self.actions().filter_map(|action| match action {
             Action::Put { key, value } => Some((&key[..], value.len())),
             Action::PutExpiring { key, value, .. } => Some((&key[..], value.len() + key.len() + EXPIRY_OVERHEAD_BYTES)),
@@ -208,7 +220,8 @@ impl TransactionResult {
     }
 
     /// The most bytes that the results of reads take in an answer.
-    pub(crate) fn read_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn read_bytes(&self) -> usize {
         self.results.iter().map(ActionResult::read_bytes).sum()
     }
 }
@@ -244,7 +257,8 @@ pub enum ActionResult {
 
 impl ActionResult {
     /// The most bytes that the keys and values of a read take in an answer.
-    pub(crate) fn read_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn read_bytes(&self) -> usize {
         match self {
             ActionResult::Value(Some(found)) => found.cost_bytes(),
             ActionResult::Scanned(page) => page.cost_bytes() + COMMAND_OVERHEAD_BYTES,

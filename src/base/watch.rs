@@ -22,6 +22,11 @@ pub struct Watch {
 }
 
 impl Watch {
+    #[doc(hidden)]
+    pub fn new(range: KeyRange, from: Option<Revision>, with_previous: bool) -> Watch {
+        Watch { range, from, with_previous }
+    }
+
     pub fn key(key: impl AsRef<[u8]>) -> Watch {
         Watch::range(KeyRange::key(key))
     }
@@ -55,7 +60,8 @@ pub struct Change {
     /// `None`: the key was absent before, or the watch does not ask for previous values.
     pub previous: Option<Found>,
     /// The lease of `current`, if the poll asks for it, and if no later change has replaced that version.
-    pub(crate) lease: Option<LeaseId>,
+    #[doc(hidden)]
+    pub lease: Option<LeaseId>,
 }
 
 impl Change {
@@ -64,7 +70,8 @@ impl Change {
     }
 
     /// The most bytes that the change takes in an answer.
-    pub(crate) fn cost_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cost_bytes(&self) -> usize {
         let values: usize = self.current.iter().chain(&self.previous).map(Found::cost_bytes).sum();
         self.key.len() + values + FOUND_OVERHEAD_BYTES
     }
@@ -79,10 +86,17 @@ pub struct WatchPoll {
     pub from_key: Bytes,
     /// How long the node may wait for a change. A further request on the connection ends the wait.
     pub wait: Duration,
-    pub(crate) with_leases: bool,
+    #[doc(hidden)]
+    pub with_leases: bool,
 }
 
 impl WatchPoll {
+    /// The same poll with another [`WatchPoll::wait`].
+    #[doc(hidden)]
+    pub fn waiting(self, wait: Duration) -> WatchPoll {
+        WatchPoll { wait, ..self }
+    }
+
     /// Whether the node answers from its own state, and waits for a change. Any other poll is a linearizable read.
     pub fn waits(&self) -> bool {
         self.watch.from.is_some() && !self.wait.is_zero()
@@ -99,4 +113,11 @@ pub struct ChangePage {
     pub next: Revision,
     /// Usually empty. Otherwise the revision `next` is too large for one page, and continues with this key.
     pub next_key: Bytes,
+}
+
+impl ChangePage {
+    #[doc(hidden)]
+    pub fn new(changes: Vec<Change>, next: Revision, next_key: Bytes) -> ChangePage {
+        ChangePage { changes, next, next_key }
+    }
 }

@@ -7,8 +7,12 @@
 //! | `names` | the names of the service's files |
 
 mod copy;
+pub(crate) mod crypt;
+pub(crate) mod file;
 mod names;
+pub(crate) mod restore;
 mod service;
+pub(crate) mod verify;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -18,19 +22,19 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use clap::Args;
+use copy::{Begun, Failure, begin_again};
+use crypt::{Encryption, KeyArgs};
+use raftkv_base::{LogIndex, Revision, counted};
+use raftkv_client::Client;
 use serde_json::{Value, json};
+use service::Service;
 
 use super::Exit;
-use super::common::TransferArgs;
-use super::crypt::{Encryption, KeyArgs};
-use super::interrupt::Interrupt;
-use super::new_file::{IfExists, NewFile};
+use super::arguments::client::TransferArgs;
+use super::input::interrupt::Interrupt;
+use super::output::new_file::{IfExists, NewFile};
+use super::output::progress::Progress;
 use super::output::{self, complain, emit, emit_json};
-use super::progress::Progress;
-use crate::base::{LogIndex, Revision, counted};
-use crate::client::Client;
-use copy::{Begun, Failure, begin_again};
-use service::Service;
 
 /// The longest interval of the service: 366 days.
 const INTERVAL_SECONDS_MAX: u64 = 366 * 86_400;

@@ -7,14 +7,14 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use raftkv_args::addresses::{Servers, parse_id};
+use raftkv_base::counted;
+use raftkv_tls::{NODE_DOMAIN, node_name};
 
 use self::authority::{Authority, Subject};
 use super::Exit;
-use super::common::number_within;
+use super::arguments::client::number_within;
 use super::output::{complain, emit, shell_word};
-use super::peers::{Servers, parse_id};
-use crate::base::counted;
-use crate::tls::{NODE_DOMAIN, node_name};
 
 /// Makes, renews and revokes the certificates of a cluster
 #[derive(Args, Debug)]

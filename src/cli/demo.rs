@@ -1,5 +1,7 @@
 //! `raftkv demo`: starts a cluster on this machine, and opens a prompt for it.
 
+pub(crate) mod nodes;
+
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::os::unix::fs::DirBuilderExt;
@@ -9,21 +11,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use nodes::{Nodes, Plan, free_ports, plan};
 use parking_lot::Mutex;
+use raftkv_base::NodeId;
+use raftkv_base::api::ReadBy;
+use raftkv_client::{Client, ClientSettings};
+use raftkv_disk::DataDir;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tempfile::TempDir;
 
-use super::common::AnswerArgs;
-use super::nodes::{Nodes, Plan, free_ports, plan};
+use super::arguments::client::AnswerArgs;
+use super::cluster::status;
+use super::node::signals::is_ignored;
 use super::output::{complain, shell_word};
-use super::signals::is_ignored;
-use super::{Exit, repl, status};
-use crate::api::ReadBy;
-use crate::base::NodeId;
-use crate::client::{Client, ClientSettings};
-use crate::disk::DataDir;
+use super::{Exit, prompt};
 
 /// The demo gives up if the cluster has no leader after this time.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
@@ -121,7 +124,7 @@ pub fn run(args: DemoArgs) -> Exit {
         Ok(plans) => {
             at_prompt.store(io::stdin().is_terminal(), Ordering::Relaxed);
             let servers = plans.iter().map(|plan| plan.address.to_string()).collect();
-            repl::converse(servers, &args.answers, ReadBy::Leader, args.raw)
+            prompt::converse(servers, &args.answers, ReadBy::Leader, args.raw)
         }
         Err(sentence) => {
             complain(&sentence);
@@ -326,7 +329,7 @@ mod tests {
     #[test]
     fn a_directory_in_which_a_node_still_runs_is_kept() {
         let folder = tempfile::tempdir().unwrap();
-        let wanted = crate::disk::Wanted { node: NodeId::new(2).unwrap(), cluster_name: "raftkv".into() };
+        let wanted = raftkv_disk::Wanted { node: NodeId::new(2).unwrap(), cluster_name: "raftkv".into() };
         let held = DataDir::open(&folder.path().join("node2"), &wanted).unwrap();
         std::fs::create_dir(folder.path().join("node1")).unwrap();
         assert_eq!(nodes_in(folder.path()), ["node2"]);

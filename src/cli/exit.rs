@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use crate::client;
-
 /// A command with several results exits with the highest of their statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -37,15 +35,13 @@ impl From<Exit> for ExitCode {
     }
 }
 
-impl From<&client::Error> for Exit {
-    fn from(error: &client::Error) -> Exit {
+impl From<&raftkv_client::Error> for Exit {
+    fn from(error: &raftkv_client::Error) -> Exit {
         match error {
-            client::Error::Refused(_) => Exit::Refused,
-            client::Error::OutcomeUnknown { .. } => Exit::OutcomeUnknown,
-            client::Error::Unreachable { .. }
-            | client::Error::Timeout { .. }
-            | client::Error::BadAnswer { .. }
-            | client::Error::Interrupted => Exit::Unreachable,
+            raftkv_client::Error::Refused(_) => Exit::Refused,
+            raftkv_client::Error::OutcomeUnknown { .. } => Exit::OutcomeUnknown,
+            // The other errors say that no node gave a usable answer.
+            _ => Exit::Unreachable,
         }
     }
 }

@@ -1,10 +1,10 @@
 //! `raftkv manual`: prints a page of the manual, the sections with a word, or the list of pages.
 
 use clap::Args;
+use raftkv_manual::{PAGES, Page};
 
 use super::Exit;
 use super::output::{complain, emit};
-use crate::manual::{PAGES, Page};
 
 /// Prints a page of the manual, the sections with a word, or the list of pages
 #[derive(Args, Debug)]

@@ -1,25 +1,31 @@
 //! `raftkv node`: checks the options, runs the node, and reports why it ended.
 
+pub mod args;
+pub mod config;
+pub(crate) mod http_args;
+pub(crate) mod memory_args;
+pub(crate) mod signals;
+
 use std::io::{Read, Write};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use args::NodeArgs;
+use config::Sources;
 use log::{Level, LevelFilter};
 use parking_lot::Mutex;
+use raftkv_base::NodeId;
+use raftkv_disk::OpenError;
+use raftkv_http::HttpServer;
+use raftkv_server::node::background::report::PROGRAM;
+use raftkv_server::node::end::End;
+use raftkv_server::node::logging::latest_lines::LATEST_LINES;
+use raftkv_server::node::settings::{MoreSettings, Settings};
+use raftkv_server::node::start::{Node, NodeError, Stopper};
 use sd_notify::NotifyState;
 
-use super::config::Sources;
-use super::node_args::NodeArgs;
-use super::output::complain;
-use super::{Exit, VERSION, http_args, signals};
-use crate::base::NodeId;
-use crate::disk::OpenError;
-use crate::http::HttpServer;
-use crate::node::end::End;
-use crate::node::latest_lines::LATEST_LINES;
-use crate::node::report::PROGRAM;
-use crate::node::settings::{MoreSettings, Settings};
-use crate::node::start::{Node, NodeError, Stopper};
+use super::output::{complain, log_filter};
+use super::{Exit, VERSION};
 
 /// Runs a node until it ends, and returns its exit status.
 pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
@@ -66,6 +72,10 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
         End::Damaged(why) => {
             last_word(&why);
             Exit::NodeDamaged.into()
+        }
+        other => {
+            last_word(&format!("{other:?}"));
+            Exit::NodeIo.into()
         }
     }
 }
@@ -122,7 +132,7 @@ fn exit_of(error: &NodeError) -> Exit {
     match error {
         NodeError::Configuration(_) | NodeError::Open(OpenError::Configuration(_)) => Exit::NodeConfiguration,
         NodeError::Open(OpenError::Damaged(_)) => Exit::NodeDamaged,
-        NodeError::Open(OpenError::Io(_)) | NodeError::Io { .. } => Exit::NodeIo,
+        _ => Exit::NodeIo,
     }
 }
 
@@ -132,7 +142,7 @@ fn exit_of(error: &NodeError) -> Exit {
 /// displace all others.
 fn logger(id: NodeId, level: Option<LevelFilter>, filters: &str) -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
-    builder.filter_level(level.unwrap_or(LevelFilter::Info)).parse_filters(filters);
+    builder.filter_level(level.unwrap_or(LevelFilter::Info)).parse_filters(&log_filter::for_crates(filters));
     builder.parse_write_style(&std::env::var("RUST_LOG_STYLE").unwrap_or_default());
     builder.format(move |out, record| {
         let line = format!("{} {:5} node {id}: {}", out.timestamp_millis(), record.level(), record.args());
@@ -179,15 +189,24 @@ mod tests {
     }
 
     #[test]
+    fn a_filter_names_a_module_by_its_path_in_the_library() {
+        for filter in ["raftkv=debug", "raftkv::node=debug", "warn,raftkv::disk=off,raftkv::node::start=debug"] {
+            assert!(logs(None, filter, "raftkv_server::node::start", Level::Debug), "{filter}");
+        }
+        assert!(!logs(None, "raftkv::net=debug", "raftkv_server::node::start", Level::Debug));
+        assert!(!logs(None, "raftkv::disk=off", "raftkv_disk::wal", Level::Error));
+    }
+
+    #[test]
     fn a_filter_for_a_part_leaves_the_rest_as_it_is_and_one_for_all_replaces_it() {
         let steps = "raftkv::steps=trace";
         assert!(logs(None, steps, "raftkv::steps", Level::Trace));
-        assert!(logs(None, steps, "raftkv::node::start", Level::Info));
-        assert!(!logs(None, steps, "raftkv::node::start", Level::Debug));
-        assert!(!logs(Some(LevelFilter::Warn), steps, "raftkv::node::start", Level::Info));
-        assert!(!logs(None, "warn", "raftkv::node::start", Level::Info));
-        assert!(logs(None, "warn", "raftkv::node::start", Level::Warn));
-        assert!(!logs(None, "off", "raftkv::node::start", Level::Error));
-        assert!(logs(None, "", "raftkv::node::start", Level::Info));
+        assert!(logs(None, steps, "raftkv_server::node::start", Level::Info));
+        assert!(!logs(None, steps, "raftkv_server::node::start", Level::Debug));
+        assert!(!logs(Some(LevelFilter::Warn), steps, "raftkv_server::node::start", Level::Info));
+        assert!(!logs(None, "warn", "raftkv_server::node::start", Level::Info));
+        assert!(logs(None, "warn", "raftkv_server::node::start", Level::Warn));
+        assert!(!logs(None, "off", "raftkv_server::node::start", Level::Error));
+        assert!(logs(None, "", "raftkv_server::node::start", Level::Info));
     }
 }

@@ -1,19 +1,27 @@
 //! Prints answers: as text like the line protocol, as bytes, or as JSON.
 
+pub(crate) mod log_filter;
+pub(crate) mod new_file;
+pub(crate) mod progress;
+pub(crate) mod results;
+pub(crate) mod table;
+pub(crate) mod utc;
+
 use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
+use raftkv_client::{Census, Error, Leading, Seen};
+use raftkv_http::json::{bytes_json, failure_json, outcome_json, status_json};
+use raftkv_wire::Purpose;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat, stat};
 use serde_json::{Value, json};
 
-use super::{Exit, interrupt, results};
-use crate::api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
-use crate::client::{Census, Error, Leading, Seen};
-use crate::json::{bytes_json, failure_json, outcome_json, status_json};
-use crate::wire::{self, Purpose};
+use super::Exit;
+use super::input::interrupt;
 
 /// How often a write that would block looks for a signal.
 const SIGNAL_CHECK: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
@@ -109,7 +117,7 @@ pub fn emit_json(value: &Value) -> Exit {
 /// Prints a message to standard error. Ignores failures, because there is no other place to report them.
 pub fn complain(text: &str) {
     if await_room(&io::stderr()) {
-        let _ = writeln!(io::stderr().lock(), "raftkv: {}", wire::sentence(text));
+        let _ = writeln!(io::stderr().lock(), "raftkv: {}", raftkv_wire::sentence(text));
     }
 }
 
@@ -172,7 +180,7 @@ pub fn outcome(outcome: Outcome, format: Format) -> BytesMut {
             out.extend_from_slice(b"\n");
         }
         (Format::Raw, Outcome::Keys { keys, .. }) => out = raw_keys(&keys, b'\n'),
-        (_, outcome) => wire::write_reply(&Reply { result: Ok(outcome), leader: None }, &mut out),
+        (_, outcome) => raftkv_wire::write_reply(&Reply { result: Ok(outcome), leader: None }, &mut out),
     }
     out
 }
@@ -193,7 +201,7 @@ pub fn failure(error: &Error, format: Format) -> BytesMut {
     match format {
         Format::Json => line(&mut out, &error_json(error)),
         Format::Text | Format::Raw => {
-            let message = wire::sentence(&error.message());
+            let message = raftkv_wire::sentence(&error.message());
             out.extend_from_slice(format!("ERR {} {message}\n", error.code()).as_bytes());
         }
     }
@@ -214,7 +222,7 @@ fn json_text(out: &mut BytesMut, json: &str, purpose: Purpose) {
     if json.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return out.extend_from_slice(json.as_bytes());
     }
-    for (character, seen) in wire::characters(json, purpose) {
+    for (character, seen) in raftkv_wire::characters(json, purpose) {
         let mut units = [0; 2];
         match seen {
             true => out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
@@ -277,10 +285,10 @@ fn seen_json(seen: &Seen) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::api::Found;
+    use raftkv_base::{Revision, api};
+
     use super::*;
-    use crate::api;
-    use crate::api::Found;
-    use crate::base::Revision;
 
     fn value(bytes: &'static [u8]) -> Outcome {
         let found = Found { value: bytes.into(), create_revision: Revision(2), mod_revision: Revision(4), version: 3 };

@@ -11,9 +11,10 @@
 use std::ops::ControlFlow;
 use std::time::Instant;
 
+use raftkv_base::Operation;
+use raftkv_base::api::{Outcome, Request, Written};
+
 use super::{Client, Error, Patience};
-use crate::api::{Outcome, Request, Written};
-use crate::base::Operation;
 
 impl Client {
     /// Does all `operations` in this order, each at its own revision. Returns one answer for each.
@@ -22,9 +23,9 @@ impl Client {
     /// most [`WRITES_MAX`] operations and [`WRITES_BYTES_MAX`] bytes. Nodes of older versions refuse lists with
     /// [`ErrorCode::BadFrame`].
     ///
-    /// [`WRITES_MAX`]: crate::base::limits::WRITES_MAX
-    /// [`WRITES_BYTES_MAX`]: crate::base::limits::WRITES_BYTES_MAX
-    /// [`ErrorCode::BadFrame`]: crate::api::ErrorCode::BadFrame
+    /// [`WRITES_MAX`]: raftkv_base::limits::WRITES_MAX
+    /// [`WRITES_BYTES_MAX`]: raftkv_base::limits::WRITES_BYTES_MAX
+    /// [`ErrorCode::BadFrame`]: raftkv_base::api::ErrorCode::BadFrame
     pub fn write_all(&mut self, operations: &[Operation]) -> Result<Vec<Outcome>, Error> {
         let request = Request::Writes(operations.to_vec());
         match self.call(&request)? {

@@ -7,15 +7,17 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftkv_base::api::{
+    Applied, ErrorCode, Found, IfNotLeading, IntoBytes, Leader, Outcome, ReadBy, Reply, Request, Status,
+};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{NodeId, Operation, Random, Revision};
 
 use super::addresses::Addresses;
 use super::connection::Tcp;
 use super::error::why;
 use super::session::OwnSession;
 use super::{Channel, Dialer, Error, Page, Pages, Patience, Tried};
-use crate::api::{Applied, ErrorCode, Found, IfNotLeading, IntoBytes, Leader, Outcome, ReadBy, Reply, Request, Status};
-use crate::base::{NodeId, Operation, Random, Revision};
-use crate::guard::{Guard, holds};
 
 /// The limit of the pause between two attempts begins at the minimum, and doubles up to the maximum. Each pause is
 /// random, between half of the limit and the limit.
@@ -61,7 +63,7 @@ impl ClientSettings {
     }
 }
 
-/// A client of one cluster. The [module](crate::client) describes when the client repeats a request.
+/// A client of one cluster. The [module](crate) describes when the client repeats a request.
 #[derive(Debug)]
 pub struct Client {
     settings: ClientSettings,
@@ -139,12 +141,14 @@ impl Client {
     }
 
     /// A client of other addresses that connects in the same way.
-    pub(crate) fn sibling_at(&self, addresses: Vec<String>, settings: ClientSettings) -> Client {
+    #[doc(hidden)]
+    pub fn sibling_at(&self, addresses: Vec<String>, settings: ClientSettings) -> Client {
         Client { addresses: Addresses::new(addresses), ..self.sibling(settings) }
     }
 
     /// A client of the same nodes, with a connection and a session of its own.
-    pub(crate) fn sibling(&self, settings: ClientSettings) -> Client {
+    #[doc(hidden)]
+    pub fn sibling(&self, settings: ClientSettings) -> Client {
         let (dialer, addresses, random) =
             (Arc::clone(&self.dialer), self.addresses.clone(), Random::new(settings.seed));
         Client { settings, dialer, addresses, link: None, random, session: OwnSession::Closed }
@@ -240,10 +244,10 @@ impl Client {
     /// Sends any request, and repeats it as long as this is safe and may help.
     pub fn call(&mut self, request: &Request) -> Result<Outcome, Error> {
         request.check().map_err(Error::Refused)?;
-        if request.fits_session() || matches!(request, Request::Once { .. }) {
+        if request.describe().fits_session() || matches!(request, Request::Once { .. }) {
             return self.write_once(request);
         }
-        if let (Request::Changes(poll), Some(wait)) = (request, request.wait()) {
+        if let (Request::Changes(poll), Some(wait)) = (request, request.describe().wait()) {
             return self.call_waiting(poll, wait);
         }
         self.with_retries(|client, patience| client.attempt(request, patience))
@@ -312,7 +316,7 @@ impl Client {
         let left = patience.until.saturating_duration_since(Instant::now());
         let alone = self.addresses.known().len() < 2 || left < self.settings.dial_timeout;
         let is_sent_once = has_effect(request) && !matches!(request, Request::Once { .. });
-        if is_sent_once || alone || request.wait().is_some() { patience } else { patience.half() }
+        if is_sent_once || alone || request.describe().wait().is_some() { patience } else { patience.half() }
     }
 
     fn on_reply(&mut self, request: &Request, reply: Reply) -> Result<Outcome, Failure> {

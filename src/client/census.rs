@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftkv_base::api::{ErrorCode, Leader, Reply, Request, Status};
+use raftkv_base::{NodeId, Role, is_same_address};
 
 use super::{Client, Error, Patience};
-use crate::api::{ErrorCode, Leader, Reply, Request, Status};
-use crate::base::{NodeId, Role, is_same_address};
 
 /// Pause before the client asks a busy node again.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -10,8 +10,9 @@ use std::fmt::Debug;
 use std::io;
 use std::time::Duration;
 
+use raftkv_base::api::{IfNotLeading, Reply, Request};
+
 use super::Patience;
-use crate::api::{IfNotLeading, Reply, Request};
 
 /// Opens connections to nodes. The client calls it from several threads at once while it takes a census.
 pub trait Dialer: Debug + Send + Sync {

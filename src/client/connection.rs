@@ -5,11 +5,11 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut};
+use raftkv_base::api::{IfNotLeading, Reply, Request};
 use rustix::net::RecvFlags;
 
 use super::race::Race;
 use super::{Channel, Dialer, Patience, Pipeline};
-use crate::api::{IfNotLeading, Reply, Request};
 
 /// Most bytes that one read takes from the socket.
 const READ_BYTES: usize = 16 * 1024;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use raftkv_base::api::{Change, Condition, ErrorCode, IntoBytes, Watch};
+use raftkv_base::{LeaseId, Revision};
+
 use super::call::TIMEOUT_MAX;
 use super::lock::LockQueue;
 use super::{Candidate, Client, Error, HeldLease, Lock, Watcher};
-use crate::api::{Change, Condition, ErrorCode, IntoBytes, Watch};
-use crate::base::{LeaseId, Revision};
 
 const KIND: &str = "election";
 

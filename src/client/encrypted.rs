@@ -5,12 +5,13 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_base::api::{Reply, Request};
+use raftkv_tls::{Certificates, TlsSession, Trust};
+
 use super::call::TIMEOUT_MAX;
 use super::connection::Encryption;
 use super::race::Race;
 use super::{Channel, Client, ClientSettings, Dialer, Patience};
-use crate::api::{Reply, Request};
-use crate::tls::{Certificates, TlsSession, Trust};
 
 impl Client {
     /// Like [`Client::new`]. With `certificates`, the client uses only TLS, and checks the host name of each node.

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use crate::api;
-use crate::api::Applied;
+use raftkv_base::api;
+use raftkv_base::api::Applied;
 
 /// Why a call failed. [`Error::applied`] tells whether a write may have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

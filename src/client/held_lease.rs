@@ -14,14 +14,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_base::api::{ErrorCode, LeaseCommand, ReadBy, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::LEASE_DRIFT_PERCENT;
+use raftkv_base::{LeaseId, Moment, api, time_text};
 
 use super::call::Failure;
 use super::{Client, ClientSettings, Error};
-use crate::api::{self, ErrorCode, LeaseCommand, ReadBy, Request};
-use crate::base::limits::LEASE_DRIFT_PERCENT;
-use crate::base::{LeaseId, Moment, time_text};
-use crate::guard::{Guard, holds};
-use crate::threads::clock;
 
 const KEEP_ALIVES_PER_TTL: u32 = 5;
 /// A keep-alive waits for this fraction of the time to live. Time then remains for two other nodes.
@@ -81,7 +80,7 @@ impl Client {
     fn grant_in_time(&mut self, ttl: Duration) -> Result<(LeaseId, Moment), Error> {
         for _ in 0..GRANTS_MAX {
             let (id, until) = with_deadline(ttl, || self.grant_lease(ttl))?;
-            if until.since(clock::now()) >= ttl / 2 {
+            if until.since(raftkv_clock::now()) >= ttl / 2 {
                 return Ok((id, until));
             }
         }
@@ -101,9 +100,9 @@ fn without_drift(ttl: Duration) -> Duration {
 
 /// Runs a grant or a keep-alive, and adds the deadline that its answer proves.
 fn with_deadline<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Result<(T, Moment), Error> {
-    let sent = clock::now();
+    let sent = raftkv_clock::now();
     let answer = call()?;
-    Ok((answer, if holds(Guard::LeaseFromSending) { sent } else { clock::now() } + without_drift(ttl)))
+    Ok((answer, if holds(Guard::LeaseFromSending) { sent } else { raftkv_clock::now() } + without_drift(ttl)))
 }
 
 /// The thread of a lease.
@@ -128,12 +127,12 @@ impl LeaseDeadline {
     }
 
     fn time_left(&self) -> Duration {
-        self.until().since(clock::now())
+        self.until().since(raftkv_clock::now())
     }
 
     fn extend(&self, later: Moment) {
         let mut until = self.until();
-        if clock::now() < *until {
+        if raftkv_clock::now() < *until {
             *until = later;
         }
     }
@@ -149,15 +148,15 @@ impl LeaseDeadline {
 
     fn lose(&self) {
         let mut until = self.until();
-        self.is_broken.fetch_or(clock::now() < *until, Ordering::Relaxed);
+        self.is_broken.fetch_or(raftkv_clock::now() < *until, Ordering::Relaxed);
         *until = Moment::ZERO;
         self.lost.notify_all();
     }
 
     fn wait_lost(&self, wait: Duration) -> bool {
-        let (end, mut until) = (clock::now() + wait, self.until());
+        let (end, mut until) = (raftkv_clock::now() + wait, self.until());
         loop {
-            let now = clock::now();
+            let now = raftkv_clock::now();
             if now >= end.min(*until) {
                 return now >= *until;
             }
@@ -188,8 +187,8 @@ impl HeldLease {
     }
 
     /// Whether somebody has ended the lease or deleted its required key, while it had time left. The last check counts.
-    #[cfg(feature = "cli")]
-    pub(crate) fn is_broken(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_broken(&self) -> bool {
         self.time_left().is_zero() && self.deadline.is_broken.load(Ordering::Relaxed)
     }
 
@@ -205,7 +204,6 @@ impl HeldLease {
     }
 
     /// Reads the required key now, and not only after the next keep-alive.
-    #[cfg(feature = "cli")]
     pub(super) fn check_key(&mut self) -> Result<(), Error> {
         let client = self.client.as_mut().filter(|_| !self.deadline.time_left().is_zero());
         client.map_or(Ok(()), |client| self.deadline.check_key(client))
@@ -249,19 +247,19 @@ mod tests {
     #[test]
     fn a_lease_counts_from_the_sending_less_the_drift() {
         let slow_call = || {
-            let arrived = clock::now();
-            while clock::now() == arrived {}
+            let arrived = raftkv_clock::now();
+            while raftkv_clock::now() == arrived {}
             Ok(arrived)
         };
-        let before = clock::now();
+        let before = raftkv_clock::now();
         let (arrived, until) = with_deadline(Duration::from_secs(10), slow_call).unwrap();
         assert!((before..=arrived).contains(&(until - Duration::from_secs(9))));
     }
 
     #[test]
     fn a_late_answer_does_not_bring_a_lost_lease_back() {
-        let deadline = LeaseDeadline { until: Mutex::new(clock::now()), ..LeaseDeadline::default() };
-        deadline.extend(clock::now() + Duration::from_secs(60));
+        let deadline = LeaseDeadline { until: Mutex::new(raftkv_clock::now()), ..LeaseDeadline::default() };
+        deadline.extend(raftkv_clock::now() + Duration::from_secs(60));
         assert!(deadline.wait_lost(Duration::ZERO));
     }
 }

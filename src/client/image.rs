@@ -10,11 +10,11 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftkv_base::api::{IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request};
+use raftkv_base::{LogIndex, Revision};
 
 use super::call::{Failure, another_answer, unreachable_at};
 use super::{Channel, Client, Error, Patience};
-use crate::api::{IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request};
-use crate::base::{LogIndex, Revision};
 
 /// Pause before the client asks for the same chunk again.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// An image of the data at one revision, which a node holds while the cluster goes on.
 ///
 /// A node forgets an image 60 s after the last request for a chunk, and at once when its memory is scarce. The next
-/// call then fails with [`ErrorCode::NoSnapshot`](crate::api::ErrorCode::NoSnapshot), and the caller begins another image.
+/// call then fails with [`ErrorCode::NoSnapshot`](raftkv_base::api::ErrorCode::NoSnapshot), and the caller begins another image.
 #[derive(Debug)]
 pub struct Image {
     /// Knows only the address of the node that gives the image.
@@ -49,7 +49,8 @@ impl Client {
     }
 
     /// Like [`Client::image`], but asks the nodes at the `poor` addresses last, even after the leader.
-    pub(crate) fn image_avoiding(&mut self, poor: &[String], prefix: impl IntoBytes) -> Result<Image, Error> {
+    #[doc(hidden)]
+    pub fn image_avoiding(&mut self, poor: &[String], prefix: impl IntoBytes) -> Result<Image, Error> {
         let request = Request::Image { prefix: prefix.into_bytes() };
         request.check().map_err(Error::Refused)?;
         self.with_retries(|client, patience| client.begin_image(&request, poor, patience))

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use raftkv_base::api::{
+    Action, IntoBytes, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, TimeLeft, Transaction,
+};
+use raftkv_base::{LeaseId, Revision};
+
 use super::{Client, Error};
-use crate::api::{Action, IntoBytes, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, TimeLeft, Transaction};
-use crate::base::{LeaseId, Revision};
 
 impl Client {
     /// Stores a value that the cluster deletes at the end of its `lifetime`. Returns the revision of this write.

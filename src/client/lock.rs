@@ -10,14 +10,14 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftkv_base::api::{Comparison, Condition, ErrorCode, Expected, Found, IntoBytes, KeyRange, Lifetime, Scan, Watch};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::LOCK_NAME_BYTES_MAX;
+use raftkv_base::{LeaseId, Revision, api};
 
 use super::call::TIMEOUT_MAX;
 use super::held_lease::too_short;
 use super::{Client, Error, HeldLease};
-use crate::api::{self, Comparison, Condition, ErrorCode, Expected, Found, IntoBytes, KeyRange, Lifetime, Scan, Watch};
-use crate::base::limits::LOCK_NAME_BYTES_MAX;
-use crate::base::{LeaseId, Revision};
-use crate::guard::{Guard, holds};
 
 /// A candidate that loses its lease joins the queue again. It gives up after this many early losses in a row.
 const EARLY_LOSSES_MAX: usize = 3;
@@ -54,7 +54,7 @@ impl Candidate {
 
 /// The keys of one lock or election.
 #[derive(Debug)]
-pub(crate) struct LockQueue {
+pub struct LockQueue {
     pub(super) prefix: Bytes,
 }
 
@@ -78,7 +78,8 @@ impl Client {
 }
 
 impl LockQueue {
-    pub(crate) fn of_lock(name: &[u8]) -> Result<LockQueue, Error> {
+    #[doc(hidden)]
+    pub fn of_lock(name: &[u8]) -> Result<LockQueue, Error> {
         LockQueue::new("lock", name)
     }
 
@@ -121,7 +122,8 @@ impl LockQueue {
     }
 
     /// Passes the holder to `on_held` before each wait.
-    pub(crate) fn acquire_within(
+    #[doc(hidden)]
+    pub fn acquire_within(
         &self,
         client: &mut Client,
         value: &Bytes,
@@ -217,8 +219,8 @@ impl Lock {
     }
 
     /// Asks the cluster whether somebody has broken the lock before its lease could expire.
-    #[cfg(feature = "cli")]
-    pub(crate) fn check_broken(&mut self) -> Result<bool, Error> {
+    #[doc(hidden)]
+    pub fn check_broken(&mut self) -> Result<bool, Error> {
         self.lease.check_key().map(|()| self.lease.is_broken())
     }
 }

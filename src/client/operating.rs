@@ -2,12 +2,13 @@
 //!
 //! A node of an older version refuses the calls that it does not know with [`ErrorCode::BadFrame`].
 
+use raftkv_base::NodeId;
+#[cfg(doc)]
+use raftkv_base::api::ErrorCode;
+use raftkv_base::api::{Latency, MemberChange, MemberList, Outcome, Report, Request, Status, StoredData};
+
 use super::call::another_answer;
 use super::{Client, Error};
-#[cfg(doc)]
-use crate::api::ErrorCode;
-use crate::api::{Latency, MemberChange, MemberList, Outcome, Report, Request, Status, StoredData};
-use crate::base::NodeId;
 
 impl Client {
     /// Returns the status of the node at `address`. Uses a new connection, and asks no other node.

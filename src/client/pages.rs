@@ -1,10 +1,10 @@
 //! A listing of any length, page by page.
 
 use bytes::Bytes;
+use raftkv_base::Revision;
+use raftkv_base::limits::PAGE_KEYS_DEFAULT;
 
 use super::{Client, Error};
-use crate::base::Revision;
-use crate::base::limits::PAGE_KEYS_DEFAULT;
 
 /// One page of a listing: keys in ascending order, as they were at `revision`.
 #[derive(Clone, Debug, PartialEq, Eq)]

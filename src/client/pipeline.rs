@@ -7,9 +7,8 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-
-use crate::api::{Applied, IfNotLeading, Leader, Reply, Request};
-use crate::wire;
+use raftkv_base::api::{Applied, IfNotLeading, Leader, Reply, Request};
+use raftkv_base::protobuf;
 
 /// The unanswered requests of one connection, and the bytes in both directions.
 #[derive(Debug, Default)]
@@ -30,7 +29,7 @@ impl Pipeline {
     pub fn queue(&mut self, request: &Request, if_not_leading: IfNotLeading) -> u64 {
         self.last_id += 1;
         self.waiting.push_back(self.last_id);
-        wire::encode_request(self.last_id, request, if_not_leading, &mut self.outgoing);
+        protobuf::encode_request(self.last_id, request, if_not_leading, &mut self.outgoing);
         self.last_id
     }
 
@@ -49,7 +48,7 @@ impl Pipeline {
         if let Some(refusal) = &self.refusal {
             return Ok(self.waiting.pop_front().map(|id| (id, refusal.clone())));
         }
-        let answer = wire::take_reply(&mut self.incoming, &mut self.leader).map_err(|error| error.to_string())?;
+        let answer = protobuf::take_reply(&mut self.incoming, &mut self.leader).map_err(|error| error.to_string())?;
         let Some((id, reply)) = answer else { return Ok(None) };
         match self.waiting.pop_front() {
             Some(expected) if expected == id => Ok(Some((id, reply))),

@@ -17,6 +17,7 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use raftkv_base::api::{IfNotLeading, Reply, Request};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -24,7 +25,6 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::connection::Encryption;
 use super::error::why;
 use super::{Channel, Connection, Patience};
-use crate::api::{IfNotLeading, Reply, Request};
 
 /// The next attempt starts after this time at the latest. RFC 8305 recommends the same time.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);

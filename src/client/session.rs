@@ -12,12 +12,13 @@
 
 use std::time::{Duration, Instant};
 
+use raftkv_base::SessionId;
+use raftkv_base::api::{ErrorCode, Outcome, Request, WriteId};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::TRANSACTIONS_LEVEL;
+
 use super::call::Failure;
 use super::{Client, Error, Patience};
-use crate::api::{ErrorCode, Outcome, Request, WriteId};
-use crate::base::SessionId;
-use crate::base::limits::TRANSACTIONS_LEVEL;
-use crate::guard::{Guard, holds};
 
 /// After a cluster has refused a session, the client writes without one for this long.
 const OPEN_AGAIN: Duration = Duration::from_secs(30);
@@ -80,7 +81,7 @@ impl Client {
         attempts: &mut Attempts,
         patience: Patience<'_>,
     ) -> Result<Outcome, Failure> {
-        if write.fits_session() && attempts.numbered.is_none() {
+        if write.describe().fits_session() && attempts.numbered.is_none() {
             let Some(id) = self.next_id(patience)? else { return self.attempt(write, patience) };
             attempts.numbered = Some(write.clone().numbered(Some(id)));
         }
@@ -91,7 +92,9 @@ impl Client {
                 Err(Failure::Again(error))
             }
             // A cluster with sessions may be too old for this write. Another session would not help.
-            Err(failure) if write.level() > TRANSACTIONS_LEVEL && !failure.error().is(ErrorCode::SessionExpired) => {
+            Err(failure)
+                if write.describe().level() > TRANSACTIONS_LEVEL && !failure.error().is(ErrorCode::SessionExpired) =>
+            {
                 Err(failure)
             }
             Err(failure) if attempts.numbered.is_some() && ends_session(failure.error()) => {

@@ -6,10 +6,11 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_base::{LogIndex, Revision};
+
 use super::call::{TIMEOUT_MAX, another_answer, unreachable_at};
 use super::{Client, Error, Patience};
-use crate::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
-use crate::base::{LogIndex, Revision};
 
 /// After this time without an answer, the client asks whether the node is alive.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);

@@ -4,17 +4,15 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{Applied, ErrorCode, IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, Status};
+use raftkv_base::protobuf::{self, ClientRequest};
+use raftkv_base::{LogIndex, NodeId, Operation, Revision, Role, Term, api};
 
 use super::*;
-use crate::api;
-use crate::api::{Applied, ErrorCode, IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, Status};
-use crate::base::{LogIndex, NodeId, Operation, Revision, Role, Term};
-use crate::wire::{self, ClientRequest};
 
 mod images;
 mod places;
@@ -184,7 +182,7 @@ impl Server {
             };
             let reply = Reply { result, leader: self.state.lock().unwrap().leader.clone() };
             let mut out = BytesMut::new();
-            wire::encode_reply(answer_id, asked.style, &reply, self.id, &mut out);
+            protobuf::encode_reply(answer_id, asked.style, &reply, self.id, &mut out);
             stream.write_all(&out).ok()?;
         }
     }
@@ -192,7 +190,7 @@ impl Server {
 
 fn next_request(stream: &mut TcpStream, incoming: &mut BytesMut) -> Option<ClientRequest> {
     loop {
-        if let Some(asked) = wire::take_request(incoming).unwrap() {
+        if let Some(asked) = protobuf::take_request(incoming).unwrap() {
             return Some(asked);
         }
         let mut buffer = [0; 4096];

@@ -1,11 +1,12 @@
 //! The client's calls for transactions, counters, ranges and past revisions.
 
-use super::{Client, Error};
-use crate::api::{
+use raftkv_base::Revision;
+use raftkv_base::api::{
     Action, ActionResult, Found, IntoBytes, KeyRange, Outcome, PagedScan, Request, Scan, ScanPage, Transaction,
     TransactionResult,
 };
-use crate::base::Revision;
+
+use super::{Client, Error};
 
 impl Client {
     /// Runs a transaction. Unmet conditions are a result, and no error.
@@ -28,7 +29,7 @@ impl Client {
     }
 
     /// Deletes all keys of a range at one revision, and returns their number. A range with more than
-    /// [`TRANSACTION_KEYS_MAX`](crate::base::limits::TRANSACTION_KEYS_MAX) keys is refused whole.
+    /// [`TRANSACTION_KEYS_MAX`](raftkv_base::limits::TRANSACTION_KEYS_MAX) keys is refused whole.
     pub fn delete_range(&mut self, range: KeyRange) -> Result<u64, Error> {
         let request = Action::DeleteRange(range).into_request(Vec::new());
         let outcome = self.call(&request)?;

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use raftkv_base::api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor, WatchPoll};
+use raftkv_base::{Revision, api};
+
 use super::call::{Failure, TIMEOUT_MAX};
 use super::{Client, Error, Patience};
-use crate::api::{self, Change, ErrorCode, Outcome, Request, Watch, WatchCursor, WatchPoll};
-use crate::base::Revision;
 
 /// The longest wait of one poll. A watcher notices a frozen node only after this time.
 const POLL_WAIT: Duration = Duration::from_secs(5);
@@ -46,7 +47,7 @@ impl Client {
 
     /// Sends a poll that may wait for `wait`. Only the first attempt waits, so the retries have the whole timeout.
     pub(super) fn call_waiting(&mut self, poll: &WatchPoll, wait: Duration) -> Result<Outcome, Error> {
-        let request = |wait| Request::Changes(Box::new(WatchPoll { wait, ..poll.clone() }));
+        let request = |wait| Request::Changes(Box::new(poll.clone().waiting(wait)));
         self.connect()?;
         let interrupt = self.settings().interrupt.clone();
         let until = Instant::now() + wait + self.settings().dial_timeout;
@@ -114,7 +115,7 @@ impl Watcher {
             (None, named) => self.cluster = named.map(String::from),
             (Some(_), Some(_)) => {}
         }
-        if revision < self.newest && request.wait().is_none() {
+        if revision < self.newest && request.describe().wait().is_none() {
             return Err(self.end(&format!("the revision went back from {} to {revision}", self.newest)));
         }
         self.newest = self.newest.max(revision);

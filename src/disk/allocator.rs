@@ -26,14 +26,15 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::Space;
+use raftkv_base::limits::SEGMENTS_READY;
+
 use super::disk::{Disk, is_full};
 use super::prepare::{
     PreparedSegment, SegmentClaim, SegmentJob, TakenOver, check_room, prepare_at_once, remove_prepared,
 };
 use super::sector::SectorPlace;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
-use crate::base::Space;
-use crate::base::limits::SEGMENTS_READY;
 
 pub(super) struct SegmentAllocator {
     disk: Arc<dyn Disk>,
@@ -61,7 +62,7 @@ impl SegmentAllocator {
         // If the disk is full at start, the node must know it before the background thread has tried to prepare a
         // segment.
         let is_full = check_room(&*disk, segment_bytes).is_err();
-        let claim = is_full.then(|| Arc::new(SegmentClaim::void()));
+        let claim = is_full.then(|| Arc::new(SegmentClaim::placeholder()));
         SegmentAllocator { disk, segment_bytes, active, offset, ready, claim, is_waiting: false }
     }
 
@@ -139,7 +140,7 @@ impl SegmentAllocator {
             Ok(segment) => self.ready.push_back(segment),
             Err(error) if is_full(&error) => {
                 log::warn!("{error}; new entries wait for room");
-                self.claim = Some(Arc::new(SegmentClaim::void()));
+                self.claim = Some(Arc::new(SegmentClaim::placeholder()));
             }
             Err(error) => return Err(error),
         }
@@ -172,7 +173,7 @@ impl SegmentAllocator {
     }
 
     fn next_job(&mut self) -> Option<SegmentJob> {
-        let on_its_way = self.claim.as_ref().is_some_and(|claim| !claim.is_void());
+        let on_its_way = self.claim.as_ref().is_some_and(|claim| !claim.is_placeholder());
         // While entries wait, one more segment shows that there is room again. `Wal::fitting` then prepares as many as
         // it needs.
         let enough = self.ready.len() >= SEGMENTS_READY && !(self.is_waiting && self.is_short());
@@ -208,7 +209,7 @@ impl SegmentAllocator {
         {
             return; // the segment is on its way here, and the next call can remove it
         }
-        self.claim = Some(Arc::new(SegmentClaim::void()));
+        self.claim = Some(Arc::new(SegmentClaim::placeholder()));
         if let Some(segment) = self.ready.pop_back() {
             remove_prepared(&*self.disk, segment.sequence);
         }

@@ -18,6 +18,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use raftkv_base::{ClusterId, InstanceId, NodeId};
+
 use super::disk::{Disk, file_error};
 use super::error::OpenError;
 pub use super::identity::Wanted;
@@ -28,7 +30,6 @@ use super::recovery::ReadSoFar;
 use super::segment::{WAL_DIR, sequence_of};
 use super::slots::TERM_FILE;
 use super::wal::{OpenedLog, Wal, WalSettings};
-use crate::base::{ClusterId, InstanceId, NodeId};
 
 /// `raftkv restore` makes the files in this folder. It is gone when the directory is complete.
 pub(super) const UNFINISHED_RESTORE: &str = "restored.new";
@@ -282,8 +283,7 @@ pub fn random_u128() -> io::Result<u128> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    use crate::disk::{DiskOperation, MemoryDisk};
+    use crate::{DiskOperation, MemoryDisk};
 
     fn wanted(node: u32, cluster_name: &str) -> Wanted {
         Wanted { node: NodeId::new(node).unwrap(), cluster_name: cluster_name.into() }
@@ -350,14 +350,11 @@ mod tests {
 
     #[test]
     fn the_wal_works_on_the_real_disk() {
-        use crate::base::{Entry, EntryKind, HardState, LogIndex, PersistSeq, Term};
+        use raftkv_base::{Entry, EntryKind, HardState, LogIndex, PersistSeq, Term};
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("node1");
-        let settings = crate::disk::WalSettings {
-            segment_bytes: 32 * 1024,
-            entry_bytes_max: 4096,
-            ..crate::disk::WalSettings::default()
-        };
+        let settings =
+            crate::WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..crate::WalSettings::default() };
         let entry = |index| Entry {
             index: LogIndex(index),
             term: Term(1),
@@ -367,12 +364,12 @@ mod tests {
         for life in 0..3 {
             let data_dir = DataDir::open(&path, &wanted(1, "demo")).unwrap();
             assert!(data_dir.disk().free_bytes().unwrap() > 0);
-            let mut opened = crate::disk::Wal::open(data_dir.disk(), settings.clone(), None).unwrap();
+            let mut opened = crate::Wal::open(data_dir.disk(), settings.clone(), None).unwrap();
             assert_eq!(opened.recovered.log.last_index, LogIndex(life * 10));
             let hard_state = Some(HardState { term: Term(1), vote: NodeId::new(1) });
             for index in life * 10 + 1..=life * 10 + 10 {
                 let entries = vec![entry(index)];
-                let persist = crate::raft::Persist {
+                let persist = raftkv_raft::Persist {
                     seq: PersistSeq(index),
                     install: None,
                     cut_from: None,
@@ -423,7 +420,7 @@ mod tests {
     fn a_log_without_an_identity_refuses_the_start() {
         let disk = MemoryDisk::new();
         let data_dir = on(&disk, &wanted(2, "demo")).unwrap();
-        crate::disk::Wal::open(data_dir.disk(), crate::disk::WalSettings::default(), None).unwrap();
+        crate::Wal::open(data_dir.disk(), crate::WalSettings::default(), None).unwrap();
         disk.lose(IDENTITY_FILE);
         assert!(damaged(on(&disk, &wanted(2, "demo"))).contains("whose data these are"));
     }
@@ -439,8 +436,8 @@ mod tests {
             let recorded = data_dir.as_mut().is_ok_and(|dir| dir.record_cluster_id(ClusterId(7)).is_ok());
             for names_kept in [0, usize::MAX] {
                 let disk = disk.fork();
-                disk.crash_with(crate::disk::Crash {
-                    sector: &mut |_, _| crate::disk::Fate::Lost,
+                disk.crash_with(crate::Crash {
+                    sector: &mut |_, _| crate::Fate::Lost,
                     names: &mut |unsynced| unsynced.min(names_kept),
                 });
                 let found = DataDir::on(disk.attach(), &wanted(2, "demo"), InstanceId(6)).unwrap();

@@ -1,12 +1,12 @@
 //! Why storage does not open, and why it stops. Damage is never repaired silently. Damage that can't be repaired ends
 //! the start, and the error names the place.
 
-use std::fmt;
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
+
+use raftkv_base::LogIndex;
 
 use super::disk::directory_error;
-use crate::base::LogIndex;
 
 /// Why a data directory or its log does not open.
 #[derive(Debug, thiserror::Error)]

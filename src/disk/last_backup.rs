@@ -12,11 +12,12 @@
 
 use std::io;
 
+use raftkv_base::api::TakenBackup;
+use raftkv_base::{LogIndex, Revision};
+
 use super::disk::{Disk, read_small, replace_small};
 use super::identity::{field, sealed};
 use super::window::unreadable;
-use crate::api::TakenBackup;
-use crate::base::{LogIndex, Revision};
 
 pub(super) const BACKUP_FILE: &str = "backup";
 /// A longer file is damaged.
@@ -39,7 +40,7 @@ pub fn write_last_backup(disk: &dyn Disk, backup: &TakenBackup) -> io::Result<()
 }
 
 fn encode(backup: &TakenBackup) -> String {
-    let TakenBackup { index, revision, ended_ms } = backup;
+    let TakenBackup { index, revision, ended_ms, .. } = backup;
     sealed(&format!("raftkv backup\nindex: {index}\nrevision: {revision}\nended: {ended_ms}\n"))
 }
 
@@ -47,25 +48,21 @@ fn encode(backup: &TakenBackup) -> String {
 fn decode(bytes: &[u8]) -> Option<TakenBackup> {
     let text = str::from_utf8(bytes).ok()?;
     let number = |name| field(text, name)?.parse().ok();
-    let backup = TakenBackup {
-        index: LogIndex(number("index")?),
-        revision: Revision(number("revision")?),
-        ended_ms: number("ended")?,
-    };
+    let backup = TakenBackup::new(LogIndex(number("index")?), Revision(number("revision")?), number("ended")?);
     (encode(&backup) == text).then_some(backup)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::MemoryDisk;
+    use crate::MemoryDisk;
 
     #[test]
     fn the_last_backup_survives_a_loss_of_power_and_a_damaged_file_counts_as_missing() {
         let disk = MemoryDisk::new();
         assert_eq!(read_last_backup(&*disk.attach()).unwrap(), None);
         for number in [1, u64::MAX] {
-            let backup = TakenBackup { index: LogIndex(number), revision: Revision(number), ended_ms: number };
+            let backup = TakenBackup::new(LogIndex(number), Revision(number), number);
             write_last_backup(&*disk.attach(), &backup).unwrap();
             disk.crash();
             assert_eq!(read_last_backup(&*disk.attach()).unwrap(), Some(backup));

@@ -15,11 +15,12 @@
 
 use std::collections::BTreeMap;
 
+use raftkv_base::{EntryId, LogIndex, Term};
+use raftkv_raft::MissingEntry;
+
 use super::record::{BatchSummary, Run};
 use super::salvage::Lost;
 use super::segment::FIRST_SEQUENCE;
-use crate::base::{EntryId, LogIndex, Term};
-use crate::raft::MissingEntry;
 
 /// The distance between two points. Each point takes 40 bytes of memory.
 const POINT_BYTES: u64 = 256 * 1024;

@@ -18,12 +18,13 @@
 use std::fmt::Write;
 use std::io;
 
+use raftkv_base::limits::{MARK_PLACES_MAX, SUSPECT_BYTES_MAX};
+
 use super::disk::{Disk, read_small, replace_small};
 use super::identity::{field, sealed};
 use super::map::BatchPlace;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
 use super::window::unreadable;
-use crate::base::limits::{MARK_PLACES_MAX, SUSPECT_BYTES_MAX};
 
 pub(super) const SUSPECT_FILE: &str = "suspect";
 
@@ -153,7 +154,7 @@ fn place(line: &str) -> Option<MarkedPlace> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::MemoryDisk;
+    use crate::MemoryDisk;
 
     fn mark() -> Mark {
         let mut mark = Mark::new(7);

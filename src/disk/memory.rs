@@ -17,11 +17,11 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
+use raftkv_base::Random;
 
 use self::attached::Attached;
 pub use self::names::NameTable;
 use super::disk::Disk;
-use crate::base::Random;
 
 const SECTOR_BYTES: usize = super::sector::SECTOR_BYTES;
 

@@ -12,8 +12,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
+
 use super::disk::{Disk, is_full, remove_if_there};
-use crate::base::limits::{FREED_STEP_BYTES, SLOW_FREEING_ROOM_BYTES_MIN};
 
 /// Older versions remove only files that end with `.new`, and refuse other unknown names.
 pub const OBSOLETE_ENDING: &str = ".obsolete.new";
@@ -97,7 +98,7 @@ impl ObsoleteFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{DiskOperation, MemoryDisk};
+    use crate::{DiskOperation, MemoryDisk};
 
     fn drop_files(obsolete: &mut ObsoleteFiles, names: &[&str]) {
         obsolete.begin_drop().unwrap();

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
+use raftkv_base::mebibytes;
 
 use super::disk::{Disk, DiskFile, folder_of};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, encode_header, segment_name, zero_pieces};
-use crate::base::limits::DISK_LOW_WATER_BYTES;
-use crate::base::mebibytes;
-use crate::guard::{Guard, holds};
 
 /// A durable segment that waits for its first batch.
 pub struct PreparedSegment {
@@ -72,7 +72,7 @@ enum ClaimState {
     /// The job has made the segment.
     Made,
     /// The wal makes the segment itself, or the job was dropped.
-    Void,
+    Placeholder,
 }
 
 impl SegmentClaim {
@@ -83,8 +83,8 @@ impl SegmentClaim {
     }
 
     /// A claim without a job, for a disk that has no room.
-    pub fn void() -> SegmentClaim {
-        SegmentClaim::at(ClaimState::Void)
+    pub fn placeholder() -> SegmentClaim {
+        SegmentClaim::at(ClaimState::Placeholder)
     }
 
     fn at(state: ClaimState) -> SegmentClaim {
@@ -111,23 +111,23 @@ impl SegmentClaim {
         if standing.state == ClaimState::Made {
             return TakenOver::Made;
         }
-        standing.state = ClaimState::Void;
+        standing.state = ClaimState::Placeholder;
         TakenOver::Nothing
     }
 
-    pub fn is_void(&self) -> bool {
-        self.standing.lock().state == ClaimState::Void
+    pub fn is_placeholder(&self) -> bool {
+        self.standing.lock().state == ClaimState::Placeholder
     }
 
     /// Whether the next segment could not be made so far.
     pub fn is_failing(&self) -> bool {
-        matches!(self.standing.lock().state, ClaimState::Failing | ClaimState::Void)
+        matches!(self.standing.lock().state, ClaimState::Failing | ClaimState::Placeholder)
     }
 
     /// Returns false if the wal makes the segment itself.
     fn begin(&self) -> bool {
         let mut standing = self.standing.lock();
-        standing.is_under_way = standing.state != ClaimState::Void;
+        standing.is_under_way = standing.state != ClaimState::Placeholder;
         standing.is_under_way
     }
 
@@ -145,7 +145,7 @@ impl SegmentClaim {
         let mut standing = self.standing.lock();
         standing.is_under_way = false;
         if standing.state != ClaimState::Made {
-            standing.state = ClaimState::Void;
+            standing.state = ClaimState::Placeholder;
         }
         self.ended.notify_all();
     }
@@ -339,6 +339,6 @@ mod tests {
         claim.end(true);
         assert!(claim.is_failing());
         assert!(matches!(claim.take_over(), TakenOver::Nothing));
-        assert!(claim.is_void(), "a late job makes nothing");
+        assert!(claim.is_placeholder(), "a late job makes nothing");
     }
 }

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftkv_base::{Entry, LogIndex};
 
 use super::disk::Disk;
 use super::map::{LogMap, ReadPlan};
@@ -17,7 +18,6 @@ use super::scrub::Scrub;
 use super::sector::Stamp;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use super::window::Window;
-use crate::base::{Entry, LogIndex};
 
 /// Cheap to clone; each clone may read on its own thread.
 #[derive(Clone)]

@@ -71,7 +71,7 @@ fn shown(doing: &'static str, path: &Path, error: io::Error) -> io::Error {
 
 /// Makes a directory's entries durable. Returns false if the file system can't do that and answers `EINVAL`. Examples
 /// are shared folders of VirtualBox and some FUSE file systems.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<bool> {
+pub fn sync_directory(path: &Path) -> io::Result<bool> {
     let named = |error| shown(SYNC_DIR, path, error);
     match File::open(path).map_err(named)?.sync_all() {
         Ok(()) => Ok(true),

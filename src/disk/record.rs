@@ -25,22 +25,23 @@
 //! A record's header has its own checksum. So a record with damaged data keeps its index, its term and the checksum of
 //! its data. They identify the entry that the node must fetch from a peer.
 //!
-//! A record of kind *void* is never an entry. It takes the place of an entry whose content is lost. Nobody needs that
-//! content, because a later batch has replaced the entry. The data of a void is zeros.
+//! A record of kind *placeholder* is never an entry. It takes the place of an entry whose content is lost. Nobody needs that
+//! content, because a later batch has replaced the entry. The data of a placeholder is zeros.
+
+use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, WAL_BATCH_BYTES_MAX};
+use raftkv_base::{Entry, EntryKind, LogIndex, Term};
 
 use super::sector::{
     AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorPlace, Stamp, be_u32, be_u64, is_zero,
     seal,
 };
-use crate::base::limits::{ENTRY_DATA_BYTES_MAX, WAL_BATCH_BYTES_MAX};
-use crate::base::{Entry, EntryKind, LogIndex, Term};
 
 pub(super) const BATCH_HEADER_BYTES: usize = 56;
 pub(super) const RECORD_HEADER_BYTES: usize = 32;
 
 const RUN_BYTES: usize = 24;
 const HEADER_CHECKSUM: usize = BATCH_HEADER_BYTES - 4;
-const VOID: u8 = 0xff;
+const PLACEHOLDER: u8 = 0xff;
 
 /// The size of an entry in a batch's payload.
 pub(super) fn record_bytes(entry: &Entry) -> usize {
@@ -185,28 +186,28 @@ impl BatchHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordKind {
     Entry(EntryKind),
-    Void,
+    Placeholder,
 }
 
 impl RecordKind {
     fn number(self) -> u8 {
         match self {
             RecordKind::Entry(kind) => kind as u8,
-            RecordKind::Void => VOID,
+            RecordKind::Placeholder => PLACEHOLDER,
         }
     }
 
     fn from_number(number: u8) -> Option<RecordKind> {
-        if number == VOID {
-            Some(RecordKind::Void)
+        if number == PLACEHOLDER {
+            Some(RecordKind::Placeholder)
         } else {
             EntryKind::from_number(number.into()).map(RecordKind::Entry)
         }
     }
 
-    /// One void can fill the space of many lost records, so only the limit of a batch applies to it.
+    /// One placeholder can fill the space of many lost records, so only the limit of a batch applies to it.
     fn bytes_max(self) -> usize {
-        if self == RecordKind::Void { WAL_BATCH_BYTES_MAX } else { ENTRY_DATA_BYTES_MAX }
+        if self == RecordKind::Placeholder { WAL_BATCH_BYTES_MAX } else { ENTRY_DATA_BYTES_MAX }
     }
 }
 

@@ -15,6 +15,15 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+pub(super) use create::check_never_used;
+use create::create;
+pub(super) use names::Names;
+pub(super) use progress::Progress;
+pub use progress::ReadSoFar;
+use raftkv_base::{ClusterId, LogIndex, Term};
+use raftkv_raft::Recovered;
+pub use stored::StoredLog;
+
 use super::disk::{Disk, may_write_again};
 use super::error::{Damage, OpenError};
 use super::map::{LogMap, LogOrigin};
@@ -22,7 +31,7 @@ use super::mark::Mark;
 use super::prepare::remove_prepared;
 use super::record::BatchSummary;
 use super::replay::Replay;
-use super::scan::{Dirt, rest_is_zero};
+use super::scan::{Corruption, rest_is_zero};
 use super::sector::Stamp;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, segment_name};
 use super::slots::{SlotsFound, TERM_FILE, TermSlots};
@@ -30,15 +39,6 @@ use super::snapshot::{FoundSnapshots, LoadedState, load_state};
 use super::wal::WalSettings;
 use super::walk::{LogEnd, Walk, WalkStep};
 use super::window::Window;
-use crate::base::{ClusterId, LogIndex, Term};
-use crate::raft::Recovered;
-
-pub(super) use create::check_never_used;
-use create::create;
-pub(super) use names::Names;
-pub(super) use progress::Progress;
-pub use progress::ReadSoFar;
-pub use stored::StoredLog;
 
 /// What recovery found and did, for the operator's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -202,7 +202,7 @@ pub(super) struct Judged {
     pub replay: Replay,
     pub cut: Option<Cut>,
     /// Damage after the last entry, if more entries may have been there.
-    pub uncertain: Option<Dirt>,
+    pub uncertain: Option<Corruption>,
     /// The segment that holds the log's end.
     active: Segment,
     /// The prepared segments after `active`.
@@ -234,24 +234,24 @@ impl Judged {
             walk.note_header(&segment)?;
             waiting.push(segment);
         }
-        let (cut, torn, dirt) = match end {
+        let (cut, torn, corruption) = match end {
             LogEnd::Clean => (None, None, None),
             LogEnd::Torn { place, torn } => {
                 let file = segment_name(place.segment);
                 (Some(Cut { file, offset: place.offset, bytes: torn.bytes, batch: walk.batch }), torn.incarnation, None)
             }
-            LogEnd::Uncertain(dirt) => (None, None, Some(dirt)),
+            LogEnd::Uncertain(corruption) => (None, None, Some(corruption)),
         };
         walk.incarnation = walk.incarnation.max(torn.unwrap_or(0));
         if let Some(slots) = slots {
             slots.note_claims(&mut walk.claims);
         }
         names.note_claims(&**disk, &mut walk.claims)?;
-        let misdirected = walk.claims.reach(walk.batch, walk.incarnation.saturating_add(1)).then(|| Dirt {
+        let misdirected = walk.claims.reach(walk.batch, walk.incarnation.saturating_add(1)).then(|| Corruption {
             place: at,
             what: "a batch from the log's end was written to a wrong place, and is missing here".into(),
         });
-        Ok(Judged { uncertain: dirt.or(misdirected), walk, replay, cut, active, waiting, mark })
+        Ok(Judged { uncertain: corruption.or(misdirected), walk, replay, cut, active, waiting, mark })
     }
 
     /// Compares the log with the term file, and with the cluster of the directory or of its snapshots.
@@ -332,11 +332,12 @@ fn with_index(error: OpenError, replay: &Replay) -> OpenError {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::{Entry, EntryId, EntryKind, HardState, PersistSeq};
+    use raftkv_raft::Persist;
+
     use super::super::segment::FIRST_SEQUENCE;
     use super::super::{MemoryDisk, Wal};
     use super::*;
-    use crate::base::{Entry, EntryId, EntryKind, HardState, PersistSeq};
-    use crate::raft::Persist;
 
     pub(super) fn settings() -> WalSettings {
         WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() }

@@ -4,7 +4,7 @@
 //! A damaged batch keeps its place, its number and its extent for ever, because recovery depends on them. The batch is
 //! *remade* once each lost record is either found again or dead. Found records were offered here, from a peer. Dead
 //! records were replaced by a later batch, so nobody needs their content. The remade batch has its original bytes,
-//! except that dead records become voids.
+//! except that dead records become placeholders.
 //!
 //! Only blocks that differ are written. An interrupted repair leaves damage of the same kind: the records' checksums
 //! protect the mixture of old and new blocks, and a sound live record never moves.
@@ -22,6 +22,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Entry, LogIndex};
+use raftkv_raft::MissingEntry;
 
 use super::disk::{Disk, may_write_again};
 use super::error::Damage;
@@ -33,9 +36,6 @@ use super::scan::{Head, read_head, read_payload};
 use super::sector::{BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorPlace, Stamp, inspect, seal};
 use super::segment::{Segment, segment_name};
 use super::window::{UNREADABLE, Window};
-use crate::base::{Entry, LogIndex};
-use crate::guard::{Guard, holds};
-use crate::raft::MissingEntry;
 
 /// The result for an offered entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -377,7 +377,7 @@ pub(super) fn brand(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     window.segment.file.sync_data()
 }
 
-/// Writes the batch as it was, with `found` for lost entries and voids for dead ones. Then reads it again to prove that
+/// Writes the batch as it was, with `found` for lost entries and placeholders for dead ones. Then reads it again to prove that
 /// it is there. `found` must contain all lost entries that are live.
 pub(super) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<LogIndex, Entry>) -> io::Result<()> {
     let (mut window, before) = read_blocks(disk, batch)?;
@@ -407,9 +407,10 @@ fn complete(
     found: &BTreeMap<LogIndex, Entry>,
 ) -> io::Result<Vec<LogRecord>> {
     let run = &batch.written.run;
-    let had_voids = salvaged.iter().any(|salvaged| matches!(salvaged, Salvaged::Lost(lost) if lost.is_void));
+    let had_placeholders =
+        salvaged.iter().any(|salvaged| matches!(salvaged, Salvaged::Lost(lost) if lost.is_placeholder));
     let mut records = Vec::with_capacity(salvaged.len());
-    // This void takes the space of all lost records whose length is unknown.
+    // This placeholder takes the space of all lost records whose length is unknown.
     let mut filler = None;
     for salvaged in salvaged {
         records.push(match salvaged {
@@ -422,7 +423,7 @@ fn complete(
                         filler.get_or_insert(records.len());
                     }
                     let length = lost.header.map_or(0, |header| header.length);
-                    record(lost.index, RecordKind::Void, Bytes::from(vec![0; length]))
+                    record(lost.index, RecordKind::Placeholder, Bytes::from(vec![0; length]))
                 }
             },
         });
@@ -438,7 +439,7 @@ fn complete(
     let mut at = BATCH_HEADER_BYTES;
     for record in &mut records {
         let moved = record.at != 0 && record.at != at && batch.is_live(record.index);
-        if moved && !had_voids {
+        if moved && !had_placeholders {
             return Err(misfit());
         }
         record.at = at;

@@ -8,10 +8,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use raftkv_base::{Entry, EntryId, EntryKind, LogIndex, Members};
+
 use super::map::{DamagedBatch, LogMap, LogOrigin};
 use super::salvage::{Lost, Salvaged};
 use super::walk::WalkedBatch;
-use crate::base::{Entry, EntryId, EntryKind, LogIndex, Members};
 
 /// The log so far. It keeps the terms, the membership entries, a sparse index, and the last entries up to a limit.
 pub(super) struct Replay {
@@ -25,8 +26,8 @@ pub(super) struct Replay {
     /// The last incarnation that wrote a batch over a missing entry in the same term; 0 if none did. Such a batch shows
     /// that the log was cut before the missing entry.
     pub cut_in: u32,
-    /// Whole batches that contain voids.
-    voided: Vec<u64>,
+    /// Whole batches that contain placeholders.
+    replaced: Vec<u64>,
     entries_bytes: usize,
     entries_bytes_max: usize,
 }
@@ -46,7 +47,7 @@ impl Replay {
             batches: 0,
             records: 0,
             cut_in: 0,
-            voided: Vec::new(),
+            replaced: Vec::new(),
             entries_bytes: 0,
             entries_bytes_max,
         }
@@ -80,22 +81,22 @@ impl Replay {
             match record {
                 Salvaged::Sound(record) => match (record.index, record.entry(run)) {
                     (_, Some(entry)) => self.push(entry)?,
-                    (index, None) => lost.push(self.gap(Lost::void(index))),
+                    (index, None) => lost.push(self.gap(Lost::placeholder(index))),
                 },
                 Salvaged::Lost(record) => lost.push(self.gap(record)),
             }
         }
         if !is_whole || !lost.is_empty() {
-            self.voided.extend(is_whole.then_some(place.batch));
+            self.replaced.extend(is_whole.then_some(place.batch));
             let (live_after, live_until) = (LogIndex::ZERO, run.last().next());
             self.map.note_damage(DamagedBatch { place, written, previous, lost, live_after, live_until });
         }
         Ok(())
     }
 
-    /// Call this after the last batch. Voids in place of replaced entries are no damage.
+    /// Call this after the last batch. Placeholders in place of replaced entries are no damage.
     pub fn end(&mut self) {
-        for batch in self.voided.drain(..) {
+        for batch in self.replaced.drain(..) {
             if self.map.damaged().get(&batch).is_some_and(|batch| batch.live().next().is_none()) {
                 self.map.forget_damage(batch);
             }

@@ -5,10 +5,10 @@
 //! record's data that look like a record are never taken for one.
 
 use bytes::Bytes;
+use raftkv_base::{Entry, LogIndex};
 
 use super::record::{BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, RecordHeader, RecordKind, RecordRef, Run};
 use super::sector::{SECTOR_BYTES, SECTOR_PAYLOAD_BYTES};
-use crate::base::{Entry, LogIndex};
 
 /// A batch's payload, and which of its sectors are sound.
 pub(super) struct Payload {
@@ -54,26 +54,26 @@ pub(super) struct Lost {
     pub index: LogIndex,
     /// The header of the lost entry, if it is sound. The content must match it.
     pub header: Option<RecordHeader>,
-    /// A void stands here, because the content was lost earlier, when nobody needed it any more.
-    pub is_void: bool,
+    /// A placeholder stands here, because the content was lost earlier, when nobody needed it any more.
+    pub is_placeholder: bool,
 }
 
 impl Lost {
     fn unknown(index: LogIndex) -> Lost {
-        Lost { index, header: None, is_void: false }
+        Lost { index, header: None, is_placeholder: false }
     }
 
-    pub fn void(index: LogIndex) -> Lost {
-        Lost { is_void: true, ..Lost::unknown(index) }
+    pub fn placeholder(index: LogIndex) -> Lost {
+        Lost { is_placeholder: true, ..Lost::unknown(index) }
     }
 }
 
 impl LogRecord {
-    /// `None` for a void.
+    /// `None` for a placeholder.
     pub fn entry(self, run: &Run) -> Option<Entry> {
         match self.kind {
             RecordKind::Entry(kind) => Some(Entry { index: self.index, term: run.term, kind, data: self.data }),
-            RecordKind::Void => None,
+            RecordKind::Placeholder => None,
         }
     }
 
@@ -101,7 +101,7 @@ impl Payload {
         self.sectors[sectors].iter().all(|state| *state != SectorState::Lost)
     }
 
-    /// Returns one result for each record of the batch, in order. A void counts as lost, because it is unknown here
+    /// Returns one result for each record of the batch, in order. A placeholder counts as lost, because it is unknown here
     /// whether the batch that replaced the entry still exists.
     pub fn salvage(&self, run: &Run) -> Vec<Salvaged> {
         let mut salvaged = Vec::with_capacity(run.records);
@@ -126,7 +126,7 @@ impl Payload {
     fn judge(&self, at: usize, header: &RecordHeader) -> Salvaged {
         let index = header.index;
         match self.record_at(at, header) {
-            _ if header.kind == RecordKind::Void => Salvaged::Lost(Lost::void(index)),
+            _ if header.kind == RecordKind::Placeholder => Salvaged::Lost(Lost::placeholder(index)),
             Some(record) => Salvaged::Sound(record),
             None => Salvaged::Lost(Lost { header: Some(*header), ..Lost::unknown(index) }),
         }
@@ -179,10 +179,11 @@ fn record_at(payload: &Bytes, at: usize, header: &RecordHeader) -> Option<LogRec
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::{EntryKind, Term};
+
     use super::super::record::{BatchEncoder, BatchHeader, sectors_of};
     use super::super::sector::{Sector, SectorPlace, Stamp, inspect};
     use super::*;
-    use crate::base::{EntryKind, Term};
 
     const PLACE: SectorPlace = SectorPlace { segment: 1, offset: 4096 };
     const STAMP: Stamp = Stamp { incarnation: 1, batch: 1 };

@@ -20,13 +20,14 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use raftkv_base::guard::{Guard, holds};
+
 use super::record::{BatchHeader, Run, extent_max, sectors_of};
 use super::salvage::{LogRecord, Payload, SectorState, whole};
 use super::sector::{
     BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, Sector, SectorPlace, Stamp, inspect, is_zero,
 };
 use super::window::Window;
-use crate::guard::{Guard, holds};
 
 /// A batch in which everything is sound.
 pub(super) struct SoundBatch {
@@ -144,7 +145,7 @@ pub(super) struct Torn {
 
 /// Bytes that no write leaves at this place, whether it finished or not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Dirt {
+pub(super) struct Corruption {
     pub place: SectorPlace,
     pub what: String,
 }
@@ -153,7 +154,7 @@ pub(super) struct Dirt {
 pub(super) enum TailState {
     Nothing,
     Torn(Torn),
-    Damaged(Dirt),
+    Damaged(Corruption),
 }
 
 /// Examines every sector from the place of a batch that is expected but not whole, up to the next sound batch.
@@ -165,13 +166,13 @@ pub(super) struct Survey {
     own: Option<Head>,
     torn: Torn,
     half_written: bool,
-    dirt: Option<Dirt>,
+    corruption: Option<Corruption>,
 }
 
 impl Survey {
     /// `own` is the head of the expected batch, if that is sound.
     pub fn new(origin: SectorPlace, expected: u64, incarnation_min: u32, own: Option<Head>) -> Survey {
-        Survey { origin, expected, incarnation_min, own, torn: Torn::default(), half_written: false, dirt: None }
+        Survey { origin, expected, incarnation_min, own, torn: Torn::default(), half_written: false, corruption: None }
     }
 
     /// Continues in one segment, from `offset` to the window's end. Stops early at the head of a later batch, or of the
@@ -229,7 +230,7 @@ impl Survey {
                 "a sector fails its checksum or can't be read".into()
             }
         };
-        self.dirt.get_or_insert(Dirt { place, what });
+        self.corruption.get_or_insert(Corruption { place, what });
     }
 
     /// Whether an unfinished write of the expected batch can have left something at `place`.
@@ -258,12 +259,12 @@ impl Survey {
     /// Call this after everything up to the end of the log was examined.
     pub fn tail_state(self) -> TailState {
         let complete = self.own.map(|own| (sectors_of(own.header.run.length) * SECTOR_BYTES) as u64);
-        match self.dirt {
+        match self.corruption {
             Some(_) if !holds(Guard::DamageToldFromTorn) => TailState::Torn(self.torn),
-            Some(dirt) => TailState::Damaged(dirt),
+            Some(corruption) => TailState::Damaged(corruption),
             None if self.torn.bytes == 0 => TailState::Nothing,
             None if complete == Some(self.torn.bytes) && !self.half_written => {
-                TailState::Damaged(Dirt { place: self.origin, what: "a record fails its checksum".into() })
+                TailState::Damaged(Corruption { place: self.origin, what: "a record fails its checksum".into() })
             }
             None => TailState::Torn(self.torn),
         }

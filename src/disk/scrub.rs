@@ -17,6 +17,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftkv_raft::MissingEntry;
 
 use super::disk::{Disk, is_full};
 use super::error::OpenError;
@@ -28,7 +29,6 @@ use super::salvage::Salvaged;
 use super::segment::Segment;
 use super::slots::TermSlots;
 use super::walk::{Walk, WalkStep, WalkedBatch};
-use crate::raft::MissingEntry;
 
 /// One pass.
 pub struct Scrub {
@@ -92,7 +92,7 @@ impl Scrub {
         {
             let step = walk.next();
             found.headers.append(&mut walk.headers);
-            found.litter.extend(walk.litter.drain(..).map(|(segment, dirt)| (segment, dirt.place.offset)));
+            found.litter.extend(walk.litter.drain(..).map(|(segment, corruption)| (segment, corruption.place.offset)));
             match step {
                 Err(OpenError::Damaged(damage)) => {
                     beyond_repair = Some(damage.place_and_what());

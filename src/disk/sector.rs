@@ -28,8 +28,8 @@
 //! The third row is the reason why the stamp is at the *end* of the sector, and why its last byte has several bits set.
 //! A write that copies in order and stops early leaves a zero there. A single flipped bit never does.
 
-use crate::guard::{Guard, holds};
 use crc32fast::Hasher;
+use raftkv_base::guard::{Guard, holds};
 
 pub(super) const SECTOR_BYTES: usize = 512;
 const STAMP_BYTES: usize = 20;

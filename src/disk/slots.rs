@@ -19,14 +19,15 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::LOG_FORMAT_VERSION;
+use raftkv_base::{HardState, NodeId, Term};
+
 use super::disk::{Disk, DiskFile, replace_small};
 use super::error::{Damage, OpenError};
 use super::scan::Claims;
 use super::sector::{BLOCK_BYTES, SECTOR_BYTES, SectorPlace, be_u32, be_u64, is_zero};
 use super::window::read_around_damage;
-use crate::base::limits::LOG_FORMAT_VERSION;
-use crate::base::{HardState, NodeId, Term};
-use crate::guard::{Guard, holds};
 
 pub(super) const TERM_FILE: &str = "term";
 

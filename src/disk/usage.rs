@@ -21,7 +21,7 @@ pub fn log_bytes(disk: &dyn Disk) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::MemoryDisk;
+    use crate::MemoryDisk;
 
     #[test]
     fn all_files_of_the_log_count_and_no_others() {

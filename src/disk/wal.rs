@@ -24,6 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES, SEGMENT_BYTES_MAX};
+use raftkv_base::{ClusterId, Entry, EntryKind, LogIndex, Moment, Space, decode_level};
+use raftkv_raft::{Install, Persist, Recovered};
 
 use super::allocator::SegmentAllocator;
 use super::disk::{Disk, may_write_again};
@@ -42,10 +46,6 @@ use super::sector::{BLOCK_BYTES, Stamp};
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::slots::TermSlots;
 use super::snapshot::{self, Head, LoadedState, Snapshot, Snapshots};
-use crate::base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES, SEGMENT_BYTES_MAX};
-use crate::base::{ClusterId, Entry, EntryKind, LogIndex, Moment, Space, decode_level};
-use crate::guard::{Guard, asserting, holds};
-use crate::raft::{Install, Persist, Recovered};
 
 /// The settings of the log. They may differ between nodes and between starts.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ impl Default for WalSettings {
 }
 
 impl WalSettings {
-    pub(crate) fn check(&self) -> Result<(), OpenError> {
+    pub fn check(&self) -> Result<(), OpenError> {
         let refuse = |message: String| Err(OpenError::Configuration(message));
         if self.entry_bytes_max > ENTRY_DATA_BYTES_MAX {
             let limit = ENTRY_DATA_BYTES_MAX;

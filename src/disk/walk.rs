@@ -22,18 +22,19 @@
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+
 use super::disk::Disk;
 use super::error::{Damage, OpenError};
 use super::map::{BatchPlace, LogOrigin};
 use super::record::BatchSummary;
 use super::salvage::Salvaged;
 use super::scan::{
-    Claims, Dirt, Head, SoundBatch, Survey, TailState, Torn, read_batch, read_head, read_payload, rest_is_zero,
+    Claims, Corruption, Head, SoundBatch, Survey, TailState, Torn, read_batch, read_head, read_payload, rest_is_zero,
 };
 use super::sector::{SectorPlace, Stamp};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
 use super::window::{Window, read_around_damage};
-use crate::guard::{Guard, holds};
 
 /// A batch, whole or damaged.
 pub(super) struct WalkedBatch {
@@ -58,7 +59,7 @@ pub(super) enum LogEnd {
     /// An unfinished write follows the last batch.
     Torn { place: SectorPlace, torn: Torn },
     /// Damage follows the last batch, and may have been more of the log.
-    Uncertain(Dirt),
+    Uncertain(Corruption),
 }
 
 pub(super) struct Walk {
@@ -79,7 +80,7 @@ pub(super) struct Walk {
     pub headers: Vec<Segment>,
     /// Bytes after a segment's last batch that belong to no batch, although the log continues in the next segment. They
     /// extend from the given place to the segment's end.
-    pub litter: Vec<(Segment, Dirt)>,
+    pub litter: Vec<(Segment, Corruption)>,
     /// The last batch to read, if it is known. The walk reads nothing after it.
     limit: Option<(BatchPlace, BatchSummary)>,
 }
@@ -184,7 +185,7 @@ impl Walk {
                 }
                 (TailState::Torn(torn), _) => Ok(WalkStep::End(LogEnd::Torn { place: origin, torn })),
                 (TailState::Damaged(_), Some((place, written))) => self.damaged(place, written),
-                (TailState::Damaged(dirt), None) => Ok(WalkStep::End(LogEnd::Uncertain(dirt))),
+                (TailState::Damaged(corruption), None) => Ok(WalkStep::End(LogEnd::Uncertain(corruption))),
             },
         }
     }
@@ -217,12 +218,12 @@ impl Walk {
             let what = format!("batch {} is here, but should begin where the batch before it ends", next.batch);
             return Err(Damage::at(segment_name(next.place.segment), next.place.offset, what).into());
         }
-        let dirt = match tail_state {
-            TailState::Damaged(dirt) => dirt,
-            _ => Dirt { place: self.at, what: "a part of a batch lies after the segment's last batch".into() },
+        let corruption = match tail_state {
+            TailState::Damaged(corruption) => corruption,
+            _ => Corruption { place: self.at, what: "a part of a batch lies after the segment's last batch".into() },
         };
         let segment = self.window()?.segment.clone();
-        self.litter.push((segment, dirt));
+        self.litter.push((segment, corruption));
         let window = self.open(next.place.segment)?;
         self.move_to(window)?;
         self.next()

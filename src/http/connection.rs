@@ -21,18 +21,18 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use mio::{Registry, Token};
+use raftkv_base::api::{Error, ErrorCode, Request};
+use raftkv_base::limits::{
+    HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE,
+    LINGER_DEADLINE,
+};
+use raftkv_server::net::{LocalAccess, Transport};
+use raftkv_wire::input::take_with;
 
 use super::request::RequestParser;
 use super::response::HttpResponse;
 use super::routes::{Caller, Continuation, Handled, HttpStep, Site, is_watch, route};
 use super::upstream::{PolledSocket, Upstream};
-use crate::api::{Error, ErrorCode, Request};
-use crate::base::limits::{
-    HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE,
-    LINGER_DEADLINE,
-};
-use crate::net::{LocalAccess, Transport};
-use crate::wire::input::take_with;
 
 /// The least time until an [`HttpStep::Later`].
 const PAUSE: Duration = Duration::from_millis(100);
@@ -257,7 +257,7 @@ impl HttpConnection {
     /// The node can refuse the large answer of a read, but not that of a write. So a write first needs room for its answer,
     /// as a frame and as JSON.
     fn ask(&mut self, request: Request, then: Continuation, services: &mut Services) -> HttpState {
-        let wanted_bytes = if request.is_write() { 2 * request.answer_bytes_max() } else { 0 };
+        let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
         // The waiting requests take memory too. Without a write in progress, they could wait for each other.
         let is_only = services.is_first_for_room && services.promised_bytes == 0;
         let room_bytes = if is_only { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
@@ -300,7 +300,7 @@ impl HttpConnection {
             }
         };
         upstream.queue(request);
-        self.until = services.now + services.node_timeout + request.wait().unwrap_or_default();
+        self.until = services.now + services.node_timeout + request.describe().wait().unwrap_or_default();
         Ok(())
     }
 

@@ -6,13 +6,13 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use raftkv_base::api::{ChangePage, ErrorCode, KeyRange, Order, Outcome, Watch, WatchCursor};
+use raftkv_base::{Revision, api};
 
 use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, HttpStep, Site, ask, unexpected};
-use crate::api::{self, ChangePage, ErrorCode, KeyRange, Order, Outcome, Watch, WatchCursor};
-use crate::base::Revision;
 use crate::json::change_json;
 
 /// Each poll ends with an `id`, which also keeps proxies from closing a quiet stream.
@@ -46,7 +46,7 @@ pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
     let from = last.map(|last| last + 1).or(query.number("from")?).map(Revision);
     let mut head = BytesMut::new();
     stream_head("text/event-stream").write_head(&mut head);
-    poll(WatchCursor::new(Watch { range, from, with_previous: query.flag("previous")? }), Some(head))
+    poll(WatchCursor::new(Watch::new(range, from, query.flag("previous")?)), Some(head))
 }
 
 /// The `head` waits for the first page, so that an error at the start gets its own status.

@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use raftkv_base::Revision;
+use raftkv_base::api::{Action, Comparison, Expected, Order, Outcome, PagedScan, Request, ScanContent};
+use raftkv_wire::{LineForm, Selection};
 use serde_json::json;
 
 use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
-use crate::api::{Action, Comparison, Expected, Order, Outcome, PagedScan, Request, ScanContent};
-use crate::base::Revision;
 use crate::json::{outcome_json, page_json, transaction_json};
-use crate::wire::{self, LineForm, Selection};
 
 pub const PATH: &str = "/v1/kv/";
 const PAGE_KEYS: u64 = 1000;
@@ -102,9 +102,9 @@ fn write(action: Action, expected: Vec<Expected>) -> Handled {
     let request = action.into_request(expected);
     ask(request.clone(), move |outcome, _| {
         let (object, revision) = match &outcome? {
-            Outcome::Transaction(result) => match request.transaction().zip(result.unmet.as_ref()) {
+            Outcome::Transaction(result) => match request.describe().transaction().zip(result.unmet.as_ref()) {
                 Some((transaction, unmet)) => {
-                    return Err(HttpError::new(412, "unmet", wire::describe_unmet(transaction, unmet)));
+                    return Err(HttpError::new(412, "unmet", raftkv_wire::describe_unmet(transaction, unmet)));
                 }
                 None => (transaction_json(result, LineForm::Plain), result.revision),
             },

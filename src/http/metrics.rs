@@ -3,10 +3,11 @@
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
+use raftkv_base::api::{ErrorCode, Status, StoredData};
+use raftkv_base::{CloseReason, Role};
+use raftkv_server::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
+
 use super::routes::Site;
-use crate::api::{ErrorCode, Status, StoredData};
-use crate::base::{CloseReason, Role};
-use crate::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
 
 pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String {
     let mut out = Exposition::default();

@@ -3,15 +3,17 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use raftkv_base::NodeId;
+use raftkv_base::api::{
+    Action, ErrorCode, MemberList, MemberStatus, Outcome, Request, Status, StoredData, Transaction,
+};
+use raftkv_server::metrics::BUCKET_BOUNDS_US;
 use serde_json::{Value, json};
 
 use super::metrics;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Caller, Handled, Site, ask, respond, unexpected};
-use crate::api::{Action, ErrorCode, MemberList, MemberStatus, Outcome, Request, Status, StoredData, Transaction};
-use crate::base::NodeId;
 use crate::json::{status_json, storage_json};
-use crate::metrics::BUCKET_BOUNDS_US;
 
 /// A successful write counts this long, so that probes can't fill the log.
 const READY_FOR: Duration = Duration::from_secs(1);

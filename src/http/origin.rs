@@ -10,10 +10,11 @@
 
 use std::net::IpAddr;
 
+use raftkv_base::guard::{Guard, holds};
+
 use super::request::HttpRequest;
 use super::response::HttpError;
 use super::routes::Site;
-use crate::guard::{Guard, holds};
 
 pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     let forbidden = |message: &str| Err(HttpError::new(403, "forbidden", message));

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
+use raftkv_base::api::Lifetime;
+use raftkv_base::{LeaseId, parse_time};
 
 use super::response::HttpError;
-use crate::api::Lifetime;
-use crate::base::{LeaseId, parse_time};
 
 pub struct Query(Vec<(&'static str, Bytes)>);
 

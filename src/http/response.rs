@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{Applied, Error, ErrorCode};
 use serde_json::Value;
 
-use crate::api::{Applied, Error, ErrorCode};
 use crate::json::failure_json;
 
 /// No browser may run a user's value, keep it, or show it inside another page.
@@ -102,8 +102,8 @@ impl HttpError {
 
 impl From<Error> for HttpError {
     fn from(Error { code, message }: Error) -> HttpError {
-        use ErrorCode::*;
-        let status = match code {
+        use raftkv_base::views::ErrorCodeView::*;
+        let status = match code.view() {
             UnknownCommand | BadArguments | BadFrame | KeyTooLarge | RevisionFuture => 400,
             TlsRequired => 403,
             NotANumber | Overflow | SessionExpired | LeaseExpired | UpgradeNeeded | NoSnapshot => 409,

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Instant;
 
+use raftkv_base::api::{Error, ErrorCode, Outcome, Request};
+use raftkv_server::metrics::{NetCounters, Stages};
+use raftkv_server::net::SharedRoster;
+use raftkv_server::reads::Served;
+use raftkv_tls::Certificates;
+
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::{events, gateway, keys, monitoring, origin, transaction};
-use crate::api::{Error, ErrorCode, Outcome, Request};
-use crate::metrics::{NetCounters, Stages};
-use crate::net::SharedRoster;
-use crate::reads::Served;
-use crate::tls::Certificates;
 
 /// The last rule makes the browser refuse each text that a script would insert as markup.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \

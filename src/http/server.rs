@@ -7,14 +7,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token, Waker};
+use raftkv_base::limits::{
+    ACCEPT_RETRY, HTTP_BUFFERED_BYTES_MAX, LINGER_DEADLINE, READ_CHUNK_BYTES, TURN_ACCEPTS_MAX, TURN_HANDSHAKES_MAX,
+};
+use raftkv_server::net::{Accepted, ConnectionId, Gate, Listener, LocalAccess, Slots};
+use raftkv_tls::Anonymous;
 
 use super::connection::{AfterStep, HttpConnection, Services};
 use super::routes::Site;
-use crate::base::limits::{
-    ACCEPT_RETRY, HTTP_BUFFERED_BYTES_MAX, LINGER_DEADLINE, READ_CHUNK_BYTES, TURN_ACCEPTS_MAX, TURN_HANDSHAKES_MAX,
-};
-use crate::net::{Accepted, ConnectionId, Gate, Listener, LocalAccess, Slots};
-use crate::tls::Anonymous;
 
 const LISTENER: Token = Token(usize::MAX);
 const STOP: Token = Token(usize::MAX - 1);
@@ -163,7 +163,7 @@ impl HttpLoop {
                 self.stop_at = Some(self.services.now + LINGER_DEADLINE);
             }
             Token(token) => {
-                let id = crate::net::id_of(Token(token & !UPSTREAM));
+                let id = raftkv_server::net::id_of(Token(token & !UPSTREAM));
                 let Some((open, _)) = self.connections.get_mut(id) else { return };
                 match token & UPSTREAM {
                     0 => open.client.on_event(event),
@@ -217,7 +217,7 @@ impl HttpLoop {
         if self.room == 0 {
             self.close(self.longest_idle().expect("the loop accepts only with room, or with an idle connection"));
         }
-        let token = crate::net::token_of(self.connections.next_id());
+        let token = raftkv_server::net::token_of(self.connections.next_id());
         transport.socket.register(self.poll.registry(), token)?;
         let open = HttpConnection::new(transport, remote, Token(token.0 | UPSTREAM), self.services.now);
         self.ready.insert(self.connections.insert((open, 0)));

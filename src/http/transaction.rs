@@ -5,17 +5,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_base::Revision;
+use raftkv_base::api::{Action, Comparison, Condition, Expected, KeyRange, Outcome, Request, Scan, Transaction};
+use raftkv_base::limits::HTTP_JSON_MARKS_MAX;
+use raftkv_wire::LineForm;
 use serde_json::{Map, Value, json};
 
 use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
-use crate::api::{Action, Comparison, Condition, Expected, KeyRange, Outcome, Request, Scan, Transaction};
-use crate::base::Revision;
-use crate::base::limits::HTTP_JSON_MARKS_MAX;
 use crate::json::{hex, transaction_json};
-use crate::wire::{self, LineForm};
 
 pub fn run(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;
@@ -29,7 +29,7 @@ pub fn run(request: &HttpRequest) -> Handled {
         let Outcome::Transaction(result) = outcome? else { return unexpected() };
         let mut object = transaction_json(&result, LineForm::Block);
         if let Some(unmet) = &result.unmet {
-            object["unmet"]["message"] = json!(wire::describe_unmet(&transaction, unmet));
+            object["unmet"]["message"] = json!(raftkv_wire::describe_unmet(&transaction, unmet));
         }
         respond(HttpResponse::json(200, &object))
     })
@@ -39,7 +39,7 @@ fn parse_json(body: &[u8]) -> Result<Value, HttpError> {
     if has_too_many_values(body) {
         return Err(HttpError::bad("the body has too many values for one transaction").with_status(413));
     }
-    let parsed = serde_json::from_slice(wire::without_mark(body));
+    let parsed = serde_json::from_slice(raftkv_wire::without_mark(body));
     let value = parsed.map_err(|error| HttpError::bad(format!("the body is not JSON in UTF-8: {error}")))?;
     // The parser keeps only the last of two fields with one name.
     match outside_strings(body).filter(|byte| *byte == b':').count() == field_count(&value) {
@@ -130,11 +130,11 @@ fn required<T>(field: Option<T>, name: &str) -> Result<T, HttpError> {
 }
 
 fn transaction(fields: &mut Fields) -> Result<Transaction, HttpError> {
-    Ok(Transaction {
-        conditions: fields.list("if", condition)?,
-        then: fields.list("then", action)?,
-        otherwise: fields.list("else", action)?,
-    })
+    let mut transaction = Transaction::new();
+    transaction.conditions = fields.list("if", condition)?;
+    transaction.then = fields.list("then", action)?;
+    transaction.otherwise = fields.list("else", action)?;
+    Ok(transaction)
 }
 
 fn condition(fields: &mut Fields) -> Result<Condition, HttpError> {
@@ -183,7 +183,7 @@ fn action(fields: &mut Fields) -> Result<Action, HttpError> {
             key,
             amount: required(fields.take("amount", "a whole number", |value| value.as_i64())?, "'amount'")?,
         },
-        "delete_prefix" => Action::DeleteRange(wire::prefix_to_delete(&key)?),
+        "delete_prefix" => Action::DeleteRange(raftkv_wire::prefix_to_delete(&key)?),
         "list" => Action::Scan(Scan::keys(KeyRange::prefix(key)).limit(fields.number("limit")?.unwrap_or(0))),
         "scan" => Action::Scan(Scan::pairs(KeyRange::prefix(key)).limit(fields.number("limit")?.unwrap_or(0))),
         _ => Action::Scan(Scan::count(KeyRange::prefix(key))),

@@ -4,11 +4,10 @@ use std::io::{self, ErrorKind, IoSlice};
 
 use bytes::{Buf, BytesMut};
 use mio::event::Event;
-
-use crate::api::{Error, Outcome, ReadBy, Request};
-use crate::client::Pipeline;
-use crate::net::Transport;
-use crate::wire::input;
+use raftkv_base::api::{Error, Outcome, ReadBy, Request};
+use raftkv_client::Pipeline;
+use raftkv_server::net::Transport;
+use raftkv_wire::input;
 
 /// A socket in an edge-triggered poll.
 pub struct PolledSocket {

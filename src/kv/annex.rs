@@ -17,15 +17,16 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use raftkv_base::packing::{Pack, Unpacker};
+use raftkv_base::{ChunkedQueue, LeaseId, RecordParts, Revision};
+
 use super::builder::BadRecord;
 use super::digest::{self, Digest};
-use super::expiries::{ExpiryTrees, KeyEnd, LeaseHead};
+use super::expiry::tables::{ExpiryTrees, KeyEnd, LeaseHead};
 use super::history::{PastVersion, Replacement};
 use super::result::CommandResult;
 use super::sessions::{KeptSession, SessionHead};
 use super::tree::Tree;
-use crate::base::packing::{Pack, Unpacker};
-use crate::base::{ChunkedQueue, LeaseId, RecordParts, Revision};
 
 const COUNTERS: u8 = 1;
 const VERSION: u8 = 2;

@@ -2,15 +2,16 @@
 
 use std::ops::Bound;
 
+use raftkv_base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
+use raftkv_base::{Record, RecordParts, Revision};
+
 use super::annex::{Counters, Item};
 use super::digest;
-use super::expiries::KeyEnd;
+use super::expiry::tables::KeyEnd;
 use super::history::History;
 use super::size::record_bytes;
 use super::store::Store;
 use super::tree::TreeBuilder;
-use crate::base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
-use crate::base::{Record, RecordParts, Revision};
 
 /// Takes records in ascending order of their keys. This is faster than a put for each record, and gives full tree
 /// nodes.

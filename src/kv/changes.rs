@@ -1,12 +1,12 @@
 //! Reads the history as a series of changes, for watches. Pure.
 
 use bytes::Bytes;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
+use raftkv_base::{Change, ChangePage, Record, Revision, WatchPoll};
 
 use super::history::KeyChange;
 use super::view::{RevisionError, View};
-use crate::base::limits::{CHANGE_PAGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use crate::base::{Change, ChangePage, Record, Revision, WatchPoll};
-use crate::guard::{Guard, holds};
 
 impl<'a> View<'a> {
     /// The keys that the revisions after `revision` have changed. `None`: the history does not reach back that far.
@@ -20,7 +20,7 @@ impl<'a> View<'a> {
         let WatchPoll { watch, from_key, .. } = poll;
         let from = watch.from.unwrap_or(self.revision().next()).max(Revision(1));
         if from > self.revision() {
-            return Ok(ChangePage { changes: Vec::new(), next: from, next_key: from_key.clone() });
+            return Ok(ChangePage::new(Vec::new(), from, from_key.clone()));
         }
         let history = self.history().filter(|history| history.oldest() < from || !holds(Guard::WatchGapReported));
         let history =
@@ -28,7 +28,7 @@ impl<'a> View<'a> {
         let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + SCAN_VISITS_MAX);
         for KeyChange { revision, key, previous } in history.changes_from(from, from_key) {
             if revision > last && (bytes >= SCAN_PAGE_BYTES_MAX || *visits >= visits_max) {
-                return Ok(ChangePage { changes, next: revision, next_key: Bytes::new() });
+                return Ok(ChangePage::new(changes, revision, Bytes::new()));
             }
             (last, *visits) = (revision, *visits + 1);
             if !watch.range.contains(key) {
@@ -36,15 +36,15 @@ impl<'a> View<'a> {
             }
             let key = Bytes::copy_from_slice(key);
             if bytes >= CHANGE_PAGE_BYTES_MAX {
-                return Ok(ChangePage { changes, next: revision, next_key: key });
+                return Ok(ChangePage::new(changes, revision, key));
             }
             let current = history.record_at(&key, self.get(&key), revision, visits).map(Record::found);
             let previous = previous.filter(|_| watch.with_previous).map(Record::found);
-            let lease = poll.with_leases.then(|| self.lease_of(&key, revision)).flatten();
-            let change = Change { revision, key, current, previous, lease };
+            let mut change = Change::new(revision, key, current, previous);
+            change.lease = poll.with_leases.then(|| self.lease_of(&change.key, revision)).flatten();
             bytes += change.cost_bytes();
             changes.push(change);
         }
-        Ok(ChangePage { changes, next: self.revision().next(), next_key: Bytes::new() })
+        Ok(ChangePage::new(changes, self.revision().next(), Bytes::new()))
     }
 }

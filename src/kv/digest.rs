@@ -8,9 +8,8 @@
 //! does not protect against malice. The hash is a format constant, because nodes of different versions compare their
 //! digests.
 
+use raftkv_base::{RecordParts, Revision};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-
-use crate::base::{RecordParts, Revision};
 
 /// The sum for some records, which are added in any order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

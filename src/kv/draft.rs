@@ -7,15 +7,15 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
+use raftkv_base::{KeyRange, Lifetime, Record, RecordMaker, Scan, ScanPage};
 
-use super::expiries::KeyEnd;
+use super::expiry::tables::KeyEnd;
 use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
 use super::store::Store;
 use super::view::View;
-use crate::base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
-use crate::base::{KeyRange, Lifetime, Record, RecordMaker, Scan, ScanPage};
-use crate::guard::{Guard, holds};
 
 pub struct Draft<'a> {
     pub stored: View<'a>,

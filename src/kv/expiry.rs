@@ -11,16 +11,20 @@
 //!
 //! A *piece* is a bounded number of keys that one revision deletes. A lease that fits into one piece is never split.
 
+pub(crate) mod tables;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::expiries::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX, TRANSACTION_REPLACED_BYTES_MAX};
+use raftkv_base::views::{LeaseCommandView, LifetimeView};
+use raftkv_base::{LeaseCommand, LeaseId, LeaseResult, Lifetime, Revision, SessionId, TimeLeft, whole_ms};
+
+use super::expiry::tables::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
 use super::result::TransactionError;
 use super::store::Store;
 use super::view::View;
-use crate::base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX, TRANSACTION_REPLACED_BYTES_MAX};
-use crate::base::{LeaseCommand, LeaseId, LeaseResult, Lifetime, Revision, SessionId, TimeLeft, whole_ms};
-use crate::guard::{Guard, holds};
 
 #[derive(Default)]
 struct Piece {
@@ -44,9 +48,9 @@ impl Expiries {
 
     /// The end of a key that gets `lifetime` at the cluster time `time_ms`.
     pub(super) fn end_for(&self, lifetime: Lifetime, time_ms: u64) -> Result<KeyEnd, TransactionError> {
-        match lifetime {
-            Lifetime::Ttl(ttl) => Ok(KeyEnd::DeadlineMs(deadline_ms(time_ms, whole_ms(ttl)))),
-            Lifetime::Lease(id) => self.live_lease(id, time_ms).map(|_| KeyEnd::Lease(id)),
+        match lifetime.view() {
+            LifetimeView::Ttl(ttl) => Ok(KeyEnd::DeadlineMs(deadline_ms(time_ms, whole_ms(ttl)))),
+            LifetimeView::Lease(id) => self.live_lease(id, time_ms).map(|_| KeyEnd::Lease(id)),
         }
     }
 }
@@ -62,14 +66,14 @@ impl Store {
         command: LeaseCommand,
         after: SessionId,
     ) -> Result<LeaseResult, TransactionError> {
-        match command {
-            LeaseCommand::Grant { ttl } => self.grant(whole_ms(ttl), after).map(LeaseResult::Granted),
-            LeaseCommand::Keep(id) => {
+        match command.view() {
+            LeaseCommandView::Grant { ttl } => self.grant(whole_ms(ttl), after).map(LeaseResult::Granted),
+            LeaseCommandView::Keep(id) => {
                 let head = self.expiries.live_lease(id, self.time_ms)?.head;
                 self.expiries.set_lease(LeaseHead { deadline_ms: deadline_ms(self.time_ms, head.ttl_ms), ..head });
                 Ok(LeaseResult::Kept { ttl: Duration::from_millis(head.ttl_ms) })
             }
-            LeaseCommand::End(id) => {
+            LeaseCommandView::End(id) => {
                 let StoredLease { head, keys, .. } = *self.expiries.live_lease(id, self.time_ms)?;
                 self.expiries.set_lease(LeaseHead { deadline_ms: 0, ..head });
                 let mut piece = Piece::default();
@@ -180,6 +184,6 @@ impl View<'_> {
                 self.store.expiries.lease(id).map(|lease| (lease.head.deadline_ms, Some(id), lease.keys))?
             }
         };
-        Some(TimeLeft { time: Duration::from_millis(end_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys })
+        Some(TimeLeft::new(Duration::from_millis(end_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys))
     }
 }

@@ -10,10 +10,11 @@ use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use raftkv_base::{Record, Revision};
+
 use super::annex::{Annex, AnnexCursor};
 use super::store::Store;
 use super::tree::{Remains, Tree};
-use crate::base::{Record, Revision};
 
 /// The state at one revision. [`Store::freeze`] makes it.
 ///
@@ -100,11 +101,11 @@ impl Frozen {
 mod tests {
     use std::thread;
 
+    use raftkv_base::{Command, Operation, Random};
     use smallvec::smallvec;
 
     use super::*;
-    use crate::base::{Command, Operation, Random};
-    use crate::kv::Store;
+    use crate::Store;
 
     const KEYS: u64 = 2_000;
 

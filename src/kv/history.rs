@@ -21,11 +21,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_base::limits::TRIM_VERSIONS_MAX;
+use raftkv_base::{ChunkedQueue, KeyRange, Record, Revision};
+
 use super::annex;
 use super::digest::Digest;
 use super::size::allocation_bytes;
-use crate::base::limits::TRIM_VERSIONS_MAX;
-use crate::base::{ChunkedQueue, KeyRange, Record, Revision};
 
 /// The longest walk of a read. A format constant, because the digest covers which versions are indexed.
 const INDEX_STRIDE: u64 = 32;

@@ -24,11 +24,11 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::slice;
 
+use raftkv_base::Record;
+use raftkv_base::prefetch::{CACHE_LINE_BYTES, prefetch};
 use triomphe::ThinArc;
 
 use super::lists;
-use crate::base::Record;
-use crate::base::prefetch::{CACHE_LINE_BYTES, prefetch};
 
 /// Most keys of a node. In a larger node, each write moves and copies more. With smaller nodes, the tree is higher and
 /// the nodes themselves take more of the memory. Nodes of 32 and of 96 keys were measured, too: the rates are the same.

@@ -4,9 +4,9 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_base::{Order, Record, Scan, ScanContent, ScanPage};
 
 use super::tree::Tree;
-use crate::base::{Order, Record, Scan, ScanContent, ScanPage};
 
 /// Turns an ascending iterator into one with this `order`.
 pub fn in_order<T>(mut items: impl DoubleEndedIterator<Item = T>, order: Order) -> impl Iterator<Item = T> {

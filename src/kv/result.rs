@@ -17,14 +17,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
+use raftkv_base::packing::{Pack, Unpacker};
+use raftkv_base::views::{ActionResultView, LeaseResultView};
+use raftkv_base::{
+    ActionResult, LeaseId, LeaseResult, Revision, RoutineResult, SessionId, TransactionResult, Unmet, Written, whole_ms,
+};
 use smallvec::SmallVec;
 
 use super::routine::RoutineError;
-use crate::base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
-use crate::base::packing::{Pack, Unpacker};
-use crate::base::{
-    ActionResult, LeaseId, LeaseResult, Revision, RoutineResult, SessionId, TransactionResult, Unmet, Written, whole_ms,
-};
 
 /// The result of one command. `revision` is the state's revision after the command. The result of a write does not contain
 /// the changed records: without them, writes are 1.05 to 1.06 times as fast.
@@ -146,10 +147,10 @@ fn unpack_refusal(tag: u8, from: &mut Unpacker<'_>) -> Option<TransactionError> 
 }
 
 fn pack_lease(out: &mut Vec<u8>, result: LeaseResult) -> &mut Vec<u8> {
-    match result {
-        LeaseResult::Granted(id) => out.tag(0).number(id.0),
-        LeaseResult::Kept { ttl } => out.tag(1).number(whole_ms(ttl)),
-        LeaseResult::Ended { keys } => out.tag(2).number(keys),
+    match result.view() {
+        LeaseResultView::Granted(id) => out.tag(0).number(id.0),
+        LeaseResultView::Kept { ttl } => out.tag(1).number(whole_ms(ttl)),
+        LeaseResultView::Ended { keys } => out.tag(2).number(keys),
     }
 }
 
@@ -180,13 +181,13 @@ fn unpack_unmet(from: &mut Unpacker<'_>) -> Option<Unmet> {
 }
 
 fn pack_action<'o>(out: &'o mut Vec<u8>, result: &ActionResult) -> &'o mut Vec<u8> {
-    match result {
-        ActionResult::Put => out.tag(0),
-        ActionResult::Deleted { existed } => out.tag(if *existed { 1 } else { 2 }),
-        ActionResult::Number(number) => out.tag(3).number(number.cast_unsigned()),
-        ActionResult::DeletedRange { count } => out.tag(4).number(*count),
-        ActionResult::Value(found) => out.tag(5).option(found.as_ref(), Pack::found),
-        ActionResult::Scanned(page) => out.tag(6).page(page),
+    match result.view() {
+        ActionResultView::Put => out.tag(0),
+        ActionResultView::Deleted { existed } => out.tag(if *existed { 1 } else { 2 }),
+        ActionResultView::Number(number) => out.tag(3).number(number.cast_unsigned()),
+        ActionResultView::DeletedRange { count } => out.tag(4).number(*count),
+        ActionResultView::Value(found) => out.tag(5).option(found.as_ref(), Pack::found),
+        ActionResultView::Scanned(page) => out.tag(6).page(page),
     }
 }
 

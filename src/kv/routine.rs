@@ -5,22 +5,22 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::draft::Draft;
-use super::expiries::KeyEnd;
-use super::result::TransactionError;
-use super::store::Store;
-use super::view::{RevisionError, View};
-use crate::base::decimal::{Decimal, parse_integer};
-use crate::base::limits::{
+use raftkv_base::decimal::{Decimal, parse_integer};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
     FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, ROUTINE_TRIMMED_MAX,
     SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use crate::base::{
-    Attribute, Claim, Comparison, Instruction, InstructionFault, KeyRange, LeaseId, Lifetime, NewEnd, Record, Revision,
-    Routine, RoutineResult, Scan, Yield, whole_ms,
+use raftkv_base::{
+    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, KeyRange, LeaseId, Lifetime, NewEnd,
+    Record, Revision, Routine, RoutineCondition, RoutineResult, Scan, whole_ms,
 };
-use crate::guard::{Guard, holds};
+
+use super::draft::Draft;
+use super::expiry::tables::KeyEnd;
+use super::result::TransactionError;
+use super::store::Store;
+use super::view::{RevisionError, View};
 
 // A page decides whether a logged routine fails, so its limits are format constants here.
 const _: () = assert!(SCAN_VISITS_MAX == TRANSACTION_KEYS_MAX && SCAN_PAGE_BYTES_MAX == 192 * 1024);
@@ -44,12 +44,12 @@ impl From<TransactionError> for RoutineError {
 impl View<'_> {
     /// Runs a routine that only reads, at the cluster time `now_ms`.
     pub fn read_routine(self, routine: &Routine, now_ms: u64) -> Result<RoutineResult, RoutineError> {
-        let yielded = RoutineRunner::new(&mut Draft::over(self), now_ms).run(routine.root())?;
-        Ok(self.routine_result(self.revision(), yielded))
+        let returned = RoutineRunner::new(&mut Draft::over(self), now_ms).run(routine.root())?;
+        Ok(self.routine_result(self.revision(), returned))
     }
 
-    fn routine_result(self, began: Revision, yielded: Yield) -> RoutineResult {
-        RoutineResult { began, revision: self.revision(), oldest: self.oldest_revision(), yielded }
+    fn routine_result(self, began: Revision, returned: InstructionResult) -> RoutineResult {
+        RoutineResult { began, revision: self.revision(), oldest: self.oldest_revision(), returned }
     }
 
     fn is_unchanged(self, key: &[u8], since: Revision) -> bool {
@@ -66,7 +66,7 @@ impl View<'_> {
 impl Store {
     pub(super) fn run_routine(&mut self, routine: &Routine) -> Result<RoutineResult, RoutineError> {
         let (began, now_ms) = (self.revision, self.time_ms);
-        let (yielded, grants, trim) = self.drafted(|draft| {
+        let (returned, grants, trim) = self.drafted(|draft| {
             let mut runner = RoutineRunner::new(draft, now_ms);
             let done = (runner.run(routine.root())?, runner.grants, runner.trim);
             let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
@@ -76,7 +76,7 @@ impl Store {
         if let (Some(oldest), Some(history)) = (trim, &mut self.history) {
             self.hidden_work += history.trim(oldest.min(history.trim_bound(ROUTINE_TRIMMED_MAX).unwrap_or(began)));
         }
-        Ok(self.view().routine_result(began, yielded))
+        Ok(self.view().routine_result(began, returned))
     }
 }
 
@@ -93,12 +93,12 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         RoutineRunner { draft, now_ms, grants: BTreeMap::new(), trim: None }
     }
 
-    fn run(&mut self, instruction: &Instruction) -> Result<Yield, RoutineError> {
-        let yielded = self.perform(instruction)?;
-        if !matches!(yielded, Yield::Branch { .. }) {
-            self.draft.read_bytes += yielded.read_bytes();
+    fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
+        let returned = self.perform(instruction)?;
+        if !matches!(returned, InstructionResult::Branch { .. }) {
+            self.draft.read_bytes += returned.read_bytes();
         }
-        self.check_limits().map(|()| yielded)
+        self.check_limits().map(|()| returned)
     }
 
     fn check_limits(&self) -> Result<(), RoutineError> {
@@ -112,26 +112,30 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         if changes.len() > TRANSACTION_KEYS_MAX { Err(TransactionError::TooManyKeys.into()) } else { Ok(()) }
     }
 
-    fn perform(&mut self, instruction: &Instruction) -> Result<Yield, RoutineError> {
+    fn perform(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
         use Instruction::*;
-        let (draft, number) = (&*self.draft, |count: usize| Yield::Number(count as i64));
+        let (draft, number) = (&*self.draft, |count: usize| InstructionResult::Number(count as i64));
         Ok(match instruction {
-            If { claims, then, otherwise } => {
-                let held = self.all_hold(claims)?;
-                let yields = if held { then } else { otherwise }.iter().map(|inner| self.run(inner));
-                Yield::Branch { held, yields: yields.collect::<Result<_, _>>()? }
+            If { conditions, then, otherwise } => {
+                let held = self.all_hold(conditions)?;
+                let results = if held { then } else { otherwise }.iter().map(|inner| self.run(inner));
+                InstructionResult::Branch { held, results: results.collect::<Result<_, _>>()? }
             }
             Refuse(sentence) => return Err(RoutineError::Refused(sentence.clone())),
-            Get(key) => draft.get(key).map_or(Yield::Nothing, |record| Yield::Value(record.found().value)),
-            Length(key) => draft.get(key).map_or(Yield::Nothing, |record| number(record.value().len())),
-            TimeLeft(key) => draft.get(key).map_or(Yield::Nothing, |_| Yield::Number(self.life_ms(key).unwrap_or(-1))),
+            Get(key) => draft
+                .get(key)
+                .map_or(InstructionResult::Nothing, |record| InstructionResult::Value(record.found().value)),
+            Length(key) => draft.get(key).map_or(InstructionResult::Nothing, |record| number(record.value().len())),
+            TimeLeft(key) => draft
+                .get(key)
+                .map_or(InstructionResult::Nothing, |_| InstructionResult::Number(self.life_ms(key).unwrap_or(-1))),
             CountKeys => number(draft.keys),
             Scan { scan, at: None } => self.scan_draft(scan)?,
             Scan { scan, at: Some(at) } => self.scan_past(scan, *at)?,
             Page { scan, at } => self.page(scan, at.unwrap_or(draft.stored.revision()), SCAN_PAGE_BYTES_MAX)?,
             Put { key, value, end } => {
                 self.draft.put(key, value, self.end(key, *end)?);
-                Yield::Done
+                InstructionResult::Done
             }
             Retime { key, end } => self.copy(key, key, self.end(key, *end)?),
             Copy { from, to } => self.copy(from, to, self.draft.end_of(from)),
@@ -139,39 +143,41 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 self.copy(from, to, self.draft.end_of(from));
                 number(self.draft.delete(from).into())
             }
-            Splice { key, offset, bytes } => self.splice(key, *offset, bytes).map_or_else(Yield::Fault, number),
-            Add { key, amount } => self.add(key, *amount).unwrap_or_else(Yield::Fault),
-            AddDecimal { key, amount } => self.add_decimal(key, *amount).unwrap_or_else(Yield::Fault),
+            Splice { key, offset, bytes } => {
+                self.splice(key, *offset, bytes).map_or_else(InstructionResult::Fault, number)
+            }
+            Add { key, amount } => self.add(key, *amount).unwrap_or_else(InstructionResult::Fault),
+            AddDecimal { key, amount } => self.add_decimal(key, *amount).unwrap_or_else(InstructionResult::Fault),
             Delete(key) => number(self.draft.delete(key).into()),
             DeleteRange(range) => number(self.draft.delete_range(range)? as usize),
             Grant { id, ttl_ms } => self.grant(*id, *ttl_ms)?,
             Lease { id, with_keys } => {
-                self.lease(*id, if *with_keys { usize::MAX } else { 0 }).unwrap_or(Yield::Nothing)
+                self.lease(*id, if *with_keys { usize::MAX } else { 0 }).unwrap_or(InstructionResult::Nothing)
             }
-            Leases => Yield::Leases(draft.stored.store.expiries.leases_after(self.now_ms).collect()),
+            Leases => InstructionResult::Leases(draft.stored.store.expiries.leases_after(self.now_ms).collect()),
             Trim(oldest) => {
                 self.trim = Some(*oldest);
-                Yield::Done
+                InstructionResult::Done
             }
         })
     }
 
-    // ---- claims --------------------------------------------------------------------------------------------
+    // ---- conditions --------------------------------------------------------------------------------------------
 
-    fn all_hold(&mut self, claims: &[Claim]) -> Result<bool, RoutineError> {
-        claims.iter().map(|claim| self.decide(claim)).find(|held| *held != Ok(true)).unwrap_or(Ok(true))
+    fn all_hold(&mut self, conditions: &[RoutineCondition]) -> Result<bool, RoutineError> {
+        conditions.iter().map(|condition| self.decide(condition)).find(|held| *held != Ok(true)).unwrap_or(Ok(true))
     }
 
-    fn decide(&mut self, claim: &Claim) -> Result<bool, RoutineError> {
-        Ok(match claim {
-            Claim::Exists(key) => self.draft.get(key).is_some(),
-            Claim::Absent(key) => self.draft.get(key).is_none(),
-            Claim::Life { key, how, ms } => {
+    fn decide(&mut self, condition: &RoutineCondition) -> Result<bool, RoutineError> {
+        Ok(match condition {
+            RoutineCondition::Exists(key) => self.draft.get(key).is_some(),
+            RoutineCondition::Absent(key) => self.draft.get(key).is_none(),
+            RoutineCondition::Life { key, how, ms } => {
                 let [stored, claimed] = [self.life_ms(key), *ms].map(|ms| ms.map_or(i128::MAX, i128::from));
                 self.draft.get(key).is_some() && how.accepts(stored.cmp(&claimed))
             }
-            Claim::Unchanged { key, since } => self.draft.stored.is_unchanged(key, *since),
-            Claim::Each { range, how, attribute } => self.each_meets(range, *how, attribute)?,
+            RoutineCondition::Unchanged { key, since } => self.draft.stored.is_unchanged(key, *since),
+            RoutineCondition::Each { range, how, attribute } => self.each_meets(range, *how, attribute)?,
         })
     }
 
@@ -200,35 +206,37 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         Some(whole_ms(left.time).try_into().unwrap_or(i64::MAX))
     }
 
-    fn scan_draft(&self, scan: &Scan) -> Result<Yield, RoutineError> {
+    fn scan_draft(&self, scan: &Scan) -> Result<InstructionResult, RoutineError> {
         let page = self.draft.scan(scan)?;
         let leases = page.pairs.iter().map(|(key, _)| self.draft.end_of(key)?.lease()).collect();
-        Ok(Yield::Page { page: Box::new(page), leases })
+        Ok(InstructionResult::Page { page: Box::new(page), leases })
     }
 
-    fn scan_past(&self, scan: &Scan, at: Revision) -> Result<Yield, RoutineError> {
+    fn scan_past(&self, scan: &Scan, at: Revision) -> Result<InstructionResult, RoutineError> {
         match self.page(scan, at, usize::MAX)? {
-            Yield::Page { page, .. } if scan.rest(&page).is_some() => Err(TransactionError::TooManyKeys.into()),
+            InstructionResult::Page { page, .. } if scan.rest(&page).is_some() => {
+                Err(TransactionError::TooManyKeys.into())
+            }
             whole => Ok(whole),
         }
     }
 
-    fn page(&self, scan: &Scan, at: Revision, bytes_max: usize) -> Result<Yield, RoutineError> {
+    fn page(&self, scan: &Scan, at: Revision, bytes_max: usize) -> Result<InstructionResult, RoutineError> {
         let (stored, mut visits) = (self.draft.stored, 0);
         let page = stored.scan_within(scan, at, bytes_max, &mut visits).map_err(RoutineError::Revision)?;
         self.draft.visit(visits.min(SCAN_VISITS_MAX))?;
         let leases = page.pairs.iter().map(|(key, found)| stored.lease_of(key, found.mod_revision)).collect();
-        Ok(Yield::Page { page: Box::new(page), leases })
+        Ok(InstructionResult::Page { page: Box::new(page), leases })
     }
 
     /// Stops after the key that passes the limit of the answer, so that the routine fails.
-    fn lease(&self, id: LeaseId, keys_max: usize) -> Option<Yield> {
+    fn lease(&self, id: LeaseId, keys_max: usize) -> Option<InstructionResult> {
         let (left, expiries) = (self.draft.stored.lease_time_left(id, self.now_ms)?, &self.draft.stored.store.expiries);
         let keys = expiries.keys_with(KeyEnd::Lease(id)).take(keys_max).scan(0, |bytes, expiring| {
             let before = std::mem::replace(bytes, *bytes + expiring.key.len() + FOUND_OVERHEAD_BYTES);
             (before <= ROUTINE_ANSWER_BYTES_MAX).then(|| Bytes::copy_from_slice(&expiring.key))
         });
-        Some(Yield::Lease {
+        Some(InstructionResult::Lease {
             left_ms: whole_ms(left.time),
             ttl_ms: expiries.lease(id)?.head.ttl_ms,
             keys: keys.collect(),
@@ -246,11 +254,11 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         }
     }
 
-    fn copy(&mut self, from: &Bytes, to: &Bytes, end: Option<KeyEnd>) -> Yield {
-        let Some(record) = self.draft.get(from).cloned() else { return Yield::Number(0) };
+    fn copy(&mut self, from: &Bytes, to: &Bytes, end: Option<KeyEnd>) -> InstructionResult {
+        let Some(record) = self.draft.get(from).cloned() else { return InstructionResult::Number(0) };
         self.draft.worked_bytes += record.value().len();
         self.draft.put(to, record.value(), end);
-        Yield::Number(1)
+        InstructionResult::Number(1)
     }
 
     /// Gives `key` a value that follows from its present one. The key keeps its end.
@@ -275,32 +283,32 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         self.draft.get(key).map_or(b"0", Record::value)
     }
 
-    fn add(&mut self, key: &Bytes, amount: i64) -> Result<Yield, InstructionFault> {
+    fn add(&mut self, key: &Bytes, amount: i64) -> Result<InstructionResult, InstructionFault> {
         let sum = parse_integer(self.counter(key))
             .ok_or(InstructionFault::NoInteger)?
             .checked_add(amount)
             .ok_or(InstructionFault::Overflow)?;
         self.update(key, sum.to_string().as_bytes());
-        Ok(Yield::Number(sum))
+        Ok(InstructionResult::Number(sum))
     }
 
-    fn add_decimal(&mut self, key: &Bytes, amount: Decimal) -> Result<Yield, InstructionFault> {
+    fn add_decimal(&mut self, key: &Bytes, amount: Decimal) -> Result<InstructionResult, InstructionFault> {
         let stored = Decimal::parse(self.counter(key)).ok_or(InstructionFault::NoDecimal)?;
         let sum = stored.checked_add(amount).ok_or(InstructionFault::Overflow)?.to_string();
         self.update(key, sum.as_bytes());
-        Ok(Yield::Value(sum.into()))
+        Ok(InstructionResult::Value(sum.into()))
     }
 
-    fn grant(&mut self, id: LeaseId, ttl_ms: u64) -> Result<Yield, TransactionError> {
+    fn grant(&mut self, id: LeaseId, ttl_ms: u64) -> Result<InstructionResult, TransactionError> {
         let expiries = &self.draft.stored.store.expiries;
         if id.0 == 0 || expiries.lease(id).is_some() || self.grants.contains_key(&id) {
-            return Ok(Yield::Number(0));
+            return Ok(InstructionResult::Number(0));
         }
         if expiries.lease_count() + self.grants.len() >= LEASES_MAX {
             return Err(TransactionError::TooManyLeases);
         }
         self.grants.insert(id, ttl_ms);
-        Ok(Yield::Number(1))
+        Ok(InstructionResult::Number(1))
     }
 }
 

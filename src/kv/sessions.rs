@@ -14,17 +14,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
+    RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
+};
+use raftkv_base::{Command, SessionId};
+
 use super::annex::{self, Item};
 use super::digest::Digest;
 use super::fingerprint::fingerprint;
 use super::keys::Keyed;
 use super::result::{Barred, CommandResult};
 use super::tree::Tree;
-use crate::base::limits::{
-    RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
-};
-use crate::base::{Command, SessionId};
-use crate::guard::{Guard, holds};
 
 /// All sessions together are above their limit only if one of them has more than this.
 const SHARE_BYTES: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;

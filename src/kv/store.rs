@@ -6,9 +6,14 @@
 
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTIONS_LEVEL};
+use raftkv_base::views::OperationView;
+use raftkv_base::{Action, Command, CommandKind, Operation, Record, RecordMaker, Revision, Written, prefetch};
+
 use super::annex::{Annex, Counters};
 use super::digest::Digest;
-use super::expiries::Expiries;
+use super::expiry::tables::Expiries;
 use super::frozen::Frozen;
 use super::history::History;
 use super::result::CommandResult;
@@ -16,9 +21,6 @@ use super::sessions::Sessions;
 use super::size::record_bytes;
 use super::tree::{PREFETCHED_MAX, Tree};
 use super::view::View;
-use crate::base::limits::{KEY_WORK_BYTES, TRANSACTIONS_LEVEL};
-use crate::base::{Action, Command, CommandKind, Operation, Record, RecordMaker, Revision, Written, prefetch};
-use crate::guard::{Guard, holds};
 
 /// The current state. Starts empty, at revision 0.
 #[derive(Debug, Default)]
@@ -138,12 +140,12 @@ impl Store {
     /// Runs one operation at a new revision.
     fn write(&mut self, operation: &Operation) -> Written {
         self.revision = self.revision.next();
-        match operation {
-            Operation::Put { key, value } => {
+        match operation.view() {
+            OperationView::Put { key, value } => {
                 self.put(key, value);
                 Written::Put
             }
-            Operation::Delete { key } => Written::Deleted { existed: self.set(key, None) },
+            OperationView::Delete { key } => Written::Deleted { existed: self.set(key, None) },
         }
     }
 

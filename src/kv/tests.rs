@@ -6,9 +6,10 @@ mod limits;
 mod model;
 mod sessions;
 
+use raftkv_base::limits::{SNAPSHOT_CHUNK_BYTES_MAX, TRANSACTIONS_LEVEL};
+use raftkv_base::{Action, Command, CommandKind, Operation, Revision, Scan, ScanPage, SessionId, Transaction};
+
 use super::{AnnexCursor, CommandResult, Digest, Store, StoreBuilder};
-use crate::base::limits::{SNAPSHOT_CHUNK_BYTES_MAX, TRANSACTIONS_LEVEL};
-use crate::base::{Action, Command, CommandKind, Operation, Revision, Scan, ScanPage, SessionId, Transaction};
 
 fn store() -> Store {
     let mut store = Store::new();
@@ -21,8 +22,15 @@ fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Command {
 }
 
 fn doing(actions: impl IntoIterator<Item = Action>) -> Command {
-    CommandKind::Transaction(Transaction { then: actions.into_iter().collect(), ..Transaction::default() }.into())
-        .into()
+    CommandKind::Transaction(
+        {
+            let mut transaction = Transaction::default();
+            transaction.then = actions.into_iter().collect();
+            transaction
+        }
+        .into(),
+    )
+    .into()
 }
 
 fn open(store: &mut Store) -> u64 {

@@ -3,19 +3,20 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use raftkv_base::limits::{
+    NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_REPLACED_BYTES_MAX, UNMET_VALUE_BYTES_MAX,
+};
+use raftkv_base::views::{ActionView, ExpectedView, OperationView};
+use raftkv_base::{
+    Action, ActionResult, Condition, Expected, Operation, Record, Revision, Transaction, TransactionResult, Unmet,
+    Written,
+};
 use smallvec::SmallVec;
 
 use super::draft::Draft;
 use super::result::TransactionError;
 use super::store::Store;
 use super::view::View;
-use crate::base::limits::{
-    NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_REPLACED_BYTES_MAX, UNMET_VALUE_BYTES_MAX,
-};
-use crate::base::{
-    Action, ActionResult, Condition, Expected, Operation, Record, Revision, Transaction, TransactionResult, Unmet,
-    Written,
-};
 
 impl View<'_> {
     /// The first of `conditions` that does not hold now.
@@ -32,13 +33,13 @@ impl View<'_> {
 }
 
 fn meets(record: Option<&Record>, expected: &Expected) -> bool {
-    match expected {
-        Expected::Exists => record.is_some(),
-        Expected::Absent => record.is_none(),
-        Expected::Value(how, value) => record.is_some_and(|record| how.accepts(record.value().cmp(value))),
-        Expected::Version(how, version) => how.accepts(record.map_or(0, Record::version).cmp(version)),
-        Expected::Revision(how, at) => how.accepts(record.map_or(Revision::ZERO, Record::mod_revision).cmp(at)),
-        Expected::Created(how, at) => how.accepts(record.map_or(Revision::ZERO, Record::create_revision).cmp(at)),
+    match expected.view() {
+        ExpectedView::Exists => record.is_some(),
+        ExpectedView::Absent => record.is_none(),
+        ExpectedView::Value(how, value) => record.is_some_and(|record| how.accepts(record.value().cmp(value))),
+        ExpectedView::Version(how, version) => how.accepts(record.map_or(0, Record::version).cmp(version)),
+        ExpectedView::Revision(how, at) => how.accepts(record.map_or(Revision::ZERO, Record::mod_revision).cmp(at)),
+        ExpectedView::Created(how, at) => how.accepts(record.map_or(Revision::ZERO, Record::create_revision).cmp(at)),
     }
 }
 
@@ -72,12 +73,12 @@ impl Store {
     pub(super) fn write_together(&mut self, operations: &[Operation]) -> SmallVec<[Written; 1]> {
         let revision = self.revision.next();
         let Ok(written) = self.drafted::<_, Infallible>(|draft| {
-            let written = operations.iter().map(|operation| match operation {
-                Operation::Put { key, value } => {
+            let written = operations.iter().map(|operation| match operation.view() {
+                OperationView::Put { key, value } => {
                     draft.put(key, value, None);
                     Written::Put
                 }
-                Operation::Delete { key } => Written::Deleted { existed: draft.delete(key) },
+                OperationView::Delete { key } => Written::Deleted { existed: draft.delete(key) },
             });
             Ok(written.collect())
         });
@@ -88,20 +89,20 @@ impl Store {
 
 impl Draft<'_> {
     fn run(&mut self, action: &Action) -> Result<ActionResult, TransactionError> {
-        let result = match action {
-            Action::Put { key, value } => {
+        let result = match action.view() {
+            ActionView::Put { key, value } => {
                 self.put(key, value, None);
                 ActionResult::Put
             }
-            Action::PutExpiring { key, value, lifetime } => {
+            ActionView::PutExpiring { key, value, lifetime } => {
                 self.put(key, value, Some(self.end_for(*lifetime)?));
                 ActionResult::Put
             }
-            Action::Delete { key } => ActionResult::Deleted { existed: self.delete(key) },
-            Action::Add { key, amount } => ActionResult::Number(self.add(key, *amount)?),
-            Action::DeleteRange(range) => ActionResult::DeletedRange { count: self.delete_range(range)? },
-            Action::Get { key } => ActionResult::Value(self.get(key).map(Record::found)),
-            Action::Scan(scan) => ActionResult::Scanned(self.scan(scan)?),
+            ActionView::Delete { key } => ActionResult::Deleted { existed: self.delete(key) },
+            ActionView::Add { key, amount } => ActionResult::Number(self.add(key, *amount)?),
+            ActionView::DeleteRange(range) => ActionResult::DeletedRange { count: self.delete_range(range)? },
+            ActionView::Get { key } => ActionResult::Value(self.get(key).map(Record::found)),
+            ActionView::Scan(scan) => ActionResult::Scanned(self.scan(scan)?),
         };
         self.read_bytes += result.read_bytes();
         if self.read_bytes > TRANSACTION_ANSWER_BYTES_MAX {

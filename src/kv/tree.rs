@@ -24,11 +24,12 @@ use std::ops::Bound;
 use std::slice;
 use std::sync::Arc;
 
+use raftkv_base::prefetch::prefetch;
+
 pub use self::build::TreeBuilder;
 pub use self::remains::Remains;
 use super::keys::{self, KEYS_MAX, Keyed, Keys, Separator, Sought, shared_bytes};
 use super::lists;
-use crate::base::prefetch::prefetch;
 
 mod build;
 mod remains;

@@ -3,13 +3,13 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
+use raftkv_base::{Record, Revision, Scan, ScanPage};
 
 use super::history::History;
 use super::keys::Sought;
 use super::ranges::{PageFiller, in_order, merged};
 use super::store::Store;
-use crate::base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use crate::base::{Record, Revision, Scan, ScanPage};
 
 /// An answer separates the keys of a page. So each key counts this much more than its own length.
 pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
@@ -91,7 +91,7 @@ impl<'a> View<'a> {
     }
 
     /// Searches for `key`, but stops before it compares whole keys, so that the caller can prefetch the record.
-    pub(crate) fn seek<'k>(self, key: &'k [u8]) -> Sought<'a, 'k, Record> {
+    pub fn seek<'k>(self, key: &'k [u8]) -> Sought<'a, 'k, Record> {
         self.store.records.seek(key)
     }
 

@@ -14,10 +14,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::limits::DIGESTS_REMEMBERED;
+use raftkv_base::{LogIndex, Moment, NodeId};
+
 use super::{Outputs, Raft, RoleState, quorum};
-use crate::base::limits::DIGESTS_REMEMBERED;
-use crate::base::{LogIndex, Moment, NodeId};
-use crate::guard::{Guard, asserting, holds};
 
 /// A digest of the state after the entry at `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

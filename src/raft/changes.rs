@@ -17,10 +17,11 @@
 //! A new voter was a learner before. It *keeps up* if it answers, and has got everything that was in the log an election
 //! timeout ago. So the cluster does not have to wait for it when another node fails.
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{EntryKind, LogIndex, Members, Moment, NodeId, Space};
+
 use super::progress::Progress;
 use super::{Outputs, ProposeRefused, Proposed, Raft, RoleState};
-use crate::base::{EntryKind, LogIndex, Members, Moment, NodeId, Space};
-use crate::guard::{Guard, holds};
 
 /// How far a learner is behind. The leader notes the end of its log, and measures how long the learner needs to get there.
 #[derive(Clone, Copy, Debug)]

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::FETCH_BYTES_MAX;
+use raftkv_base::{Entry, LogIndex, Moment, Step};
+
 use super::{Fetch, LeaderState, Outputs, Raft, RoleState, quorum};
-use crate::base::limits::FETCH_BYTES_MAX;
-use crate::base::{Entry, LogIndex, Moment, Step};
-use crate::guard::{Guard, holds};
 
 /// Most bytes of entries that one step hands out, so that the consensus thread soon returns to its inbox. The next
 /// steps continue.

@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{EntryId, LogIndex, Moment};
+
 use super::progress::Progress;
 use super::{Outputs, Raft, RoleState};
-use crate::base::{EntryId, LogIndex, Moment};
-use crate::guard::{Guard, holds};
 
 /// The log stays for peers that answer until this many later snapshots have been taken. Each of them stands for at least
 /// as much log as the data has bytes, unless somebody has asked for it. Reached: the peers get a snapshot.

@@ -13,8 +13,8 @@
 
 use std::time::Duration;
 
-use crate::base::Moment;
-use crate::base::limits::PATIENCE_MAX;
+use raftkv_base::Moment;
+use raftkv_base::limits::PATIENCE_MAX;
 
 /// A delay may repeat, and be longer.
 const DELAY_FACTOR: u32 = 3;

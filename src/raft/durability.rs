@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::base::{HardState, LogIndex, Moment, PersistSeq};
-use crate::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{HardState, LogIndex, Moment, PersistSeq};
 
 pub(super) struct Durability {
     durable_index: LogIndex,

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::CAMPAIGN_STAGGER;
+use raftkv_base::{HardState, InstanceId, LogIndex, Member, Moment, NodeId, Term};
+
 use super::transfer::Call;
 use super::{Body, COUNTER_MAX, Outputs, Raft, RoleState, quorum};
-use crate::base::limits::CAMPAIGN_STAGGER;
-use crate::base::{HardState, InstanceId, LogIndex, Member, Moment, NodeId, Term};
-use crate::guard::{Guard, holds};
 
 /// The votes that a candidate has received, with each voter's data directory.
 #[derive(Default)]

@@ -7,9 +7,10 @@
 //! Acknowledgements and the commit index cover only this prefix. After it, the log may still have entries from another
 //! leader.
 
+use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::{Entry, EntryId, EntryKind, LogIndex, Members, Moment, NodeId, Role, Space, Term};
+
 use super::{Body, COUNTER_MAX, Check, Outputs, Raft, RoleState};
-use crate::base::{Entry, EntryId, EntryKind, LogIndex, Members, Moment, NodeId, Role, Space, Term};
-use crate::guard::{Guard, asserting, holds};
 
 /// The body of an append.
 pub(super) struct Append {

@@ -27,10 +27,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{EntryId, InstanceId, LogIndex, Members, Moment, NodeId, PersistSeq};
+
 use super::progress::Progress;
 use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, SnapshotRead};
-use crate::base::{EntryId, InstanceId, LogIndex, Members, Moment, NodeId, PersistSeq};
-use crate::guard::{Guard, holds};
 
 /// How long this node waits for a part of a snapshot before it asks again. Slow links need most of this time.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -55,7 +56,7 @@ pub(super) struct StateNeed {
     needed: Option<Needed>,
     /// The state waits for a snapshot, or is being loaded from the one that this node has adopted.
     lacks_state: bool,
-    /// Questions that this node did not answer, because no majority has confirmed its snapshot.
+    /// ReadIndexRequests that this node did not answer, because no majority has confirmed its snapshot.
     held_back: u32,
     /// The number of the latest transfer. Reports of the background thread about earlier ones don't count.
     transfer: u64,
@@ -73,7 +74,7 @@ struct Needed {
     source: Option<Source>,
     /// When to ask again.
     ask_at: Moment,
-    /// Questions since the last answer.
+    /// ReadIndexRequests since the last answer.
     unanswered: u32,
     /// The last snapshot was unusable. Its sender would send the same bytes again.
     asks_another: bool,

@@ -2,9 +2,10 @@
 //!
 //! A failed assertion is a bug in this program. The node stops, because it could otherwise create two histories.
 
+use raftkv_base::guard::asserting;
+use raftkv_base::{HardState, LogIndex, Moment, NodeId, Role, Term};
+
 use super::{Body, Input, Message, Raft, RoleState};
-use crate::base::{HardState, LogIndex, Moment, NodeId, Role, Term};
-use crate::guard::asserting;
 
 /// The parts of the state before a step that the state after it is compared with.
 pub(super) struct Witness {

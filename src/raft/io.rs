@@ -57,11 +57,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::{LeaseConfig, Message};
-use crate::base::{
+use raftkv_base::{
     Entry, EntryId, EntryKind, HardState, InstanceId, LogIndex, Members, NodeId, PersistSeq, Role, Space, Term,
 };
+
+use super::{LeaderLeaseConfig, Message};
 
 /// The settings of a node. Durations and bounds may differ between nodes.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ pub struct Config {
     pub election_timeout_max: Duration,
     pub heartbeat: Duration,
     /// Leader leases. With `None`, the node neither asks for promises nor gives them.
-    pub lease: Option<LeaseConfig>,
+    pub lease: Option<LeaderLeaseConfig>,
     /// The longest promise that any node of the cluster may ever have given: `limits::PROMISE_MAX`, or less in tests.
     /// This is not a setting, because a node that starts must respect promises from before, under whatever settings it
     /// gave them.

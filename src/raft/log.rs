@@ -9,9 +9,10 @@
 
 use std::iter;
 
+use raftkv_base::guard::asserting;
+use raftkv_base::{ChunkedQueue, Entry, EntryId, LogIndex, Term};
+
 use super::LogTail;
-use crate::base::{ChunkedQueue, Entry, EntryId, LogIndex, Term};
-use crate::guard::asserting;
 
 pub(super) struct Log {
     /// (first index of the run, term), ascending in both. The first run begins with the last entry before the log.
@@ -181,9 +182,9 @@ pub(super) fn cut<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: usize
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use raftkv_base::EntryKind;
 
     use super::*;
-    use crate::base::EntryKind;
 
     fn log(terms: &[u64]) -> Log {
         let mut log = Log::new(LogTail::default());

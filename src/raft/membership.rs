@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, NodeId};
+
 use super::Config;
-use crate::base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, NodeId};
-use crate::guard::{Guard, holds};
 
 pub(super) struct Membership {
     id: NodeId,

@@ -1,9 +1,10 @@
 //! The messages between nodes.
 
+use raftkv_base::{Entry, EntryId, InstanceId, LogIndex, NodeId, Space, Term};
+
 use super::agreement::{Check, StateDigest};
 use super::io::SnapshotPart;
 use super::repair::{Absence, Barrier};
-use crate::base::{Entry, EntryId, InstanceId, LogIndex, NodeId, Space, Term};
 
 /// A message between two nodes. `term` is always the sender's current term, even in answers to a pre-vote. If a
 /// rejection carried another term, elections could get stuck.

@@ -1,8 +1,9 @@
 //! Queues entries, terms and votes for the wal, and holds back the messages that promise them.
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Entry, HardState, LogIndex, Moment, PersistSeq};
+
 use super::{Body, Install, Message, Outputs, Persist, Raft, RoleState};
-use crate::base::{Entry, HardState, LogIndex, Moment, PersistSeq};
-use crate::guard::{Guard, holds};
 
 impl Raft {
     pub(super) fn on_persisted(&mut self, now: Moment, seq: PersistSeq, out: &mut Outputs) {

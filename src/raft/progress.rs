@@ -20,10 +20,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Entry, InstanceId, LogIndex, Member, Moment, Space};
+
 use super::Config;
 use super::changes::Race;
-use crate::base::{Entry, InstanceId, LogIndex, Member, Moment, Space};
-use crate::guard::{Guard, holds};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {

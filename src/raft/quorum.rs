@@ -4,8 +4,8 @@
 //! reached. During a change of membership, this takes a majority of the old members and a majority of the new ones
 //! (dissertation, section 4.3). Learners never count.
 
-use crate::base::{Member, Members};
-use crate::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Member, Members};
 
 /// The highest value that a majority of the voters has reached. If there are outgoing voters, a majority of them must
 /// have reached it, too. `value` returns `None` for a member that does not count. Without voters, the result is `None`.
@@ -24,8 +24,9 @@ pub(super) fn reached<T: Ord>(members: &Members, value: impl Fn(&Member) -> Opti
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::{ClusterId, NodeId};
+
     use super::*;
-    use crate::base::{ClusterId, NodeId};
 
     fn members(voters: u32, outgoing: &[u32], learners: &[u32]) -> Members {
         let member = |id: u32| Member { id: NodeId::new(id).unwrap(), instance: None, address: "".into() };

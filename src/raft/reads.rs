@@ -16,9 +16,10 @@
 
 use std::collections::VecDeque;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{LogIndex, Moment, NodeId};
+
 use super::{Body, MessageHeader, Outputs, Raft, ReadId, ReadReady, RoleState, quorum};
-use crate::base::{LogIndex, Moment, NodeId};
-use crate::guard::{Guard, holds};
 
 /// Reads that wait for their round, oldest first.
 pub(super) type Reads = VecDeque<Pending>;

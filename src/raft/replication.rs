@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Moment, NodeId, Space, Step, Term};
 
 use super::election::{Ballot, Won};
-use super::lease::Rounds;
+use super::leader_lease::Rounds;
 use super::log::{Log, cut};
 use super::progress::{Mode, Probe, Progress};
 use super::reads::Reads;
 use super::transfer::Transfer;
 use super::{Acked, Body, Outputs, ProposeRefused, Proposed, Raft, RoleState, StateDigest};
-use crate::base::{Entry, EntryKind, InstanceId, LogIndex, Member, Moment, NodeId, Space, Step, Term};
-use crate::guard::{Guard, holds};
 
 /// The state that only a leader has.
 pub(super) struct LeaderState {

@@ -19,10 +19,11 @@
 
 use std::cmp::Reverse;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Member, Moment, NodeId};
+
 use super::progress::Mode;
 use super::{Body, EntryId, Outputs, Raft, RoleState, quorum};
-use crate::base::{Member, Moment, NodeId};
-use crate::guard::{Guard, holds};
 
 /// A transfer in progress.
 #[derive(Debug)]

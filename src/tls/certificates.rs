@@ -1,15 +1,15 @@
 //! The current certificates of a process. The threads of a node's ports never wait for the files; a client does.
 
-use std::fmt;
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Instant, SystemTime};
+use std::{fmt, io};
+
+use raftkv_base::limits::{CERTIFICATE_WARNING, TLS_RELOAD_INTERVAL};
+use raftkv_base::{NodeId, counted};
 
 use super::files::PemFiles;
 use super::trust::check_lists_stay;
 use super::{CertificateError, TlsFiles, TlsSession, Trust};
-use crate::base::limits::{CERTIFICATE_WARNING, TLS_RELOAD_INTERVAL};
-use crate::base::{NodeId, counted};
 
 /// A certificate, its key, and the authorities to trust. Connections follow changes of the files. Clones share all this.
 #[derive(Clone)]
@@ -41,7 +41,8 @@ impl Certificates {
         Certificates::load_as(files, None)
     }
 
-    pub(crate) fn load_as(files: TlsFiles, node: Option<NodeId>) -> Result<Certificates, CertificateError> {
+    #[doc(hidden)]
+    pub fn load_as(files: TlsFiles, node: Option<NodeId>) -> Result<Certificates, CertificateError> {
         let read = files.read(None)?;
         let trust = Trust::new(&read, node)?;
         trust.expired.clone().map_or(Ok(()), Err)?;
@@ -65,19 +66,22 @@ impl Certificates {
     }
 
     /// For a client, which has no thread that follows the files.
-    pub(crate) fn reloaded_trust(&self) -> Arc<Trust> {
+    #[doc(hidden)]
+    pub fn reloaded_trust(&self) -> Arc<Trust> {
         if locked(&self.0.read).1.elapsed() >= TLS_RELOAD_INTERVAL {
             self.reload();
         }
         self.trust()
     }
 
-    pub(crate) fn trust(&self) -> Arc<Trust> {
+    #[doc(hidden)]
+    pub fn trust(&self) -> Arc<Trust> {
         locked(&self.0.trust).clone()
     }
 
     /// Takes changed files into use. Faulty files leave the earlier ones in use, because a copy may be half done.
-    pub(crate) fn reload(&self) {
+    #[doc(hidden)]
+    pub fn reload(&self) {
         let (in_use, looked_at) = &mut *locked(&self.0.read);
         *looked_at = Instant::now();
         let reloaded = self.0.files.read(Some(in_use)).and_then(|read| {
@@ -93,7 +97,8 @@ impl Certificates {
     }
 
     /// The problems of the own certificates, with their solutions.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn problems(&self) -> Vec<String> {
         let when = match self.expires().duration_since(SystemTime::now()) {
             Ok(left) if left > CERTIFICATE_WARNING => None,
             Ok(left) => Some(format!("expires within {}", counted(left.as_secs() / 86_400 + 1, "day", "days"))),

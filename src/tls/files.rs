@@ -5,10 +5,9 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::TLS_FILE_BYTES_MAX;
 use rustls::pki_types::pem::PemObject;
-
-use crate::base::limits::TLS_FILE_BYTES_MAX;
-use crate::guard::{Guard, holds};
 
 /// Why certificates can't be used. The sentence names the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +28,8 @@ pub struct TlsFiles {
     /// Revocation lists, at most one of each authority.
     pub revocations: Option<PathBuf>,
     /// The optional files may appear here later.
-    pub(crate) directory: Option<PathBuf>,
+    #[doc(hidden)]
+    pub directory: Option<PathBuf>,
 }
 
 impl TlsFiles {

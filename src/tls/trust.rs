@@ -13,6 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use raftkv_base::NodeId;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -28,7 +29,6 @@ use x509_parser::num_bigint::BigUint;
 use super::files::{PemFile, PemFiles};
 use super::reasons::{reason, refusal};
 use super::{CertificateError, TlsSession};
-use crate::base::NodeId;
 
 /// Nobody looks these names up, and no public authority can certify them.
 pub const NODE_DOMAIN: &str = "raftkv.internal";

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::wire::{self, BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES};
+use crate::{BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES};
 
 /// An empty buffer above this size is freed, so that idle connections need little memory.
 const KEPT_BUFFER_BYTES: usize = 4 * 1024;
@@ -37,7 +37,7 @@ pub fn append(input: &mut BytesMut, bytes: &[u8], announced: usize) {
 
 /// Takes the first frame out of `input`, if it is complete. The frame and the input do not share memory.
 pub fn take_frame(input: &mut BytesMut, frame_bytes_max: usize) -> Result<Option<Bytes>, BadFrame> {
-    take_with(input, |input| wire::take_frame(input, frame_bytes_max))
+    take_with(input, |input| crate::take_frame(input, frame_bytes_max))
 }
 
 /// Calls a decoder that takes at most one frame out of `input`.

@@ -5,12 +5,15 @@
 pub mod commands;
 pub mod embedded;
 pub mod golden;
+pub mod secluded;
+pub mod site;
 pub mod small_file_system;
 pub mod talk;
 pub mod terminal;
 
 use std::fs::{self, File};
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -343,11 +346,21 @@ impl Drop for Processes {
     }
 }
 
-/// Ports that were free a moment ago. Another process may take one before the node does; then the node reports it.
+/// Free ports that no other test gets, also in another process. A test may leave its port unused for a while, or expect
+/// that nobody answers there. So the ports are below those that the system gives to outgoing connections.
 pub fn free_ports(count: usize) -> Vec<u16> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    listeners.iter().map(|listener| listener.local_addr().expect("it is bound").port()).collect()
+    const PORTS: Range<u16> = 12_000..32_000;
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("last-port");
+    let lock = File::create(path.with_extension("lock")).expect("the folder of the tests is writable");
+    lock.lock().expect("the file can be locked");
+    // The tests of another checkout begin elsewhere.
+    let somewhere = PORTS.start + (std::process::id() % 200) as u16 * 100;
+    let last = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok()).unwrap_or(somewhere);
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let ports: Vec<u16> = (last + 1..PORTS.end).chain(PORTS.start..last).filter(is_free).take(count).collect();
+    assert_eq!(ports.len(), count, "too few ports are free");
+    fs::write(&path, ports.last().unwrap_or(&last).to_string()).expect("the folder of the tests is writable");
+    ports
 }
 
 /// Reports that a test can't run here, and why. `tools/check` lists these tests at its end.
@@ -406,8 +419,7 @@ pub fn attached(child: &mut Child) -> bool {
 
 /// All commands in the log of a stopped node. If the nodes have converged, all of them are committed.
 pub fn disk_commands(data_dir: &std::path::Path) -> Vec<raftkv::base::Command> {
-    use raftkv::base::EntryKind;
-    use raftkv::base::LogIndex;
+    use raftkv::base::{EntryKind, LogIndex};
     use raftkv::disk::{RealDisk, Wal, WalSettings};
     let disk = std::sync::Arc::new(RealDisk::open(data_dir).expect("the directory opens"));
     let opened = Wal::open(disk, WalSettings::default(), None).expect("the log opens");

@@ -1,6 +1,5 @@
 //! Valid inputs for every target. The real encoders generate them from a seed.
 
-use crate::templates;
 use bytes::BytesMut;
 use raftkv::base::{ClusterId, InstanceId, Joining, LogIndex, Member, Members, Moved, Random};
 use raftkv::disk::{DataDir, MemoryDisk, Wanted};
@@ -9,11 +8,7 @@ use raftkv::wire::*;
 use super::mutator::{self, Shape};
 use super::protobuf::{self, Field, Value};
 use super::targets::{self, EDIT_BYTES, MAGIC};
-
-/// The generator of values for the unit tests of the codecs. A new kind of message there also becomes an input here.
-#[path = "../../src/wire/testing/mod.rs"]
-#[allow(dead_code, reason = "the unit tests of the codecs use the rest")]
-mod testing;
+use crate::templates;
 
 // The targets decode frames of a certain link, so the generator must use the same link.
 const _: () = assert!(testing::FROM.get() == targets::FROM.get() && testing::TO.get() == targets::TO.get());

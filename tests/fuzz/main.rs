@@ -6,21 +6,20 @@
 //! `RAFTKV_FUZZ_SEED=17 RAFTKV_FUZZ_INPUTS=1 cargo test --test fuzz -- peer_frame`
 
 mod corpus;
+mod decoder_memory;
 mod mutator;
 mod protobuf;
 mod targets;
-#[path = "../foreign/templates.rs"]
+#[path = "../interfaces/foreign/templates.rs"]
 mod templates;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::{env, fs};
 
+use mutator::Shape;
 // `src/wire/testing/mod.rs`, which `corpus` includes, expects these modules at the root of the crate.
 use raftkv::base::Random;
-use raftkv::{api, base, raft};
-
-use mutator::Shape;
 
 struct Target {
     name: &'static str,

@@ -1,9 +1,8 @@
 //! Backups of much data. Neither the node nor the commands may hold the data in memory once more.
 
-use std::fs;
 use std::process::{Command, Stdio};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use rustix::process::Pid;
 

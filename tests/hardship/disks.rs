@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::common::secluded::{self, shell};
 use crate::common::{self, PATIENCE, Processes, RAFTKV};
 use crate::load::{Figures, Load, Progress, report_rounds, under_load};
-use crate::secluded::{self, shell};
 
 /// The exit status of a node that ends because its disk has failed.
 const INPUT_OR_OUTPUT_FAILED: Option<i32> = Some(12);

@@ -31,7 +31,6 @@ mod load;
 mod members;
 mod network;
 mod quota;
-mod secluded;
 mod signals;
 mod snapshots;
 mod upgrade;

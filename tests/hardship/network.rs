@@ -11,9 +11,9 @@
 //! writes a hardware address into this table that nobody owns. All packets then disappear without an error, as in a
 //! broken switch. The test needs no firewall for this.
 
+use crate::common::secluded::{self, shell, try_shell};
 use crate::common::{self, Processes};
 use crate::load::{Load, Progress, report_rounds, under_load};
-use crate::secluded::{self, shell, try_shell};
 
 const NODES: usize = 3;
 const PORT: u16 = 5001;

@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use raftkv::base::Operation;
 
-use crate::common::{self, PATIENCE, Processes};
+use crate::common::{self, PATIENCE, Processes, secluded};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load_without_logs};
 use crate::network::{Network, others};
-use crate::secluded;
 
 /// The nodes take a snapshot whenever the log after the last one is larger than that.
 const OFTEN: [&str; 2] = ["--snapshot-log-mib", "1"];

@@ -11,9 +11,8 @@ mod watcher;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raftkv::api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, ReadBy, Request};
-use raftkv::base::{LogIndex, Random, Revision};
-use raftkv::wire;
+use raftkv_base::api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, ReadBy, Request};
+use raftkv_base::{LogIndex, Random, Revision};
 
 use self::candidate::LockCandidate;
 use self::counter::Counter;
@@ -116,7 +115,7 @@ impl Agent {
             world.checks.transactions.on_sent(&request);
         }
         let mut out = BytesMut::new();
-        wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
+        raftkv_wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
         world.send_to_server(conn, Parcel::Bytes(out.freeze()));
         let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
         self.sleep(world, wait + PATIENCE);
@@ -135,7 +134,7 @@ impl Agent {
             _ if self.call.is_some() => self.retry_later(world),
             _ => self.hang_up(world),
         }
-        match wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers") {
+        match raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers") {
             Some((_, mut reply)) => {
                 if let Ok(Outcome::Routine(result)) = &mut reply.result {
                     // The model trims nothing.

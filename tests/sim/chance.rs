@@ -1,7 +1,7 @@
 //! How the simulator draws random numbers. All of them come from one seed and are integers, so that no machine rounds
 //! differently.
 
-use raftkv::base::Random;
+use raftkv_base::Random;
 
 use super::world::Time;
 

@@ -5,9 +5,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv::base::limits::TRANSACTIONS_LEVEL;
-use raftkv::base::{Command, CommandKind, Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
-use raftkv::wire;
+use raftkv_base::limits::TRANSACTIONS_LEVEL;
+use raftkv_base::{Command, CommandKind, Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
 
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};
@@ -113,7 +112,7 @@ impl Checks {
                 self.past.begin(self.model.revision())
             }
             EntryKind::Commands => {
-                let envelope = wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
+                let envelope = raftkv_wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
                 self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
                 envelope.commands.into_iter().try_for_each(|command| self.on_command(command, place))?;
             }

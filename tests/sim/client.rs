@@ -12,10 +12,9 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use linearizability::{self as history, Id};
-use raftkv::api::{Applied, ErrorCode, IfNotLeading, Outcome, ReadBy, Request, Written};
-use raftkv::base::{LogIndex, Operation, Random, Revision, Role};
-use raftkv::net::ConnectionId;
-use raftkv::wire;
+use raftkv_base::api::{Applied, ErrorCode, IfNotLeading, Outcome, ReadBy, Request, Written};
+use raftkv_base::{LogIndex, Operation, Random, Revision, Role};
+use raftkv_server::net::ConnectionId;
 
 pub use self::extended::is_about_cluster;
 use self::extended::is_extended;
@@ -191,7 +190,7 @@ impl Client {
 
     fn encode(&self, number: u64, request: &Request, if_not_leading: IfNotLeading, out: &mut BytesMut) {
         match self.speech {
-            Speech::Frames => wire::encode_request(number, request, if_not_leading, out),
+            Speech::Frames => raftkv_wire::encode_request(number, request, if_not_leading, out),
             Speech::Lines => {
                 if if_not_leading == IfNotLeading::Read {
                     out.extend_from_slice(b"ANY ");
@@ -205,7 +204,7 @@ impl Client {
     fn take_answer(&mut self) -> Option<(Option<u64>, Answer)> {
         match self.speech {
             Speech::Frames => {
-                let answer = wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers");
+                let answer = raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends sound answers");
                 let (number, reply) = answer?;
                 Some((Some(number), reply.result.map_err(|error| error.code)))
             }
@@ -246,8 +245,8 @@ impl Client {
     }
 }
 
-fn found(value: Bytes) -> raftkv::api::Found {
-    raftkv::api::Found {
+fn found(value: Bytes) -> raftkv_base::api::Found {
+    raftkv_base::api::Found {
         value: value.into(),
         create_revision: Revision::ZERO,
         mod_revision: Revision::ZERO,

@@ -1,6 +1,6 @@
 //! The clock of a node. It has its own rate, jumps forward at times, and never goes back.
 
-use raftkv::base::Moment;
+use raftkv_base::Moment;
 
 use super::nemesis::DRIFT_PPM;
 use super::world::Time;

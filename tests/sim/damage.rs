@@ -8,10 +8,10 @@
 //!
 //! Memory can be damaged, too. Then one node has a wrong value, and the others must tell.
 
-use raftkv::base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
-use raftkv::base::{LogIndex, RecordParts, Term};
-use raftkv::disk::Wal;
-use raftkv::kv::{AnnexCursor, StoreBuilder};
+use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::{LogIndex, RecordParts, Term};
+use raftkv_disk::Wal;
+use raftkv_kv::{AnnexCursor, StoreBuilder};
 
 use super::checkers::state::UNREAD;
 use super::disk::{Place, SimDisk};

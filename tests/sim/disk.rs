@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftkv::base::Random;
-use raftkv::disk::{Disk, NameTable};
+use raftkv_base::Random;
+use raftkv_disk::{Disk, NameTable};
 
 use self::attached::Attached;
 use self::file::{File, PAGE_BYTES};

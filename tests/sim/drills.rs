@@ -27,7 +27,7 @@
 mod laggard;
 mod leases;
 
-use raftkv::base::{Role, Term};
+use raftkv_base::{Role, Term};
 
 use super::chance::Chance;
 use super::disk::Place;

@@ -1,4 +1,4 @@
-//! Removes guards (`raftkv::guard`), one at a time, and runs seeds until one notices. This shows which bugs the
+//! Removes guards (`raftkv_base::guard`), one at a time, and runs seeds until one notices. This shows which bugs the
 //! simulator finds.
 //!
 //! The number of seeds until then depends on chance. So each guard is removed in runs from several starting seeds, and
@@ -9,7 +9,8 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use raftkv::guard::{self, Guard};
+use raftkv_base::guard;
+use raftkv_base::guard::Guard;
 
 use super::checkers::Violation;
 use super::plan::Load;

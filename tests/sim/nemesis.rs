@@ -1,11 +1,11 @@
 //! Random faults of the nodes, the network, the clocks and the disks, and how each fault ends.
 
-use raftkv::api::{IfNotLeading, Request};
-use raftkv::base::limits::LEASE_DRIFT_PERCENT;
-use raftkv::base::{Moment, Random};
-use raftkv::net::{ConnectionId, FromNet, Origin};
-use raftkv::node::consensus::ConsensusEvent;
-use raftkv::node::exits::Exits as _;
+use raftkv_base::api::{IfNotLeading, Request};
+use raftkv_base::limits::LEASE_DRIFT_PERCENT;
+use raftkv_base::{Moment, Random};
+use raftkv_server::net::{ConnectionId, FromNet, Origin};
+use raftkv_server::node::consensus::ConsensusEvent;
+use raftkv_server::node::exits::Exits as _;
 
 use super::chance::Chance;
 use super::checkers::Verdict;
@@ -230,7 +230,7 @@ impl World {
                 continue;
             }
             let is_full =
-                |running: &mut Running| !running.actors.net.admission.try_take(&raftkv::api::Request::Members);
+                |running: &mut Running| !running.actors.net.admission.try_take(&raftkv_base::api::Request::Members);
             if self.nodes[at].running().is_none_or(is_full) {
                 continue;
             }

@@ -15,11 +15,10 @@ mod traffic;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use raftkv::base::NodeId;
-use raftkv::net::FromNet;
-use raftkv::node::consensus::ConsensusEvent;
-use raftkv::node::exits::Exits;
-use raftkv::wire;
+use raftkv_base::NodeId;
+use raftkv_server::net::FromNet;
+use raftkv_server::node::consensus::ConsensusEvent;
+use raftkv_server::node::exits::Exits;
 
 pub use self::serving::Stage;
 pub use self::shown::Brief;
@@ -81,7 +80,7 @@ fn place_of(id: NodeId) -> usize {
 
 /// Splits the bytes into frames, and removes the length of each.
 fn frames_of(mut bytes: BytesMut) -> impl Iterator<Item = Bytes> {
-    std::iter::from_fn(move || wire::take_frame(&mut bytes, usize::MAX).expect("they were encoded here"))
+    std::iter::from_fn(move || raftkv_wire::take_frame(&mut bytes, usize::MAX).expect("they were encoded here"))
 }
 
 /// Whether a peer's frame carries a consensus message, which may arrive out of order. The first field of the frame

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! actor       inbox (lanes)                  runs                              then
-//! net         from consensus, from wal       Session, Admission, LinkQueue     bytes to clients and peers
+//! net         from consensus, from wal       Conversation, Admission, LinkQueue     bytes to clients and peers
 //! consensus   from net, wal, background      node::consensus::Consensus::turn  lanes to all others
 //! wal         from consensus, background     node::wal::WalWork                takes a random time; then lanes
 //! background  from consensus, from wal       node::background::Background      takes a random time; then lanes
@@ -20,13 +20,12 @@ mod turns;
 
 use std::collections::BTreeSet;
 
-use raftkv::base::limits::SNAPSHOTS_LEVEL;
-use raftkv::base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
-use raftkv::node::background::{Background, BackgroundEvent};
-use raftkv::node::consensus::Consensus;
-use raftkv::node::replica::Replica;
-use raftkv::node::wal::WalWork;
-use raftkv::raft;
+use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
+use raftkv_server::node::background::{Background, BackgroundEvent};
+use raftkv_server::node::consensus::Consensus;
+use raftkv_server::node::replica::Replica;
+use raftkv_server::node::wal::WalWork;
 
 pub use self::lanes::{Lanes, SimExits};
 use super::chance::Chance;
@@ -197,7 +196,7 @@ impl Node {
 }
 
 /// The term of each entry from 1 on. The entries before the beginning of the log are committed.
-pub fn log_terms(log: &raft::LogTail, commit: &Commit) -> Vec<Term> {
+pub fn log_terms(log: &raftkv_raft::LogTail, commit: &Commit) -> Vec<Term> {
     let mut terms = commit.terms(log.start.index);
     let first = log.term_runs.first().map_or(log.last_index.next(), |(first, _)| *first);
     terms.resize(first.prev().0 as usize, log.start.term);

@@ -13,9 +13,8 @@
 use std::collections::BTreeSet;
 
 use bytes::BytesMut;
-use raftkv::api::{Applied, IfNotLeading, MemberChange, Request};
-use raftkv::base::{Member, Members, NodeId, Random};
-use raftkv::wire;
+use raftkv_base::api::{Applied, IfNotLeading, MemberChange, Request};
+use raftkv_base::{Member, Members, NodeId, Random};
 
 use super::chance::Chance;
 use super::checkers::members::{Change, is_quorum};
@@ -217,7 +216,7 @@ impl World {
         }
         let mut bytes = BytesMut::new();
         let request = Request::ChangeMembers { change: change.clone(), force: false };
-        wire::encode_request(0, &request, IfNotLeading::Forward, &mut bytes);
+        raftkv_wire::encode_request(0, &request, IfNotLeading::Forward, &mut bytes);
         let conn = self.open_connection(self.clients.len() + who, at);
         self.operator.askers[who].asked = Some((conn, change));
         self.send_to_server(conn, Parcel::Bytes(bytes.freeze()));
@@ -242,7 +241,7 @@ impl World {
             Parcel::Closed => return self.ask_after(who, pause),
             Parcel::Bytes(bytes) => {
                 asker.input.extend_from_slice(bytes);
-                wire::take_reply(&mut asker.input, &mut None).expect("a node sends sound answers")
+                raftkv_wire::take_reply(&mut asker.input, &mut None).expect("a node sends sound answers")
             }
         };
         let Some((_, reply)) = reply else { return };

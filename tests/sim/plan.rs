@@ -7,13 +7,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftkv::base::Random;
-use raftkv::base::limits::{
+use raftkv_base::Random;
+use raftkv_base::limits::{
     LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, ROUTINES_LEVEL, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
     TRANSACTIONS_LEVEL,
 };
-use raftkv::node::HistoryBudget;
-use raftkv::raft::LeaseConfig;
+use raftkv_raft::LeaderLeaseConfig;
+use raftkv_server::node::HistoryBudget;
 
 use super::chance::{Chance, Delay, PerMillion};
 use super::drills::Drill;
@@ -208,7 +208,7 @@ pub struct Plan {
     pub damages: Damages,
     pub scrub_interval: Duration,
     /// For each node. No clock drifts more than the leases allow.
-    pub leases: Vec<Option<LeaseConfig>>,
+    pub leases: Vec<Option<LeaderLeaseConfig>>,
     /// For each node: the feature level of its first program.
     pub levels: Vec<u32>,
     /// Whether the newest program has transactions, sessions, scans and a history, and the clients use them.
@@ -414,10 +414,10 @@ impl Plan {
 
 /// Mostly all nodes have the same lease settings. Sometimes a few nodes promise less, or nothing. In some seeds no node
 /// uses leases.
-fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaseConfig>> {
+fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaderLeaseConfig>> {
     let lease = |promise_ms: u64| {
         let promise = Duration::from_millis(promise_ms).min(PROMISE_MAX);
-        Some(LeaseConfig { promise, drift_percent: LEASE_DRIFT_PERCENT })
+        Some(LeaderLeaseConfig { promise, drift_percent: LEASE_DRIFT_PERCENT })
     };
     let longest_ms = PROMISE_MAX.as_millis() as u64;
     let election_ms = plan.election_timeout_min.as_millis() as u64;

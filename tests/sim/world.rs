@@ -9,9 +9,9 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 use linearizability::{History, Limits};
-use raftkv::base::{Moment, NodeId, Random, Role};
-use raftkv::net::{ConnectionId, ToNet};
-use raftkv::node::consensus::ConsensusEvent;
+use raftkv_base::{Moment, NodeId, Random, Role};
+use raftkv_server::net::{ConnectionId, ToNet};
+use raftkv_server::node::consensus::ConsensusEvent;
 
 use super::agents::Agent;
 use super::chance::Chance;

@@ -7,16 +7,16 @@ use std::io::{self, Read, Write};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use raftkv_base::{ClusterId, LogIndex, Revision};
+use raftkv_client::{Client, Error, Image};
+use raftkv_clock::unix_ms;
+use raftkv_disk::{ChunkContent, ImageError, ImageHead, ImageReader, records_of_chunk};
 
 use super::super::Exit;
-use super::super::crypt::Encryption;
-use super::super::interrupt::Interrupt;
 use super::super::output::{error_json, is_from_older_node, local_error_json, sentence};
-use super::super::progress::{Progress, Waiting};
-use crate::base::{ClusterId, LogIndex, Revision};
-use crate::client::{Client, Error, Image};
-use crate::disk::{ChunkContent, ImageError, ImageHead, ImageReader, records_of_chunk};
-use crate::threads::clock::unix_ms;
+use super::crypt::Encryption;
+use crate::input::interrupt::Interrupt;
+use crate::output::progress::{Progress, Waiting};
 
 /// How often a copy begins again after a node has failed in the middle.
 const BEGIN_AGAIN_MAX: usize = 5;

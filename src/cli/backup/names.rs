@@ -5,9 +5,10 @@
 //! The id tells clusters of the same name apart. Without it, the backups of a new and empty cluster would replace those of
 //! the cluster that was lost.
 
-use super::super::utc::Utc;
+use raftkv_base::ClusterId;
+
 use super::copy::Begun;
-use crate::base::ClusterId;
+use crate::output::utc::Utc;
 
 const ENDING: &str = ".backup";
 const ENCRYPTED_ENDING: &str = ".backup.encrypted";

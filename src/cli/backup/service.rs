@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use log::LevelFilter;
+use raftkv_client::{Client, Patience};
 
 use super::super::Exit;
-use super::super::crypt::Encryption;
-use super::super::interrupt::Interrupt;
-use super::super::new_file::{IfExists, NewFile, remove_abandoned};
 use super::super::output::{complain, emit_json};
-use super::super::progress::Progress;
 use super::copy::{Begun, Failure, Tally, begin_again};
+use super::crypt::Encryption;
 use super::{Backup, names};
-use crate::client::{Client, Patience};
+use crate::input::interrupt::Interrupt;
+use crate::output::new_file::{IfExists, NewFile, remove_abandoned};
+use crate::output::progress::Progress;
 
 /// The pause after a failed backup, if the interval is not shorter.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -194,7 +194,8 @@ fn lock(directory: &Path) -> Result<File, String> {
 /// Each line has the time in UTC and the level, like the log of a node.
 fn logger() -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
-    builder.filter_level(LevelFilter::Info).parse_filters(&std::env::var("RUST_LOG").unwrap_or_default());
+    let filters = crate::output::log_filter::for_crates(&std::env::var("RUST_LOG").unwrap_or_default());
+    builder.filter_level(LevelFilter::Info).parse_filters(&filters);
     builder.parse_write_style(&std::env::var("RUST_LOG_STYLE").unwrap_or_default());
     builder.format(|line, record| writeln!(line, "{} {:5} {}", line.timestamp_millis(), record.level(), record.args()));
     builder

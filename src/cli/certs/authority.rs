@@ -15,15 +15,15 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use raftkv_http::json::hex;
+use raftkv_tls::AUTHORITY_NAME;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
 };
 use x509_parser::num_bigint::BigUint;
 
-use crate::cli::new_file::{IfExists, NewFile};
-use crate::json::hex;
-use crate::tls::AUTHORITY_NAME;
+use crate::output::new_file::{IfExists, NewFile};
 
 const AUTHORITY_DAYS: u64 = 30 * 365;
 /// Dates begin this early, because the clocks of the machines differ.

@@ -2,8 +2,9 @@
 
 use std::ops::ControlFlow;
 
+use raftkv_base::api::Written;
+
 use super::*;
-use crate::api::Written;
 
 fn operations() -> Vec<Operation> {
     vec![Operation::Put { key: "a".into(), value: "1".into() }, Operation::Delete { key: "a".into() }]

@@ -1,7 +1,8 @@
 //! Images: which node gives one, and what happens when the connection to it breaks.
 
+use raftkv_base::api::ImageChunk;
+
 use super::*;
-use crate::api::ImageChunk;
 
 /// Answers as a node whose image 7 has three chunks.
 fn give(request: &Request) -> Act {
@@ -12,8 +13,18 @@ fn give(request: &Request) -> Act {
     };
     let data = if chunk < 3 { format!("chunk {chunk}") } else { String::new() };
     let (index, revision) = (LogIndex(9), Revision(5));
-    let chunk =
-        ImageChunk { image: 7, chunk, data: data.into(), is_last: chunk >= 2, index, revision, keys: 3, bytes: 100 };
+    let chunk = {
+        let mut made = ImageChunk::default();
+        made.image = 7;
+        made.chunk = chunk;
+        made.data = data.into();
+        made.is_last = chunk >= 2;
+        made.index = index;
+        made.revision = revision;
+        made.keys = 3;
+        made.bytes = 100;
+        made
+    };
     Act::Answer(Ok(Outcome::ImageChunk(Box::new(chunk))))
 }
 

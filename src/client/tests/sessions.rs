@@ -1,7 +1,8 @@
 //! Which writes the client sends again in its session.
 
+use raftkv_base::SessionId;
+
 use super::*;
-use crate::base::SessionId;
 
 impl Server {
     pub(super) fn open_session(&self) -> Act {

@@ -10,9 +10,10 @@
 //! Each later version keeps the magic, the version and the checksum in these places. So a program can tell a newer version
 //! from damage.
 
+use raftkv_base::limits::CLUSTER_NAME_BYTES_MAX;
+
 use super::super::sector::{BLOCK_BYTES, be_u32, be_u64};
 use super::read::ImageError;
-use crate::base::limits::CLUSTER_NAME_BYTES_MAX;
 
 const MAGIC: &[u8; 8] = b"raftkvBK";
 const VERSION: u32 = 1;

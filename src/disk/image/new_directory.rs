@@ -120,9 +120,10 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use std::fs;
 
+    use raftkv_base::NodeId;
+
     use super::*;
-    use crate::base::NodeId;
-    use crate::disk::{DataDir, Wanted};
+    use crate::{DataDir, Wanted};
 
     /// Makes every part of a data directory.
     fn fill(directory: &NewDirectory) {

@@ -3,14 +3,15 @@
 
 use std::io::{self, Read};
 
+use raftkv_base::RecordParts;
+use raftkv_kv::{BadRecord, Digest};
+
 use super::super::sector::BLOCK_BYTES;
 use super::super::snapshot::{
     CHUNK_HEADER_BYTES, ChunkContent, ChunkSequence, SnapshotAbout, Unreadable, WRONG_DIGEST, chunk_extent,
     payload_bytes, read_chunk,
 };
 use super::head::ImageHead;
-use crate::base::RecordParts;
-use crate::kv::{BadRecord, Digest};
 
 /// Why an image can't be read.
 #[derive(Debug, thiserror::Error)]

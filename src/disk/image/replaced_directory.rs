@@ -18,6 +18,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use raftkv_base::ClusterId;
+
 use super::super::data_dir::{RECOVERED, UNFINISHED_RECOVERY, create_directory, is_half_recovered};
 use super::super::disk::{Disk, file_error};
 use super::super::error::OpenError;
@@ -32,7 +34,6 @@ use super::super::segment::WAL_DIR;
 use super::super::slots::TERM_FILE;
 use super::super::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
 use super::new_directory::remove;
-use crate::base::ClusterId;
 
 /// The parts of a data directory, in the order in which they are moved.
 const PARTS: [&str; 6] = [BACKUP_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];
@@ -176,9 +177,10 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 mod tests {
     use std::fs;
 
+    use raftkv_base::NodeId;
+
     use super::*;
-    use crate::base::NodeId;
-    use crate::disk::{DataDir, Wanted};
+    use crate::{DataDir, Wanted};
 
     fn wanted() -> Wanted {
         Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".into() }

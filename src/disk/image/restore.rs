@@ -22,17 +22,17 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
+use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
+use raftkv_kv::Digest;
+use raftkv_raft::{Install, Persist, SnapshotPart};
 
 use super::super::data_dir::{DataDir, random_u128};
 use super::super::error::OpenError;
 use super::super::snapshot::{Incoming, IncomingStep, SnapshotAbout};
 use super::super::wal::{OpenedLog, WalSettings};
 use super::read::{ImageError, ImageReader};
-use crate::base::limits::{PEER_PROTOCOL_LEVEL, RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
-use crate::base::{ClusterId, HardState, Member, Members, Revision};
-use crate::guard::{Guard, holds};
-use crate::kv::Digest;
-use crate::raft::{Install, Persist, SnapshotPart};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {

@@ -2,9 +2,10 @@
 
 use std::io::{self, Read};
 
+use raftkv_kv::Frozen;
+
 use super::super::snapshot::{ChunkMaker, SnapshotAbout};
 use super::head::ImageHead;
-use crate::kv::Frozen;
 
 /// Reads like the file that `raftkv backup` would write of the same state.
 pub struct ImageSource {
@@ -36,12 +37,12 @@ impl Read for ImageSource {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::{ClusterId, Command, EntryId, LogIndex, Members, Operation, Term};
+    use raftkv_kv::Store;
     use smallvec::smallvec;
 
     use super::*;
-    use crate::base::{ClusterId, Command, EntryId, LogIndex, Members, Operation, Term};
-    use crate::disk::ImageReader;
-    use crate::kv::Store;
+    use crate::ImageReader;
 
     #[test]
     fn a_state_in_memory_reads_like_a_backup_of_it() {

@@ -17,6 +17,12 @@ mod segments;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use place::StoppedDir;
+use raftkv_base::api::TakenBackup;
+use raftkv_base::{ClusterId, EntryId, EntryKind, HardState, LogIndex, Members};
+use segments::damage_beside_batches;
+pub use segments::{InspectedEntry, InspectedSegment, SegmentState, Segments};
+
 use super::disk::Disk;
 use super::error::{Damage, OpenError};
 use super::identity::Identity;
@@ -30,12 +36,6 @@ use super::slots::SlotsFound;
 use super::snapshot::{ExaminedSnapshot, FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
 use super::wal::WalSettings;
 use super::walk::WalkedBatch;
-use crate::api::TakenBackup;
-use crate::base::{ClusterId, EntryId, EntryKind, HardState, LogIndex, Members};
-
-pub use place::StoppedDir;
-use segments::damage_beside_batches;
-pub use segments::{InspectedEntry, InspectedSegment, SegmentState, Segments};
 
 /// The files to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -246,9 +246,9 @@ impl Inspection {
         // Only now it is known which of the lost entries a snapshot replaces.
         batches.extend(map.damaged().clone());
         self.damage.extend(batches.values().map(repair::damage_of));
-        if let Some(dirt) = &judged.uncertain {
-            let what = format!("{}; the log may have continued after entry {}", dirt.what, map.last());
-            self.damage.push(Damage::at(segment_name(dirt.place.segment), dirt.place.offset, what));
+        if let Some(corruption) = &judged.uncertain {
+            let what = format!("{}; the log may have continued after entry {}", corruption.what, map.last());
+            self.damage.push(Damage::at(segment_name(corruption.place.segment), corruption.place.offset, what));
         }
         if let Some(Cut { file, offset, bytes, batch }) = &judged.cut {
             self.notes.push(format!(

@@ -6,6 +6,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_base::{Entry, EntryId, EntryKind, LogIndex};
 
 use super::super::disk::Disk;
 use super::super::error::{Damage, OpenError};
@@ -18,7 +19,6 @@ use super::super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
 use super::super::snapshot::{FoundSnapshots, segments_on_disk};
 use super::super::walk::{LogEnd, Walk, WalkStep, WalkedBatch};
 use super::super::window::Window;
-use crate::base::{Entry, EntryId, EntryKind, LogIndex};
 
 /// A segment file.
 #[derive(Clone, Debug, Default)]
@@ -222,8 +222,12 @@ impl Segments {
                     damage.extend(damage_of(&batch));
                     self.note(&batch);
                 }
-                Ok(WalkStep::End(LogEnd::Uncertain(dirt))) => {
-                    damage.push(Damage::at(segment_name(dirt.place.segment), dirt.place.offset, dirt.what));
+                Ok(WalkStep::End(LogEnd::Uncertain(corruption))) => {
+                    damage.push(Damage::at(
+                        segment_name(corruption.place.segment),
+                        corruption.place.offset,
+                        corruption.what,
+                    ));
                     break;
                 }
                 Ok(WalkStep::End(_)) => break,
@@ -298,9 +302,9 @@ pub(super) fn damage_beside_batches(walk: &Walk) -> Vec<Damage> {
         let what = segment.header_damage.as_ref()?;
         Some(Damage::at(segment.name(), 0, format!("{what}; no entry is lost")))
     });
-    let litter = walk.litter.iter().map(|(segment, dirt)| {
-        let what = format!("{}; it belongs to no batch, and no entry is lost", dirt.what);
-        Damage::at(segment.name(), dirt.place.offset, what)
+    let litter = walk.litter.iter().map(|(segment, corruption)| {
+        let what = format!("{}; it belongs to no batch, and no entry is lost", corruption.what);
+        Damage::at(segment.name(), corruption.place.offset, what)
     });
     headers.chain(litter).collect()
 }

@@ -3,6 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
+use raftkv_base::{ClusterId, Term, mebibytes};
+use raftkv_raft::Recovered;
+
 use super::super::disk::{Disk, is_full};
 use super::super::error::{Damage, OpenError};
 use super::super::map::{LogMap, LogOrigin};
@@ -15,10 +20,6 @@ use super::super::snapshot::FoundSnapshots;
 use super::super::wal::WalSettings;
 use super::names::Names;
 use super::{Recovery, RecoveryReport};
-use crate::base::limits::DISK_LOW_WATER_BYTES;
-use crate::base::{ClusterId, Term, mebibytes};
-use crate::guard::{Guard, holds};
-use crate::raft::Recovered;
 
 /// Returns an error if this node had a log before. A missing log is then damage, not a first start. SAFETY: a node that
 /// starts again from an emptied directory could vote twice in one term.

@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use raftkv_base::LogIndex;
+
 use super::super::sector::SectorPlace;
 use super::super::walk::WalkedBatch;
-use crate::base::LogIndex;
 
 /// What a start has read so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -23,6 +23,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{LogIndex, Members};
+use raftkv_raft::{LogTail, Recovered};
+
 use super::super::disk::{Disk, is_full};
 use super::super::error::{Damage, OpenError};
 use super::super::map::{DamagedBatch, LogMap};
@@ -31,7 +35,7 @@ use super::super::prepare::prepare_at_once;
 use super::super::record::extent_max;
 use super::super::repair;
 use super::super::replay::Replay;
-use super::super::scan::Dirt;
+use super::super::scan::Corruption;
 use super::super::sector::Stamp;
 use super::super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name, write_zeros};
 use super::super::slots::SlotsFound;
@@ -39,9 +43,6 @@ use super::super::snapshot::{FoundSnapshots, LoadedState, SnapshotAbout};
 use super::super::wal::WalSettings;
 use super::names::Names;
 use super::{Cut, Judged, Recovery, RecoveryReport};
-use crate::base::{LogIndex, Members};
-use crate::guard::{Guard, holds};
-use crate::raft::{self, LogTail, Recovered};
 
 /// The index of a Members entry, and its content.
 type MembersEntry = (LogIndex, Arc<Members>);
@@ -145,19 +146,23 @@ impl Judged {
 
     /// One sentence for each damaged place, for the operator.
     fn damaged(&self) -> Vec<String> {
-        let at =
-            |dirt: &Dirt| format!("{}, byte {}: {}", segment_name(dirt.place.segment), dirt.place.offset, dirt.what);
+        let at = |corruption: &Corruption| {
+            format!("{}, byte {}: {}", segment_name(corruption.place.segment), corruption.place.offset, corruption.what)
+        };
         let headers = self.walk.headers.iter().filter_map(|segment| {
             segment
                 .header_damage
                 .as_ref()
                 .map(|what| format!("{}, byte 0: {what}; it was remade, and no entry was lost", segment.name()))
         });
-        let litter = self.walk.litter.iter().map(|(_, dirt)| format!("{}; it was zeroed", at(dirt)));
+        let litter = self.walk.litter.iter().map(|(_, corruption)| format!("{}; it was zeroed", at(corruption)));
         let batches = self.replay.map.damaged().values().map(repair::describe);
-        let end = self.uncertain.iter().map(|dirt| {
+        let end = self.uncertain.iter().map(|corruption| {
             let last = self.replay.map.last();
-            format!("{}; the log may have continued after entry {last}, and all remains of that were zeroed", at(dirt))
+            format!(
+                "{}; the log may have continued after entry {last}, and all remains of that were zeroed",
+                at(corruption)
+            )
         });
         headers.chain(litter).chain(batches).chain(end).collect()
     }
@@ -165,7 +170,8 @@ impl Judged {
     /// Returns the mark that is valid from now on, after making it durable. `None`: the node is not suspect.
     fn mark(&self, disk: &dyn Disk, incarnation: u32) -> io::Result<Option<Mark>> {
         let headers = self.walk.headers.iter().map(MarkedPlace::of_header);
-        let litter = self.walk.litter.iter().map(|(segment, dirt)| MarkedPlace::of_rest(segment, dirt.place.offset));
+        let litter =
+            self.walk.litter.iter().map(|(segment, corruption)| MarkedPlace::of_rest(segment, corruption.place.offset));
         let batches = self.replay.map.damaged().values().map(|batch| MarkedPlace::of_batch(&batch.place));
         let end = self.uncertain.iter().map(|_| MarkedPlace::of_rest(&self.active, self.walk.at().offset));
         let places: Vec<MarkedPlace> = headers.chain(litter).chain(batches).chain(end).collect();
@@ -192,7 +198,7 @@ impl Judged {
         for batch in self.replay.map.damaged().values() {
             repair::brand(disk, batch)?;
         }
-        self.walk.litter.iter().try_for_each(|(segment, dirt)| segment.clear_from(dirt.place.offset))?;
+        self.walk.litter.iter().try_for_each(|(segment, corruption)| segment.clear_from(corruption.place.offset))?;
         self.mark.iter().try_for_each(|earlier| self.rewrite_marked(disk, earlier))
     }
 
@@ -249,8 +255,8 @@ fn remove_unneeded(disk: &dyn Disk, snapshots: &FoundSnapshots, names: &Names) -
     names.remove_outdated(disk)
 }
 
-fn log_damage(mark: Option<&Mark>, map: &LogMap) -> raft::LogDamage {
-    raft::LogDamage {
+fn log_damage(mark: Option<&Mark>, map: &LogMap) -> raftkv_raft::LogDamage {
+    raftkv_raft::LogDamage {
         suspect: mark.is_some(),
         end_uncertain: mark.is_some_and(|mark| mark.end_uncertain),
         missing: map.missing(),

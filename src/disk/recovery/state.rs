@@ -10,14 +10,15 @@
 //! | the same, and there is no other node | does not start |
 //! | no snapshot, and a log without its beginning | does not start |
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{EntryId, LogIndex};
+
 use super::super::error::{Damage, OpenError, WITHOUT_SNAPSHOT, WITHOUT_SNAPSHOT_ALONE};
 use super::super::map::LogOrigin;
-use super::super::scan::Dirt;
+use super::super::scan::Corruption;
 use super::super::segment::WAL_DIR;
 use super::super::snapshot::{FoundSnapshots, SNAPSHOT_DIR};
 use super::Judged;
-use crate::base::{EntryId, LogIndex};
-use crate::guard::{Guard, holds};
 
 impl Judged {
     /// Loads the state, and lets the log begin where the oldest snapshot ends. `None`: there is no snapshot, or no sound
@@ -86,6 +87,6 @@ impl Judged {
     /// end, and perhaps also entries after the snapshot.
     fn note_early_end(&mut self, end: LogIndex, snapshot: LogIndex) {
         let what = format!("the log ends with entry {end}, although a snapshot ends with entry {snapshot}");
-        self.uncertain.get_or_insert(Dirt { place: self.walk.at(), what });
+        self.uncertain.get_or_insert(Corruption { place: self.walk.at(), what });
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
+use raftkv_base::{ClusterId, EntryId, LogIndex};
 
 use super::super::disk::Disk;
 use super::super::error::{Damage, OpenError};
@@ -11,7 +12,6 @@ use super::super::reader::LogReader;
 use super::super::snapshot::{LoadedState, SNAPSHOT_DIR};
 use super::super::wal::WalSettings;
 use super::{Found, ReadSoFar, check_never_used, missing_term};
-use crate::base::{ClusterId, EntryId, LogIndex};
 
 /// What a stopped node has stored.
 pub struct StoredLog {

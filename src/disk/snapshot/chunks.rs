@@ -3,13 +3,13 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
+use raftkv_kv::{AnnexCursor, Frozen};
 
 use super::super::sector::BLOCK_BYTES;
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, put_item, put_record, record_bytes, seal_chunk,
 };
-use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::kv::{AnnexCursor, Frozen};
 
 /// A state of which the next chunks are still to be made.
 #[derive(Debug)]
@@ -113,12 +113,12 @@ impl ChunkMaker {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::{ClusterId, Command, EntryId, LogIndex, Members, Operation};
+    use raftkv_kv::Store;
     use smallvec::smallvec;
 
     use super::super::format::{ChunkContent, ChunkSequence};
     use super::*;
-    use crate::base::{ClusterId, Command, EntryId, LogIndex, Members, Operation};
-    use crate::kv::Store;
 
     /// The keys in the chunks of a state, and the number of chunks.
     fn keys(store: &Store, prefix: &'static str) -> (Vec<String>, usize) {

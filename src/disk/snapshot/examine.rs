@@ -1,13 +1,14 @@
 //! Checks one snapshot file from its first to its last byte, and says where it is damaged. Changes nothing on disk, and
 //! keeps no record in memory.
 
+use raftkv_base::EntryId;
+
 use super::super::disk::Disk;
 use super::super::error::{Damage, OpenError};
 use super::SNAPSHOT_DIR;
 use super::format::{HEAD_OFFSETS, SnapshotAbout};
 use super::names::NamedSnapshot;
 use super::read::{Check, ChunkReader, WRONG_DIGEST, read_head_copy};
-use crate::base::EntryId;
 
 /// The content of a snapshot file.
 #[derive(Clone, Debug)]

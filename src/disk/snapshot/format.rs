@@ -39,13 +39,14 @@
 
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{KEY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, VALUE_BYTES_MAX};
+use raftkv_base::{EntryId, LogIndex, Members, RecordParts, Revision, Term};
+use raftkv_kv::{BadRecord, Frozen};
+
 use super::super::map::LogOrigin;
 use super::super::record::BatchSummary;
 use super::super::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
-use crate::base::limits::{KEY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::base::{EntryId, LogIndex, Members, RecordParts, Revision, Term};
-use crate::guard::{Guard, holds};
-use crate::kv::{BadRecord, Frozen};
 
 /// The places of the two copies of the head.
 pub(super) const HEAD_OFFSETS: [u64; 2] = [0, BLOCK_BYTES];
@@ -214,10 +215,7 @@ pub enum ChunkContent {
 pub struct AnnexItems(Vec<u8>);
 
 impl AnnexItems {
-    pub(in crate::disk) fn try_for_each(
-        &self,
-        mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>,
-    ) -> Result<(), BadRecord> {
+    pub(crate) fn try_for_each(&self, mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>) -> Result<(), BadRecord> {
         let mut rest = &self.0[..];
         while !rest.is_empty() {
             let length = rest.split_off(..ITEM_HEADER_BYTES).map(|header| be_u32(header, 0) as usize);
@@ -301,7 +299,7 @@ pub struct SnapshotAbout {
     pub level: u32,
     pub cluster_time_ms: u64,
     pub revision: Revision,
-    /// See [`View::readable_from`](crate::kv::View::readable_from).
+    /// See [`View::readable_from`](raftkv_kv::View::readable_from).
     pub readable_from: Revision,
     /// See `kv`: the digest of the state after `last`.
     pub digest: u64,

@@ -4,6 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{ClusterId, EntryId, LogIndex, Members};
+
 use super::super::disk::Disk;
 use super::super::error::{Damage, FOREIGN_SNAPSHOT, OpenError, WITHOUT_SNAPSHOT};
 use super::super::map::LogOrigin;
@@ -13,8 +16,6 @@ use super::format::{HEAD_OFFSETS, Head, SnapshotAbout};
 use super::names::{NamedSnapshot, snapshot_name};
 use super::read::{ChunkReader, read_about, read_head};
 use super::remake::{remake_head, segments_on_disk};
-use crate::base::{ClusterId, EntryId, LogIndex, Members};
-use crate::guard::{Guard, holds};
 
 #[derive(Default)]
 pub(in super::super) struct FoundSnapshots {

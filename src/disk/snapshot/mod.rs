@@ -35,20 +35,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use parking_lot::Mutex;
-
-use super::disk::{Disk, DiskFile, remove_if_there};
-use super::error::{Damage, OpenError};
-use super::map::LogMap;
-use super::obsolete::ObsoleteFiles;
-use super::segment::{WAL_DIR, segment_name};
-use super::window::unreadable;
-use crate::base::limits::{SNAPSHOT_PART_BYTES, SNAPSHOTS_MAX};
-use crate::base::{EntryId, LogIndex, NodeId};
-use crate::guard::{Guard, holds};
-use crate::kv::{Frozen, Store};
-use crate::raft::{SnapshotPart, SnapshotRead};
-
 pub use chunks::ChunkMaker;
 pub use examine::ExaminedSnapshot;
 use format::HEAD_BYTES;
@@ -56,6 +42,12 @@ pub(super) use format::{CHUNK_HEADER_BYTES, ChunkSequence, Head, Unreadable, chu
 pub use format::{ChunkContent, SnapshotAbout};
 pub(super) use found::FoundSnapshots;
 use names::snapshot_name;
+use parking_lot::Mutex;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{SNAPSHOT_PART_BYTES, SNAPSHOTS_MAX};
+use raftkv_base::{EntryId, LogIndex, NodeId};
+use raftkv_kv::{Frozen, Store};
+use raftkv_raft::{SnapshotPart, SnapshotRead};
 use read::{ChunkReader, read_about};
 pub use read::{Loading, LoadingStep};
 pub(super) use read::{WRONG_DIGEST, load_state};
@@ -64,6 +56,13 @@ pub(super) use receive::{publish, received_level};
 pub(super) use remake::segments_on_disk;
 pub use scrub::SnapshotScrub;
 pub use write::{SnapshotJob, SnapshotStep};
+
+use super::disk::{Disk, DiskFile, remove_if_there};
+use super::error::{Damage, OpenError};
+use super::map::LogMap;
+use super::obsolete::ObsoleteFiles;
+use super::segment::{WAL_DIR, segment_name};
+use super::window::unreadable;
 
 pub(super) const SNAPSHOT_DIR: &str = "snapshot";
 

@@ -11,9 +11,10 @@
 //!
 //! The first programs with format 3 wrote only the index. A start gives such a file its new name.
 
+use raftkv_base::{EntryId, LogIndex, Term};
+
 use super::SNAPSHOT_DIR;
 use super::format::Head;
-use crate::base::{EntryId, LogIndex, Term};
 
 const ENDING: &str = ".snap";
 

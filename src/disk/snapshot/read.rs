@@ -3,6 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
+use raftkv_base::{EntryId, RecordParts};
+use raftkv_kv::{Digest, StoreBuilder};
+
 use super::super::disk::{Disk, DiskFile};
 use super::super::error::{Damage, OpenError};
 use super::super::sector::BLOCK_BYTES;
@@ -13,10 +18,6 @@ use super::format::{
     chunk_extent, payload_bytes,
 };
 use super::names::{NamedSnapshot, snapshot_name};
-use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::base::{EntryId, RecordParts};
-use crate::guard::{Guard, holds};
-use crate::kv::{Digest, StoreBuilder};
 
 /// The damage of a file whose chunks are sound, but not its content.
 pub(in super::super) const WRONG_DIGEST: &str = "its records have another digest than the state had";

@@ -10,6 +10,9 @@
 
 use std::io;
 
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{EntryId, LogIndex};
+
 use super::super::disk::Disk;
 use super::super::error::OpenError;
 use super::super::map::LogOrigin;
@@ -18,8 +21,6 @@ use super::super::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, Segment, WAL_D
 use super::super::window::Window;
 use super::format::Head;
 use super::names::NamedSnapshot;
-use crate::base::{EntryId, LogIndex};
-use crate::guard::{Guard, holds};
 
 /// `before` is the head of the snapshot before this one, if there is one. `None`: the head can't be made again.
 pub(super) fn remake_head(

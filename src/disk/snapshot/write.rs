@@ -14,6 +14,9 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftkv_base::LogIndex;
+use raftkv_base::limits::FREED_NODES_MAX;
+use raftkv_kv::Frozen;
 
 use super::super::disk::{Disk, DiskFile};
 use super::super::map::LogMap;
@@ -22,9 +25,6 @@ use super::chunks::ChunkMaker;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
 use super::read::{Check, ChunkReader};
 use super::{SNAPSHOT_DIR, Snapshot, create_folder, sync_names, write_head};
-use crate::base::LogIndex;
-use crate::base::limits::FREED_NODES_MAX;
-use crate::kv::Frozen;
 
 /// The result of a step.
 #[derive(Debug, PartialEq, Eq)]

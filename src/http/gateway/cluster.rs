@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use raftkv_base::api::{Outcome, Request};
+use raftkv_base::{Member, Revision};
+
 use super::super::response::HttpResponse;
 use super::super::routes::Site;
 use super::error::GatewayError;
 use super::object::{JsonObject, quoted};
 use super::{GatewayStep, ask};
-use crate::api::{Outcome, Request};
-use crate::base::{Member, Revision};
 
 /// The version of etcd whose answers the gateway gives. Clients choose their paths by it.
 const ETCD_VERSION: &str = "3.4.23";

@@ -1,9 +1,10 @@
 //! Errors in the form of etcd's gateway. Clients compare etcd's sentences, so raftkv's own goes into the field `raftkv`.
 
+use raftkv_base::api::{Error, ErrorCode};
+
 use super::super::response::HttpResponse;
 use super::super::routes::HttpStep;
 use super::object::JsonObject;
-use crate::api::{Error, ErrorCode};
 
 #[derive(Clone, Copy, Debug)]
 pub enum GrpcCode {

@@ -3,12 +3,13 @@
 //! In etcd, a watch can begin at each readable revision. Here, it needs the revision before its first one. So the gateway hides
 //! the store's oldest revision, and calls the next one the *compacted* revision.
 
+use raftkv_base::api::{Action, Condition, Error, ErrorCode, Request, Transaction};
+use raftkv_base::{Instruction, Revision, RoutineResult};
+
 use super::error::GatewayError;
 use super::message::JsonMessage;
 use super::object::JsonObject;
 use super::{GatewayStep, read_revisions, run};
-use crate::api::{Action, Condition, Error, ErrorCode, Request, Transaction};
-use crate::base::{Instruction, Revision, RoutineResult};
 
 pub fn compacted_revision(result: &RoutineResult) -> Revision {
     result.oldest.next()

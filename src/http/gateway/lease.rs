@@ -3,14 +3,15 @@
 use std::time::Duration;
 use std::vec;
 
+use raftkv_base::api::{ErrorCode, LeaseCommand, LeaseResult, Outcome, Request};
+use raftkv_base::limits::{GATEWAY_OPERATIONS_MAX, TTL_MAX};
+use raftkv_base::{Instruction, InstructionResult, LeaseId, Revision, whole_ms};
+
 use super::super::routes::Site;
 use super::error::{GatewayError, GrpcCode};
 use super::message::JsonMessage;
 use super::object::{JsonObject, in_base64, respond_with};
 use super::{GatewayStep, ask, read_revisions, run};
-use crate::api::{ErrorCode, LeaseCommand, LeaseResult, Outcome, Request};
-use crate::base::limits::{GATEWAY_OPERATIONS_MAX, TTL_MAX};
-use crate::base::{Instruction, LeaseId, Revision, Yield, whole_ms};
 
 /// etcd raises a shorter time to live to this one.
 const TTL_MIN_S: i64 = 2;
@@ -31,8 +32,8 @@ pub fn grant(mut message: JsonMessage) -> GatewayStep {
             _ => Err(GatewayError::unexpected()),
         });
     }
-    run(Instruction::Grant { id, ttl_ms: whole_ms(ttl) }, move |result, site| match result.yielded {
-        Yield::Number(1) => granted(site, result.revision, id),
+    run(Instruction::Grant { id, ttl_ms: whole_ms(ttl) }, move |result, site| match result.returned {
+        InstructionResult::Number(1) => granted(site, result.revision, id),
         _ => Err(GatewayError::of_etcd(GrpcCode::FailedPrecondition, "lease already exists")),
     })
 }
@@ -70,7 +71,9 @@ pub fn time_to_live(mut message: JsonMessage) -> GatewayStep {
     let id = message.lease("ID")?;
     run(Instruction::Lease { id, with_keys: message.flag("keys")? }, move |result, site| {
         let head = answer(site, result.revision, id);
-        let Yield::Lease { left_ms, ttl_ms, keys } = result.yielded else { return head.number("TTL", -1).respond() };
+        let InstructionResult::Lease { left_ms, ttl_ms, keys } = result.returned else {
+            return head.number("TTL", -1).respond();
+        };
         head.number("TTL", left_ms / 1000)
             .number("grantedTTL", ttl_ms / 1000)
             .list("keys", keys.iter().map(|key| in_base64(key)))
@@ -80,7 +83,7 @@ pub fn time_to_live(mut message: JsonMessage) -> GatewayStep {
 
 pub fn list() -> GatewayStep {
     run(Instruction::Leases, |result, site| {
-        let Yield::Leases(ids) = result.yielded else { return Err(GatewayError::unexpected()) };
+        let InstructionResult::Leases(ids) = result.returned else { return Err(GatewayError::unexpected()) };
         let leases = ids.iter().map(|id| JsonObject::default().number("ID", id.0.cast_signed()));
         JsonObject::answer(site, result.revision).list("leases", leases).respond()
     })

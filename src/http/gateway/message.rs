@@ -6,13 +6,12 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use raftkv_base::LeaseId;
+use raftkv_base::api::KeyRange;
 use serde_json::{Deserializer, Map, Value};
 
 use super::super::transaction::has_too_many_values;
 use super::error::GatewayError;
-use crate::api::KeyRange;
-use crate::base::LeaseId;
-use crate::wire;
 
 #[derive(Default)]
 pub struct JsonMessage(Map<String, Value>);
@@ -26,7 +25,7 @@ impl JsonMessage {
             return Err(GatewayError::invalid("the body has too many values for one request"));
         }
         let messages =
-            Deserializer::from_slice(wire::without_mark(body)).into_iter().map(|fields| fields.map(JsonMessage));
+            Deserializer::from_slice(raftkv_wire::without_mark(body)).into_iter().map(|fields| fields.map(JsonMessage));
         match messages.take(count_max + 1).collect::<Result<Vec<_>, _>>() {
             Ok(messages) if messages.len() <= count_max => Ok(messages),
             Ok(_) => Err(GatewayError::invalid(format!("the body has too many messages, the limit is {count_max}"))),

@@ -18,14 +18,14 @@ mod range;
 mod txn;
 mod watch;
 
-use super::request::HttpRequest;
-use super::routes::{HttpStep, Site};
-use crate::api::{Error, Outcome, Request};
-use crate::base::{Instruction, RoutineResult};
+pub use cluster::version;
 use error::{GatewayError, GrpcCode};
 use message::JsonMessage;
+use raftkv_base::api::{Error, Outcome, Request};
+use raftkv_base::{Instruction, RoutineResult};
 
-pub use cluster::version;
+use super::request::HttpRequest;
+use super::routes::{HttpStep, Site};
 
 type GatewayStep = Result<HttpStep, GatewayError>;
 

@@ -6,12 +6,12 @@ use std::fmt::{self, Display, Write};
 
 use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
+use raftkv_base::api::Found;
+use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::super::response::HttpResponse;
 use super::super::routes::{HttpStep, Site};
 use super::GatewayStep;
-use crate::api::Found;
-use crate::base::{LeaseId, NodeId, Revision};
 
 /// The fields so far, without the braces.
 #[derive(Clone, Default)]

@@ -8,15 +8,15 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use raftkv_base::api::{Error, ErrorCode, Found, KeyRange, Order, Outcome, Scan, ScanContent};
+use raftkv_base::limits::{GATEWAY_RANGE_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX, LISTING_RESTARTS_MAX};
+use raftkv_base::{Instruction, InstructionResult, LeaseId, Revision, RoutineResult};
 
 use super::super::routes::Site;
 use super::error::GatewayError;
 use super::message::JsonMessage;
 use super::object::JsonObject;
 use super::{GatewayStep, ask, history, run};
-use crate::api::{Error, ErrorCode, Found, KeyRange, Order, Outcome, Scan, ScanContent};
-use crate::base::limits::{GATEWAY_RANGE_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX, LISTING_RESTARTS_MAX};
-use crate::base::{Instruction, LeaseId, Revision, RoutineResult, Yield};
 
 pub struct LeasedPair {
     key: Bytes,
@@ -26,8 +26,8 @@ pub struct LeasedPair {
 
 impl LeasedPair {
     /// Returns the pairs of a page, and its count.
-    pub fn all_of(yielded: Yield) -> Result<(impl Iterator<Item = LeasedPair>, u64), GatewayError> {
-        let Yield::Page { page, leases } = yielded else { return Err(GatewayError::unexpected()) };
+    pub fn all_of(returned: InstructionResult) -> Result<(impl Iterator<Item = LeasedPair>, u64), GatewayError> {
+        let InstructionResult::Page { page, leases } = returned else { return Err(GatewayError::unexpected()) };
         Ok((
             page.pairs.into_iter().zip(leases).map(|((key, found), lease)| LeasedPair { key, found, lease }),
             page.count,
@@ -95,7 +95,7 @@ impl RangeRead {
         };
         let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
         Ok(RangeRead {
-            scan: if target == Key { Scan { order, ..scan } } else { scan },
+            scan: if target == Key { Scan::new(scan.range, order, scan.content, scan.limit) } else { scan },
             at: positive(message.number("revision")?).map(Revision),
             limit: positive(message.number("limit")?).map_or(usize::MAX, |limit| limit as usize),
             sort: (target, order),
@@ -115,7 +115,7 @@ impl RangeRead {
         Instruction::Scan { scan: Box::new(self.scan.clone()), at: self.at }
     }
 
-    pub fn add(&mut self, page: Yield) -> Result<(), GatewayError> {
+    pub fn add(&mut self, page: InstructionResult) -> Result<(), GatewayError> {
         let (pairs, count) = LeasedPair::all_of(page)?;
         self.count += count;
         for pair in pairs {
@@ -230,8 +230,9 @@ impl PagedRange {
 
     fn on_page(mut self, result: RoutineResult, site: &Site) -> GatewayStep {
         let revision = *self.revision.get_or_insert(result.revision);
-        let rest = if let Yield::Page { page, .. } = &result.yielded { self.read.scan.rest(page) } else { None };
-        self.read.add(result.yielded)?;
+        let rest =
+            if let InstructionResult::Page { page, .. } = &result.returned { self.read.scan.rest(page) } else { None };
+        self.read.add(result.returned)?;
         let Some(rest) = rest else { return self.read.answer(JsonObject::answer(site, revision)).respond() };
         if self.read.pairs_bytes > GATEWAY_RANGE_BYTES_MAX {
             return Err(GatewayError::invalid(format!(
@@ -250,9 +251,10 @@ impl PagedRange {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::api::Request;
+
     use super::super::super::routes::HttpStep;
     use super::*;
-    use crate::api::Request;
 
     #[test]
     fn a_range_whose_revision_is_gone_begins_again_a_few_times() {

@@ -5,19 +5,19 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use raftkv_base::api::{Comparison, KeyRange, Outcome, Request, Scan};
+use raftkv_base::limits::GATEWAY_OPERATIONS_MAX;
+use raftkv_base::{Attribute, Instruction, InstructionResult, NewEnd, Operation, Revision, RoutineCondition};
 
 use super::error::GatewayError;
 use super::message::JsonMessage;
 use super::object::JsonObject;
 use super::range::{LeasedPair, RangeRead};
 use super::{GatewayStep, ask, run};
-use crate::api::{Comparison, KeyRange, Outcome, Request, Scan};
-use crate::base::limits::GATEWAY_OPERATIONS_MAX;
-use crate::base::{Attribute, Claim, Instruction, NewEnd, Operation, Revision, Yield};
 
 const KEY_NOT_FOUND: &str = "etcdserver: key not found";
 
-/// How the yield of an operation becomes its answer.
+/// How the result of an operation becomes its answer.
 enum AnswerForm {
     Range(Box<RangeRead>),
     Put,
@@ -71,7 +71,7 @@ pub fn serve_txn(message: JsonMessage) -> GatewayStep {
 fn serve((instruction, form): (Instruction, AnswerForm)) -> GatewayStep {
     run(instruction, |result, site| {
         let mut revisions = InnerRevisions { current: result.began, last: result.revision };
-        form.answer(result.yielded, JsonObject::answer(site, result.revision), &mut revisions)?.respond()
+        form.answer(result.returned, JsonObject::answer(site, result.revision), &mut revisions)?.respond()
     })
 }
 
@@ -95,7 +95,7 @@ fn put(mut message: JsonMessage, writes: &mut WriteSet) -> Translated {
     };
     if keeps_value || keeps_lease {
         write = Instruction::If {
-            claims: vec![Claim::Exists(key.clone())],
+            conditions: vec![RoutineCondition::Exists(key.clone())],
             then: vec![write],
             otherwise: vec![Instruction::Refuse(KEY_NOT_FOUND.into())],
         };
@@ -121,10 +121,10 @@ fn txn(mut message: JsonMessage, writes: &mut WriteSet) -> Translated {
         }
         list => Ok(list),
     };
-    let claims = list("compare")?.into_iter().map(compare).collect::<Result<_, _>>()?;
+    let conditions = list("compare")?.into_iter().map(compare).collect::<Result<_, _>>()?;
     let ((then, success), (otherwise, failure)) =
         (branch(list("success")?, writes)?, branch(list("failure")?, writes)?);
-    Ok((Instruction::If { claims, then, otherwise }, AnswerForm::Txn { success, failure }))
+    Ok((Instruction::If { conditions, then, otherwise }, AnswerForm::Txn { success, failure }))
 }
 
 fn branch(
@@ -157,7 +157,7 @@ fn operation(mut message: JsonMessage, writes: &mut WriteSet) -> Translated {
     }
 }
 
-fn compare(mut message: JsonMessage) -> Result<Claim, GatewayError> {
+fn compare(mut message: JsonMessage) -> Result<RoutineCondition, GatewayError> {
     use Comparison::*;
     type AttributeReader = fn(&mut JsonMessage) -> Result<Attribute, GatewayError>;
     const TARGETS: [(&str, AttributeReader); 5] = [
@@ -169,7 +169,11 @@ fn compare(mut message: JsonMessage) -> Result<Claim, GatewayError> {
     ];
     let how =
         message.choice("result", &[("EQUAL", Equal), ("GREATER", Greater), ("LESS", Less), ("NOT_EQUAL", NotEqual)])?;
-    Ok(Claim::Each { range: message.range()?, how, attribute: message.choice("target", &TARGETS)?(&mut message)? })
+    Ok(RoutineCondition::Each {
+        range: message.range()?,
+        how,
+        attribute: message.choice("target", &TARGETS)?(&mut message)?,
+    })
 }
 
 // ---- answers -----------------------------------------------------------------------------------------------
@@ -183,51 +187,56 @@ struct InnerRevisions {
 impl AnswerForm {
     fn answer(
         self,
-        yielded: Yield,
+        returned: InstructionResult,
         head: JsonObject,
         revisions: &mut InnerRevisions,
     ) -> Result<JsonObject, GatewayError> {
-        match (self, yielded) {
+        match (self, returned) {
             (AnswerForm::Range(mut read), page) => read.add(page).map(|()| read.answer(head)),
-            (AnswerForm::Put, yielded) => Ok(head.optional("prev_kv", previous(yielded).next())),
-            (AnswerForm::Delete, yielded) => {
-                Ok(head.number("deleted", deleted(&yielded)).list("prev_kvs", previous(yielded)))
+            (AnswerForm::Put, returned) => Ok(head.optional("prev_kv", previous(returned).next())),
+            (AnswerForm::Delete, returned) => {
+                Ok(head.number("deleted", deleted(&returned)).list("prev_kvs", previous(returned)))
             }
-            (AnswerForm::Txn { success, failure }, Yield::Branch { held, yields }) => {
+            (AnswerForm::Txn { success, failure }, InstructionResult::Branch { held, results }) => {
                 let forms = if held { success } else { failure };
                 let responses: Result<Vec<_>, _> =
-                    forms.into_iter().zip(yields).map(|(form, inner)| form.inner_answer(inner, revisions)).collect();
+                    forms.into_iter().zip(results).map(|(form, inner)| form.inner_answer(inner, revisions)).collect();
                 Ok(head.flag("succeeded", held).list("responses", responses?))
             }
             (AnswerForm::Txn { .. }, _) => Err(GatewayError::unexpected()),
         }
     }
 
-    fn inner_answer(self, yielded: Yield, revisions: &mut InnerRevisions) -> Result<JsonObject, GatewayError> {
+    fn inner_answer(
+        self,
+        returned: InstructionResult,
+        revisions: &mut InnerRevisions,
+    ) -> Result<JsonObject, GatewayError> {
         let (name, revision) = match self {
             AnswerForm::Range(_) => ("response_range", revisions.current),
             AnswerForm::Put => ("response_put", revisions.last),
             AnswerForm::Delete => {
-                ("response_delete_range", if deleted(&yielded) > 0 { revisions.last } else { revisions.current })
+                ("response_delete_range", if deleted(&returned) > 0 { revisions.last } else { revisions.current })
             }
             AnswerForm::Txn { .. } => ("response_txn", Revision::ZERO),
         };
         revisions.current = revisions.current.max(revision);
         let head = JsonObject::default().raw("header", JsonObject::default().number("revision", revision.0));
-        Ok(JsonObject::default().raw(name, self.answer(yielded, head, revisions)?))
+        Ok(JsonObject::default().raw(name, self.answer(returned, head, revisions)?))
     }
 }
 
-fn deleted(yielded: &Yield) -> i64 {
-    match yielded {
-        Yield::Number(count) => *count,
-        Yield::Branch { yields, .. } => yields.last().map_or(0, deleted),
+fn deleted(returned: &InstructionResult) -> i64 {
+    match returned {
+        InstructionResult::Number(count) => *count,
+        InstructionResult::Branch { results, .. } => results.last().map_or(0, deleted),
         _ => 0,
     }
 }
 
 /// The pairs that [`after_read`] has read, if the request has asked for them.
-fn previous(yielded: Yield) -> impl Iterator<Item = JsonObject> {
-    let first = if let Yield::Branch { yields, .. } = yielded { yields.into_iter().next() } else { None };
+fn previous(returned: InstructionResult) -> impl Iterator<Item = JsonObject> {
+    let first =
+        if let InstructionResult::Branch { results, .. } = returned { results.into_iter().next() } else { None };
     first.into_iter().flat_map(LeasedPair::all_of).flat_map(|(pairs, _)| pairs).map(LeasedPair::object)
 }

@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{Change, ChangePage, Error, ErrorCode, KeyRange, Outcome, Request, Watch, WatchCursor};
+use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_WATCHES_MAX};
+use raftkv_base::{Instruction, Revision, Role};
 
 use super::super::events::{POLL_WAIT, check_room, stream_head};
 use super::super::request::HttpRequest;
@@ -15,9 +18,6 @@ use super::history::compacted_revision;
 use super::message::JsonMessage;
 use super::object::JsonObject;
 use super::{GatewayStep, ask, read_revisions};
-use crate::api::{Change, ChangePage, Error, ErrorCode, KeyRange, Outcome, Request, Watch, WatchCursor};
-use crate::base::limits::{ENCODED_BYTES_TARGET, GATEWAY_WATCHES_MAX};
-use crate::base::{Instruction, Revision, Role};
 
 /// The id in an answer that belongs to no watch.
 const NO_WATCH: i64 = -1;
@@ -144,13 +144,10 @@ impl WatchStream {
                 answer(site, Revision::ZERO, id).flag("canceled", true).number("compact_revision", compacted.0);
             write_chunk(canceled.in_stream(), &mut self.out);
         }
-        let covering = self.subscriptions.values().map(Subscription::watch).reduce(|one, other| Watch {
-            range: KeyRange {
-                start: one.range.start.min(other.range.start),
-                end: one.range.end.zip(other.range.end).map(|(one, other)| one.max(other)),
-            },
-            from: one.from.min(other.from),
-            with_previous: one.with_previous || other.with_previous,
+        let covering = self.subscriptions.values().map(Subscription::watch).reduce(|one, other| {
+            let start = one.range.start.min(other.range.start);
+            let end = one.range.end.zip(other.range.end).map(|(one, other)| one.max(other));
+            Watch::new(KeyRange { start, end }, one.from.min(other.from), one.with_previous || other.with_previous)
         });
         match covering {
             Some(watch) => self.poll(WatchCursor::new(watch).with_leases()),
@@ -160,7 +157,7 @@ impl WatchStream {
 
     fn poll(mut self, mut cursor: WatchCursor) -> GatewayStep {
         let (written, request) = (std::mem::take(&mut self.out), cursor.request(POLL_WAIT));
-        let has_waited = request.wait().is_some();
+        let has_waited = request.describe().wait().is_some();
         let next = ask(request, move |outcome, site| match outcome {
             Ok(Outcome::Changes { revision, page }) => {
                 if self.deliver(&page, page.next.prev().min(revision), has_waited, site) {
@@ -215,7 +212,7 @@ impl WatchStream {
 
 impl Subscription {
     fn watch(&self) -> Watch {
-        Watch { range: self.range.clone(), from: Some(self.from), with_previous: self.with_previous }
+        Watch::new(self.range.clone(), Some(self.from), self.with_previous)
     }
 
     /// The message with its events in `page`, or with the end of its fragments. `head` gets the revision of the last event.
@@ -240,7 +237,7 @@ impl Subscription {
         )
     }
 
-    fn event(&self, Change { revision, key, current, previous, lease }: &Change) -> JsonObject {
+    fn event(&self, Change { revision, key, current, previous, lease, .. }: &Change) -> JsonObject {
         let event = match current {
             Some(found) => JsonObject::default().raw("kv", JsonObject::pair(key, found, *lease)),
             None => JsonObject::default()

@@ -3,11 +3,12 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_base::views::OperationView;
+use raftkv_base::{Random, Scan};
 
 use super::super::view::KEY_OVERHEAD_BYTES;
 use super::*;
-use crate::base::{Random, Scan};
-use crate::kv::{Page, RevisionError, StoreBuilder};
+use crate::{Page, RevisionError, StoreBuilder};
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -199,8 +200,8 @@ impl Model {
     fn operate(&mut self, operation: &Operation) -> Written {
         let revision = self.revision;
         let key_of = |key: &Bytes| key.clone();
-        match operation {
-            Operation::Put { key, value } => {
+        match operation.view() {
+            OperationView::Put { key, value } => {
                 let old = self.rows.iter().find(|row| row.0 == key).map(|row| row.1.clone());
                 self.rows.retain(|row| row.0 != key);
                 let row = Row {
@@ -212,7 +213,7 @@ impl Model {
                 self.rows.push((key_of(key), row));
                 Written::Put
             }
-            Operation::Delete { key } => {
+            OperationView::Delete { key } => {
                 let before = self.rows.len();
                 self.rows.retain(|row| row.0 != key);
                 Written::Deleted { existed: self.rows.len() < before }

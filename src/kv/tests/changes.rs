@@ -3,14 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use raftkv_base::limits::FRAME_BYTES_MAX;
+use raftkv_base::{Change, Found, KeyRange, Random, Watch, WatchPoll};
 
 use super::super::RevisionError;
 use super::*;
-use crate::base::limits::FRAME_BYTES_MAX;
-use crate::base::{Change, Found, KeyRange, Random, Watch, WatchPoll};
 
 fn watched(store: &Store, watch: Watch) -> Result<Vec<Change>, RevisionError> {
-    let (mut poll, mut changes) = (WatchPoll { watch, ..WatchPoll::default() }, Vec::new());
+    let (mut poll, mut changes) = (
+        {
+            let mut poll = WatchPoll::default();
+            poll.watch = watch;
+            poll
+        },
+        Vec::new(),
+    );
     while poll.watch.from <= Some(store.view().revision()) {
         let page = store.view().changes(&poll, &mut 0)?;
         assert!(page.changes.iter().map(Change::cost_bytes).sum::<usize>() < FRAME_BYTES_MAX / 2);
@@ -33,13 +40,7 @@ fn differences(store: &mut Store, command: &Command) -> Vec<Change> {
     let (after, revision) = (state(store), store.view().revision());
     let keys: BTreeSet<_> =
         before.keys().chain(after.keys()).filter(|key| before.get(*key) != after.get(*key)).collect();
-    let change = |key: &Bytes| Change {
-        lease: None,
-        revision,
-        key: key.clone(),
-        current: after.get(key).cloned(),
-        previous: before.get(key).cloned(),
-    };
+    let change = |key: &Bytes| Change::new(revision, key.clone(), after.get(key).cloned(), before.get(key).cloned());
     keys.into_iter().map(change).collect()
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX};
+use raftkv_base::{LeaseCommand, LeaseId, LeaseResult, Lifetime};
+
 use super::super::TransactionError;
 use super::*;
-use crate::base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX};
-use crate::base::{LeaseCommand, LeaseId, LeaseResult, Lifetime};
 
 fn run(store: &mut Store, command: LeaseCommand) -> Result<LeaseResult, TransactionError> {
     match store.apply(&CommandKind::Lease { command, after: SessionId(0) }.into()) {
@@ -87,7 +88,7 @@ fn the_number_of_leases_is_bounded() {
 #[test]
 fn a_small_lease_after_large_values_ends_in_one_revision() {
     let store = &mut Store::new();
-    store.on_level(crate::base::limits::EXPIRY_LEVEL);
+    store.on_level(raftkv_base::limits::EXPIRY_LEVEL);
     let (lease, ttl) = (Lifetime::Lease(lease_with_keys(store, 2000, "", 0)), Lifetime::Ttl(Duration::from_secs(1)));
     for at in 0..66 {
         store.apply(&doing([Action::put_expiring(at.to_string(), vec![0; 1 << 20], if at < 3 { lease } else { ttl })]));

@@ -1,9 +1,10 @@
 //! Transactions, scans and trims do a bounded amount of work.
 
+use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
+use raftkv_base::{Attribute, Comparison, Instruction, KeyRange, Routine, RoutineCondition};
+
 use super::*;
-use crate::base::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
-use crate::base::{Attribute, Claim, Comparison, Instruction, KeyRange, Routine};
-use crate::kv::{RoutineError, TransactionError};
+use crate::{RoutineError, TransactionError};
 
 fn key(number: usize) -> String {
     format!("k{number:05}")
@@ -96,11 +97,12 @@ fn trims_reach_the_budget_of_bytes_and_of_time_in_bounded_steps() {
 
 #[test]
 fn the_ranges_of_a_routine_share_one_limit() {
-    let claim = Claim::Each { range: KeyRange::default(), how: Comparison::Equal, attribute: Attribute::Version(1) };
-    let compare = Instruction::If { claims: vec![claim], then: vec![], otherwise: vec![] };
+    let condition =
+        RoutineCondition::Each { range: KeyRange::default(), how: Comparison::Equal, attribute: Attribute::Version(1) };
+    let compare = Instruction::If { conditions: vec![condition], then: vec![], otherwise: vec![] };
     let scan = Instruction::Scan { scan: Box::default(), at: None };
     let run = |then: Vec<Instruction>| {
-        let routine = Routine::new(Instruction::If { claims: vec![], then, otherwise: vec![] });
+        let routine = Routine::new(Instruction::If { conditions: vec![], then, otherwise: vec![] });
         match filled(TRANSACTION_KEYS_MAX / 2 + 1, 1).apply(&CommandKind::Routine(routine.into()).into()) {
             CommandResult::Routine(result) => result.err(),
             other => panic!("{other:?}"),

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use super::*;
-use crate::base::{
+use raftkv_base::views::{ActionView, ExpectedView};
+use raftkv_base::{
     ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, Random, Record, ScanContent,
     TransactionResult, Unmet,
 };
-use crate::kv::RevisionError;
+
+use super::*;
+use crate::RevisionError;
 
 type State = BTreeMap<Bytes, Found>;
 
@@ -18,13 +19,13 @@ fn holds(state: &State, Condition { key, expected }: &Condition) -> bool {
         [left == right, left != right, left < right, left > right][how as usize]
     }
     let found = state.get(key);
-    match expected.clone() {
-        Expected::Exists => found.is_some(),
-        Expected::Absent => found.is_none(),
-        Expected::Value(how, value) => found.is_some_and(|found| compare(&found.value[..], how, &value)),
-        Expected::Version(how, version) => compare(found.map_or(0, |found| found.version), how, version),
-        Expected::Revision(how, at) => compare(found.map_or(0, |found| found.mod_revision.0), how, at.0),
-        Expected::Created(how, at) => compare(found.map_or(0, |found| found.create_revision.0), how, at.0),
+    match expected.view() {
+        ExpectedView::Exists => found.is_some(),
+        ExpectedView::Absent => found.is_none(),
+        ExpectedView::Value(how, value) => found.is_some_and(|found| compare(&found.value[..], *how, &value[..])),
+        ExpectedView::Version(how, version) => compare(found.map_or(0, |found| found.version), *how, *version),
+        ExpectedView::Revision(how, at) => compare(found.map_or(0, |found| found.mod_revision.0), *how, at.0),
+        ExpectedView::Created(how, at) => compare(found.map_or(0, |found| found.create_revision.0), *how, at.0),
     }
 }
 
@@ -43,25 +44,27 @@ fn scanned(state: &State, scan: &Scan) -> ScanPage {
 
 /// `None`: the action fails.
 fn act(state: &mut State, action: &Action, revision: Revision) -> Option<ActionResult> {
-    Some(match action.clone() {
-        Action::Put { key, value } | Action::PutExpiring { key, value, .. } => {
+    Some(match action.view() {
+        ActionView::Put { key, value } | ActionView::PutExpiring { key, value, .. } => {
             let (create_revision, version) =
-                state.get(&key).map_or((revision, 1), |old| (old.create_revision, old.version + 1));
-            state.insert(key, Found { value: value.into(), create_revision, mod_revision: revision, version });
+                state.get(key).map_or((revision, 1), |old| (old.create_revision, old.version + 1));
+            state.insert(
+                key.clone(),
+                Found { value: value.clone().into(), create_revision, mod_revision: revision, version },
+            );
             ActionResult::Put
         }
-        Action::Add { key, amount } => {
-            let old: i64 =
-                state.get(&key).map_or("0".into(), |old| String::from_utf8_lossy(&old.value)).parse().ok()?;
-            act(state, &Action::put(key, old.checked_add(amount)?.to_string()), revision);
+        ActionView::Add { key, amount } => {
+            let old: i64 = state.get(key).map_or("0".into(), |old| String::from_utf8_lossy(&old.value)).parse().ok()?;
+            act(state, &Action::put(key.clone(), old.checked_add(*amount)?.to_string()), revision);
             ActionResult::Number(old + amount)
         }
-        Action::Delete { key } => ActionResult::Deleted { existed: state.remove(&key).is_some() },
-        Action::DeleteRange(range) => {
+        ActionView::Delete { key } => ActionResult::Deleted { existed: state.remove(key).is_some() },
+        ActionView::DeleteRange(range) => {
             ActionResult::DeletedRange { count: state.extract_if(.., |key, _| range.contains(key)).count() as u64 }
         }
-        Action::Get { key } => ActionResult::Value(state.get(&key).cloned()),
-        Action::Scan(scan) => ActionResult::Scanned(scanned(state, &scan)),
+        ActionView::Get { key } => ActionResult::Value(state.get(key).cloned()),
+        ActionView::Scan(scan) => ActionResult::Scanned(scanned(state, &scan)),
     })
 }
 
@@ -109,7 +112,11 @@ impl Dice {
     fn scan(&mut self) -> Scan {
         let ranges = [KeyRange::default(), KeyRange::prefix(self.key()), KeyRange::between(self.key(), self.key())];
         let scan = self.one_of([Scan::pairs, Scan::keys, Scan::count])(self.one_of(ranges));
-        Scan { order: self.one_of([Order::Ascending, Order::Descending]), ..scan.limit(self.one_of([0, 0, 1, 3])) }
+        {
+            let mut scan = scan.limit(self.one_of([0, 0, 1, 3]));
+            scan.order = self.one_of([Order::Ascending, Order::Descending]);
+            scan
+        }
     }
 
     fn action(&mut self) -> Action {
@@ -137,7 +144,13 @@ impl Dice {
             ];
             Condition { key: dice.key(), expected: dice.one_of(all) }
         });
-        Transaction { conditions, then: self.several(6, Dice::action), otherwise: self.several(4, Dice::action) }
+        {
+            let mut transaction = Transaction::default();
+            transaction.conditions = conditions;
+            transaction.then = self.several(6, Dice::action);
+            transaction.otherwise = self.several(4, Dice::action);
+            transaction
+        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! A write of a session takes effect once, whatever the session has forgotten.
 
-use super::*;
-use crate::base::limits::{
+use raftkv_base::limits::{
     SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
 };
-use crate::kv::Barred;
+
+use super::*;
+use crate::Barred;
 
 /// Returns the revision of the write.
 fn write(store: &mut Store, session: u64, sequence: u64, confirmed: u64) -> Result<u64, Barred> {

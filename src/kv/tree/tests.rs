@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Weak;
 
+use raftkv_base::Random;
+
 use super::*;
-use crate::base::Random;
 
 type Model = BTreeMap<Vec<u8>, u64>;
 

@@ -3,13 +3,14 @@
 use std::fmt::Write as _;
 
 use bytes::{BufMut, BytesMut};
+use raftkv_base::api::{
+    Change, Found, Latency, LeaseResult, Outcome, Percentiles, Reply, ScanContent, ScanPage, ScrubStatus, Status,
+    TimeLeft, TransactionResult, Written,
+};
+use raftkv_base::views::{ActionResultView, OutcomeView};
+use raftkv_base::{brief, counted};
 
 use super::quote::{sentence, write_key, write_value};
-use crate::api::{
-    ActionResult, Change, Found, Latency, LeaseResult, Outcome, Percentiles, Reply, ScanContent, ScanPage, ScrubStatus,
-    Status, TimeLeft, TransactionResult, Written,
-};
-use crate::base::{brief, counted};
 
 /// The form of an answer, which the command chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,52 +45,58 @@ pub fn write_reply_as(form: LineForm, reply: &Reply, out: &mut BytesMut) {
 /// Appends an answer: one line, or one line for each key. The caller ends a listing with `END` or with an error.
 pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
     match &reply.result {
-        Ok(Outcome::Put { .. } | Outcome::Deleted { existed: true, .. }) => out.put_slice(b"OK\n"),
-        Ok(Outcome::Deleted { existed: false, .. } | Outcome::Value { found: None, .. }) => out.put_slice(b"(nil)\n"),
-        Ok(Outcome::Value { found: Some(found), .. }) => {
-            write_value(&found.value, out);
-            out.put_u8(b'\n');
-        }
-        Ok(Outcome::Writes { revision, written }) => {
-            for outcome in Written::each(written, *revision) {
-                write_reply(&Reply { result: Ok(outcome), leader: None }, out);
-            }
-        }
-        Ok(Outcome::Keys { keys, .. }) => {
-            for key in keys {
-                write_key(key, out);
-                out.put_u8(b'\n');
-            }
-        }
-        Ok(Outcome::Scanned { page, .. }) => write_page(page, out),
-        Ok(Outcome::Transaction(result)) if result.is_committed() => write_results(result, out),
-        Ok(Outcome::Transaction(_)) => out.put_slice(b"(unmet)\n"),
-        Ok(Outcome::Session { id, .. }) => write_line(out, "", &id.to_string()),
-        Ok(Outcome::Lease { result: LeaseResult::Granted(id), .. }) => write_line(out, "", &id.to_string()),
-        Ok(Outcome::Lease { .. }) => out.put_slice(b"OK\n"),
-        Ok(Outcome::TimeLeft { left, .. }) => write_line(out, "", &left.map_or("(nil)".to_string(), time_left_text)),
-        Ok(Outcome::Changes { page, .. }) => page.changes.iter().for_each(|change| write_change(change, out)),
-        Ok(Outcome::Status(status)) => write_status(status, out),
-        Ok(Outcome::Latency(latency)) => write_latency(latency, out),
-        Ok(Outcome::Snapshot { revision, index, bytes, keys }) => {
-            let keys = counted(*keys, "key", "keys");
-            write_line(out, "", &format!("snapshot after entry {index}, revision {revision}, {keys}, {bytes} bytes"));
-        }
-        // No line asks for these.
-        Ok(
-            Outcome::ImageChunk(_)
-            | Outcome::Storage(_)
-            | Outcome::Report(_)
-            | Outcome::Routine(_)
-            | Outcome::Members(_),
-        ) => out.put_slice(b"OK\n"),
+        Ok(outcome) => write_outcome(outcome, out),
         Err(error) => {
             write_line(out, "ERR ", &error.to_string());
         }
     }
 }
 
-fn time_left_text(TimeLeft { time, lease, keys }: TimeLeft) -> String {
+fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
+    match outcome.view() {
+        OutcomeView::Put { .. } | OutcomeView::Deleted { existed: true, .. } => out.put_slice(b"OK\n"),
+        OutcomeView::Deleted { existed: false, .. } | OutcomeView::Value { found: None, .. } => {
+            out.put_slice(b"(nil)\n")
+        }
+        OutcomeView::Value { found: Some(found), .. } => {
+            write_value(&found.value, out);
+            out.put_u8(b'\n');
+        }
+        OutcomeView::Writes { revision, written } => {
+            for outcome in Written::each(written, *revision) {
+                write_outcome(&outcome, out);
+            }
+        }
+        OutcomeView::Keys { keys, .. } => {
+            for key in keys {
+                write_key(key, out);
+                out.put_u8(b'\n');
+            }
+        }
+        OutcomeView::Scanned { page, .. } => write_page(page, out),
+        OutcomeView::Transaction(result) if result.is_committed() => write_results(result, out),
+        OutcomeView::Transaction(_) => out.put_slice(b"(unmet)\n"),
+        OutcomeView::Session { id, .. } => write_line(out, "", &id.to_string()),
+        OutcomeView::Lease { result: LeaseResult::Granted(id), .. } => write_line(out, "", &id.to_string()),
+        OutcomeView::Lease { .. } => out.put_slice(b"OK\n"),
+        OutcomeView::TimeLeft { left, .. } => write_line(out, "", &left.map_or("(nil)".to_string(), time_left_text)),
+        OutcomeView::Changes { page, .. } => page.changes.iter().for_each(|change| write_change(change, out)),
+        OutcomeView::Status(status) => write_status(status, out),
+        OutcomeView::Latency(latency) => write_latency(latency, out),
+        OutcomeView::Snapshot { revision, index, bytes, keys } => {
+            let keys = counted(*keys, "key", "keys");
+            write_line(out, "", &format!("snapshot after entry {index}, revision {revision}, {keys}, {bytes} bytes"));
+        }
+        // No line asks for these.
+        OutcomeView::ImageChunk(_)
+        | OutcomeView::Storage(_)
+        | OutcomeView::Report(_)
+        | OutcomeView::Routine(_)
+        | OutcomeView::Members(_) => out.put_slice(b"OK\n"),
+    }
+}
+
+fn time_left_text(TimeLeft { time, lease, keys, .. }: TimeLeft) -> String {
     let lease = lease.map_or(String::new(), |id| format!(" lease {id} keys {keys}"));
     format!("{}ms{lease}", time.as_millis())
 }
@@ -129,17 +136,17 @@ fn write_page(page: &ScanPage, out: &mut BytesMut) {
 /// Appends exactly one line for each action. No such line is `END`.
 fn write_results(transaction: &TransactionResult, out: &mut BytesMut) {
     for result in &transaction.results {
-        match result {
-            ActionResult::Put | ActionResult::Deleted { existed: true } => out.put_slice(b"OK"),
-            ActionResult::Deleted { existed: false } | ActionResult::Value(None) => out.put_slice(b"(nil)"),
-            ActionResult::Number(number) => out.put_slice(number.to_string().as_bytes()),
-            ActionResult::DeletedRange { count }
-            | ActionResult::Scanned(ScanPage { content: ScanContent::Count, count, .. }) => {
+        match result.view() {
+            ActionResultView::Put | ActionResultView::Deleted { existed: true } => out.put_slice(b"OK"),
+            ActionResultView::Deleted { existed: false } | ActionResultView::Value(None) => out.put_slice(b"(nil)"),
+            ActionResultView::Number(number) => out.put_slice(number.to_string().as_bytes()),
+            ActionResultView::DeletedRange { count }
+            | ActionResultView::Scanned(ScanPage { content: ScanContent::Count, count, .. }) => {
                 out.put_slice(count.to_string().as_bytes());
             }
-            ActionResult::Value(Some(found)) if found.value == "END" => out.put_slice(b"\"END\""),
-            ActionResult::Value(Some(found)) => write_value(&found.value, out),
-            ActionResult::Scanned(page) => write_words(page, out),
+            ActionResultView::Value(Some(found)) if found.value == "END" => out.put_slice(b"\"END\""),
+            ActionResultView::Value(Some(found)) => write_value(&found.value, out),
+            ActionResultView::Scanned(page) => write_words(page, out),
         }
         out.put_u8(b'\n');
     }
@@ -246,11 +253,12 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use raftkv_base::api::{Error, ErrorCode, Found, Leader, PeerStatus, StageLatency};
+    use raftkv_base::{LogIndex, Random, Revision, Role, Stage, Term};
 
     use super::*;
-    use crate::api::{Error, ErrorCode, Found, Leader, PeerStatus, StageLatency};
-    use crate::base::{LogIndex, Random, Revision, Role, Stage, Term};
-    use crate::wire::testing::{self, node};
+    use crate::testing;
+    use crate::testing::node;
 
     const REVISION: Revision = Revision(1);
 

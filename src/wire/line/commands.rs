@@ -4,6 +4,7 @@
 use std::mem::take;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use raftkv_base::api::{Action, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId};
 
 use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};
@@ -14,7 +15,6 @@ use super::quote::{bad_arguments, read_value, take_word, write_key, write_quoted
 use super::ranges::{parse_extent, parse_listing, parse_watch};
 use super::visible::Purpose;
 use super::words::{parsed, shown, take_verb};
-use crate::api::{Action, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId};
 
 /// The answer to HELP.
 pub const HELP: &str = "\

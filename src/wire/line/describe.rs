@@ -1,14 +1,13 @@
 //! Describes conditions and commands in the words of the line protocol, for messages and for `raftkv inspect`. Pure.
 
 use bytes::BytesMut;
+use raftkv_base::api::{Action, Comparison, Condition, Found, KeyRange, LeaseCommand, Order, Transaction, Unmet};
+use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
+use raftkv_base::time_text;
+use raftkv_base::views::{ActionView, ExpectedView, LeaseCommandView, LifetimeView};
 
 use super::quote::{Quotes, key_text, write_value};
 use super::ranges::verb_of;
-use crate::api::{
-    Action, Comparison, Condition, Expected, Found, KeyRange, LeaseCommand, Lifetime, Order, Transaction, Unmet,
-};
-use crate::base::limits::UNMET_VALUE_BYTES_MAX;
-use crate::base::time_text;
 
 /// The sentence for a condition that did not hold. It names the state of the key.
 pub fn describe_unmet(transaction: &Transaction, unmet: &Unmet) -> String {
@@ -27,17 +26,17 @@ pub fn describe_unmet(transaction: &Transaction, unmet: &Unmet) -> String {
 
 /// The lines between `TXN` and `COMMIT`.
 pub fn describe_transaction(transaction: &Transaction) -> impl Iterator<Item = String> {
-    let Transaction { conditions, then, otherwise } = transaction;
+    let Transaction { conditions, then, otherwise, .. } = transaction;
     let conditions = conditions.iter().map(|condition| condition_text(condition, usize::MAX));
     let between = (!otherwise.is_empty()).then(|| "ELSE".to_string());
     conditions.chain(then.iter().map(action_text)).chain(between).chain(otherwise.iter().map(action_text))
 }
 
 pub fn describe_lease(command: LeaseCommand) -> String {
-    match command {
-        LeaseCommand::Grant { ttl } => format!("LEASE GRANT {}", time_text(ttl)),
-        LeaseCommand::Keep(id) => format!("LEASE KEEP {id}"),
-        LeaseCommand::End(id) => format!("LEASE END {id}"),
+    match command.view() {
+        LeaseCommandView::Grant { ttl } => format!("LEASE GRANT {}", time_text(ttl)),
+        LeaseCommandView::Keep(id) => format!("LEASE KEEP {id}"),
+        LeaseCommandView::End(id) => format!("LEASE END {id}"),
     }
 }
 
@@ -52,15 +51,15 @@ fn word(key: &[u8]) -> String {
 }
 
 fn condition_text(Condition { key, expected }: &Condition, value_bytes_max: usize) -> String {
-    let (subject, how, operand) = match expected {
-        Expected::Exists => return format!("IF EXISTS {}", word(key)),
-        Expected::Absent => return format!("IF ABSENT {}", word(key)),
-        Expected::Value(how, value) => {
+    let (subject, how, operand) = match expected.view() {
+        ExpectedView::Exists => return format!("IF EXISTS {}", word(key)),
+        ExpectedView::Absent => return format!("IF ABSENT {}", word(key)),
+        ExpectedView::Value(how, value) => {
             ("VALUE", how, value_start(&value[..value.len().min(value_bytes_max)], value.len()))
         }
-        Expected::Version(how, version) => ("VERSION", how, version.to_string()),
-        Expected::Revision(how, revision) => ("REVISION", how, revision.to_string()),
-        Expected::Created(how, revision) => ("CREATED", how, revision.to_string()),
+        ExpectedView::Version(how, version) => ("VERSION", how, version.to_string()),
+        ExpectedView::Revision(how, revision) => ("REVISION", how, revision.to_string()),
+        ExpectedView::Created(how, revision) => ("CREATED", how, revision.to_string()),
     };
     let sign = if *how == Comparison::Equal { String::new() } else { format!("{} ", how.sign()) };
     format!("IF {subject} {sign}{operand} {}", word(key))
@@ -69,27 +68,27 @@ fn condition_text(Condition { key, expected }: &Condition, value_bytes_max: usiz
 fn action_text(action: &Action) -> String {
     let bounds =
         |KeyRange { start, end }: &KeyRange| (word(start), end.as_deref().map_or("(no end)".to_string(), word));
-    match action {
-        Action::Put { key, value } => {
+    match action.view() {
+        ActionView::Put { key, value } => {
             let mut text = BytesMut::new();
             write_value(value, &mut text);
             format!("PUT {} {}", word(key), String::from_utf8_lossy(&text))
         }
-        Action::PutExpiring { key, value, lifetime } => {
+        ActionView::PutExpiring { key, value, lifetime } => {
             let put = action_text(&Action::Put { key: key.clone(), value: value.clone() });
-            match lifetime {
-                Lifetime::Ttl(ttl) => format!("TTL {} {put}", time_text(*ttl)),
-                Lifetime::Lease(id) => format!("LEASE {id} {put}"),
+            match lifetime.view() {
+                LifetimeView::Ttl(ttl) => format!("TTL {} {put}", time_text(ttl)),
+                LifetimeView::Lease(id) => format!("LEASE {id} {put}"),
             }
         }
-        Action::Delete { key } => format!("DELETE {}", word(key)),
-        Action::Add { key, amount } => format!("ADD {} {amount}", word(key)),
-        Action::Get { key } => format!("GET {}", word(key)),
-        Action::DeleteRange(range) => {
+        ActionView::Delete { key } => format!("DELETE {}", word(key)),
+        ActionView::Add { key, amount } => format!("ADD {} {amount}", word(key)),
+        ActionView::Get { key } => format!("GET {}", word(key)),
+        ActionView::DeleteRange(range) => {
             let (start, end) = bounds(range);
             format!("RANGE DELETE {start} {end}")
         }
-        Action::Scan(scan) => {
+        ActionView::Scan(scan) => {
             let (start, end) = bounds(&scan.range);
             let limit = if scan.limit == 0 { String::new() } else { format!(" LIMIT {}", scan.limit) };
             let order = if scan.order == Order::Descending { " (descending)" } else { "" };

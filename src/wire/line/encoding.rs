@@ -2,9 +2,10 @@
 //!
 //! The line protocol reads UTF-8 with or without a mark. It refuses other text with an error that names the cause.
 
+use raftkv_base::api::Error;
+
 use super::commands::parse_line;
 use super::quote::bad_arguments;
-use crate::api::Error;
 
 /// U+FEFF in UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";

@@ -5,11 +5,12 @@
 
 use std::mem::{replace, take};
 
+use raftkv_base::api::{Comparison, Error, Expected, Lifetime, ReadBy, WriteId};
+use raftkv_base::{Revision, api};
+
 use super::leases::{begins_with_id, take_lease_id, take_time};
 use super::quote::{bad_arguments, take_word};
 use super::words::{parsed, shown, take_verb};
-use crate::api::{self, Comparison, Error, Expected, Lifetime, ReadBy, WriteId};
-use crate::base::Revision;
 
 #[derive(Debug, Default)]
 pub struct Front {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use raftkv_base::api::{Error, LeaseCommand, Request};
+use raftkv_base::{LeaseId, parse_time};
+
 use super::quote::bad_arguments;
 use super::words::{parsed, shown, take_verb};
-use crate::api::{Error, LeaseCommand, Request};
-use crate::base::{LeaseId, parse_time};
 
 const FORMS: &str = "LEASE GRANT 30s, LEASE KEEP id, LEASE END id, LEASE SHOW id, or LEASE id PUT key value";
 

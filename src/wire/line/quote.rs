@@ -10,9 +10,9 @@
 //! reader does not see (`visible.rs`) are written as `\xHH`.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use raftkv_base::api::{Error, ErrorCode};
 
 use super::visible::{Purpose, characters, is_seen_whole};
-use crate::api::{Error, ErrorCode};
 
 /// Writes a key. A key of several words gets quotes, and so does `END`, because `END` closes a listing.
 pub fn write_key(key: &[u8], out: &mut BytesMut) {
@@ -185,9 +185,10 @@ pub fn bad_arguments(message: impl Into<String>) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::Random;
+
     use super::*;
-    use crate::base::Random;
-    use crate::wire::testing;
+    use crate::testing;
 
     fn key(bytes: &[u8]) -> Vec<u8> {
         let mut out = BytesMut::new();

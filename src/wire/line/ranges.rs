@@ -3,13 +3,14 @@
 use std::mem::take;
 
 use bytes::Bytes;
+use raftkv_base::api::{Error, KeyRange, Order, PagedScan, Scan, ScanContent, Watch};
+use raftkv_base::views::ScanContentView;
+use raftkv_base::{Revision, api};
 
 use super::commands::LineCommand;
 use super::front::{Extent, Front};
 use super::quote::{Word, bad_arguments, take_word};
 use super::words::{parsed, shown};
-use crate::api::{self, Error, KeyRange, Order, PagedScan, Scan, ScanContent, Watch};
-use crate::base::Revision;
 
 /// A prefix, and four keywords with an argument each.
 const WORDS_MAX: usize = 9;
@@ -32,7 +33,7 @@ impl Selection {
         range = from.iter().fold(range, |range, key| range.starting_at(key, *order));
         range = after.iter().fold(range, |range, key| range.after(key, *order));
         range = before.iter().fold(range, |range, key| range.before(key, *order));
-        Scan { range, order: *order, content, limit: limit.unwrap_or(0) as u64 }
+        Scan::new(range, *order, content, limit.unwrap_or(0) as u64)
     }
 
     /// Whether `Request::List` can express the selection. Nodes of all versions know that request.
@@ -57,10 +58,10 @@ pub(super) fn parse_listing(content: ScanContent, rest: &[u8], front: &mut Front
 }
 
 pub(super) fn verb_of(content: ScanContent) -> &'static str {
-    match content {
-        ScanContent::Keys => "LIST",
-        ScanContent::Pairs => "SCAN",
-        ScanContent::Count => "COUNT",
+    match content.view() {
+        ScanContentView::Keys => "LIST",
+        ScanContentView::Pairs => "SCAN",
+        ScanContentView::Count => "COUNT",
     }
 }
 
@@ -135,7 +136,7 @@ pub(super) fn parse_watch(mut rest: &[u8], front: &mut Front) -> Result<Watch, E
         (Extent::Range, [first, end]) => range_between(&first.bytes, &end.bytes)?,
         _ => return Err(bad_arguments(format!("WATCH has the wrong number of words; {FORMS}"))),
     };
-    Ok(Watch { range, from, with_previous: take(&mut front.with_previous) })
+    Ok(Watch::new(range, from, take(&mut front.with_previous)))
 }
 
 fn parse_revision(word: &[u8]) -> Result<Revision, Error> {

@@ -14,6 +14,11 @@
 //!
 //! So a transaction gets exactly one answer, and none of its lines ever runs alone.
 
+use raftkv_base::api;
+use raftkv_base::api::{
+    Action, Condition, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId,
+};
+
 use super::answers::LineForm;
 use super::commands::{LineCommand, checked, parse_line};
 use super::encoding::without_mark;
@@ -21,9 +26,6 @@ use super::front::{Front, take_expected};
 use super::quote::{bad_arguments, take_word};
 use super::ranges::Selection;
 use super::words::{shown, take_verb};
-use crate::api::{
-    self, Action, Condition, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId,
-};
 
 #[derive(Debug, Default)]
 pub struct LineReader {

@@ -14,11 +14,11 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use raftkv_base::api::Reply;
+use raftkv_base::{CloseReason, NodeId};
 
 use super::{Frames, Lines, Next, Protocol, Resp, RespHost, Rest, frames, lines};
-use crate::api::Reply;
-use crate::base::{CloseReason, NodeId};
-use crate::wire::{self, BYTE_ORDER_MARK};
+use crate::BYTE_ORDER_MARK;
 
 #[derive(Debug)]
 pub struct Detection {
@@ -47,7 +47,7 @@ impl Detection {
                 _ => self.lines(),
             };
         }
-        if wire::looks_wide(input) {
+        if crate::looks_wide(input) {
             return too_wide();
         }
         let may_be_mark = [BYTE_ORDER_MARK, b"\xff\xfe", b"\xfe\xff"].iter().any(|mark| mark.starts_with(input));
@@ -87,5 +87,5 @@ impl Protocol for Detection {
 
 /// Ends a connection whose first bytes are text in UTF-16 or UTF-32.
 pub(super) fn too_wide() -> Next {
-    Next::Last { answer: lines::error(wire::too_wide()), reason: CloseReason::UnknownProtocol }
+    Next::Last { answer: lines::error(crate::too_wide()), reason: CloseReason::UnknownProtocol }
 }

@@ -2,12 +2,12 @@
 //! frame decides whether the other side is a client or a peer.
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Reply, Request};
+use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
+use raftkv_base::{CloseReason, NodeId};
 
 use super::{Length, Next, Open, Protocol, Rest, detection};
-use crate::api::{Error, ErrorCode, IfNotLeading, Reply, Request};
-use crate::base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
-use crate::base::{CloseReason, NodeId};
-use crate::wire::{self, ClientRequest, FirstFrame, Style, input};
+use crate::{ClientRequest, FirstFrame, Style, input};
 
 #[derive(Debug)]
 pub struct Frames {
@@ -41,10 +41,10 @@ impl Frames {
 
     /// The first frame is a client's request or a peer's hello. Its content decides, never its sender.
     fn first(&mut self, input: &mut BytesMut) -> Next {
-        if wire::looks_wide(input) {
+        if crate::looks_wide(input) {
             return detection::too_wide();
         }
-        match input::take_with(input, wire::take_first) {
+        match input::take_with(input, crate::take_first) {
             Ok(None) => Next::Incomplete,
             Ok(Some(FirstFrame::Client(asked))) => {
                 self.is_first = false;
@@ -73,7 +73,7 @@ impl Protocol for Frames {
         if self.is_first {
             return self.first(input);
         }
-        match input::take_with(input, wire::take_request) {
+        match input::take_with(input, crate::take_request) {
             Ok(None) => Next::Incomplete,
             Ok(Some(asked)) => self.on_request(asked),
             Err(error) => bad_frame(self.answering, error.0),
@@ -83,11 +83,11 @@ impl Protocol for Frames {
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
         let Answer { id, form } = self.open.oldest();
         match form {
-            Form::Typed => wire::encode_reply(*id, Style::Typed, reply, self.answering, out),
-            Form::Original => wire::encode_reply(*id, Style::Legacy, reply, self.answering, out),
+            Form::Typed => crate::encode_reply(*id, Style::Typed, reply, self.answering, out),
+            Form::Original => crate::encode_reply(*id, Style::Legacy, reply, self.answering, out),
             Form::Refused(error) => {
                 let reply = refusal_of_leader(error, reply, self.answering);
-                wire::encode_reply(*id, Style::Legacy, &reply, self.answering, out);
+                crate::encode_reply(*id, Style::Legacy, &reply, self.answering, out);
             }
         }
         self.open.close_oldest();
@@ -103,7 +103,7 @@ impl Protocol for Frames {
     }
 
     fn may_be_hello(&self, input: &[u8]) -> bool {
-        self.is_first && announced_bytes(input) <= wire::FRAME_HEADER_BYTES + HELLO_BYTES_MAX
+        self.is_first && announced_bytes(input) <= crate::FRAME_HEADER_BYTES + HELLO_BYTES_MAX
     }
 
     fn held_bytes(&self) -> usize {
@@ -129,7 +129,7 @@ pub(super) fn bad_frame(answering: NodeId, why: String) -> Next {
 
 fn refusal(answering: NodeId, id: u64, error: Error) -> Bytes {
     let mut out = BytesMut::new();
-    wire::encode_reply(id, Style::Typed, &Reply { result: Err(error), leader: None }, answering, &mut out);
+    crate::encode_reply(id, Style::Typed, &Reply { result: Err(error), leader: None }, answering, &mut out);
     out.freeze()
 }
 

@@ -1,15 +1,15 @@
 //! One command a line. [`LineReader`] knows the commands; this file finds the lines, and keeps their open answers.
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::CloseReason;
+use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Reply};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::LINE_BYTES_MAX;
 
 use super::listing::{PagedAnswer, Unlisted};
 use super::watching::WatchAnswer;
 use super::{Length, Next, Open, Protocol, Rest};
-use crate::api::{Error, ErrorCode, IfNotLeading, Reply};
-use crate::base::CloseReason;
-use crate::base::limits::LINE_BYTES_MAX;
-use crate::guard::{Guard, holds};
-use crate::wire::{self, LineCommand, LineForm, LineReader};
+use crate::{LineCommand, LineForm, LineReader};
 
 #[derive(Debug)]
 pub struct Lines {
@@ -76,7 +76,7 @@ impl Lines {
             }
             Ok(LineCommand::Aborted) => Next::Answer(Bytes::from_static(b"aborted\n")),
             Ok(LineCommand::Ping) => Next::Answer(Bytes::from_static(b"PONG\n")),
-            Ok(LineCommand::Help) => Next::Answer(wire::HELP.into()),
+            Ok(LineCommand::Help) => Next::Answer(crate::HELP.into()),
             Ok(LineCommand::Quit) => self.finish(),
             Ok(LineCommand::Empty | LineCommand::Begin { .. }) => Next::Answer(Bytes::new()),
             Err(refused) => Next::Answer(error(refused)),
@@ -119,7 +119,7 @@ impl Protocol for Lines {
         }
         if found.is_none()
             && self.is_first
-            && let Err(refused) = wire::check_returns(input)
+            && let Err(refused) = crate::check_returns(input)
         {
             return Next::Last { answer: error(refused), reason: CloseReason::Finished };
         }
@@ -127,13 +127,13 @@ impl Protocol for Lines {
         self.scanned = 0;
         let is_first = std::mem::replace(&mut self.is_first, false);
         let line = &line[..length];
-        let line = wire::without_mark(line.strip_suffix(b"\r").unwrap_or(line));
+        let line = crate::without_mark(line.strip_suffix(b"\r").unwrap_or(line));
         if line.len() > LINE_BYTES_MAX {
             self.end_watch();
             return too_long(line.len());
         }
         // A web page can send an HTTP request to a port on loopback, and it chooses the lines after the first one.
-        if is_first && wire::looks_like_http(line) && holds(Guard::HttpRefused) {
+        if is_first && crate::looks_like_http(line) && holds(Guard::HttpRefused) {
             return Next::Last { answer: http_answer(), reason: CloseReason::Http };
         }
         self.on_line(line, found.is_some())
@@ -142,7 +142,7 @@ impl Protocol for Lines {
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
         let mut rest = Rest::Nothing;
         match self.open.oldest() {
-            OpenAnswer::Whole(form) => wire::write_reply_as(*form, reply, out),
+            OpenAnswer::Whole(form) => crate::write_reply_as(*form, reply, out),
             OpenAnswer::Watch(watch) => {
                 self.open_answers_bytes -= watch.cursor.held_bytes();
                 if watch.write_page(reply, out) {
@@ -168,12 +168,12 @@ impl Protocol for Lines {
     /// One line, however many lines the client has sent.
     fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
         let mut out = BytesMut::new();
-        wire::write_reply(refusal, &mut out);
+        crate::write_reply(refusal, &mut out);
         Some(out)
     }
 
     fn why_incomplete(&self, input: &[u8]) -> Option<BytesMut> {
-        let refused = wire::check_returns(input).err().filter(|_| self.is_first)?;
+        let refused = crate::check_returns(input).err().filter(|_| self.is_first)?;
         Some(BytesMut::from(&error(refused)[..]))
     }
 
@@ -208,7 +208,7 @@ fn http_answer() -> Bytes {
 
 pub(super) fn error(error: Error) -> Bytes {
     let mut out = BytesMut::new();
-    wire::write_reply(&Reply { result: Err(error), leader: None }, &mut out);
+    crate::write_reply(&Reply { result: Err(error), leader: None }, &mut out);
     out.freeze()
 }
 

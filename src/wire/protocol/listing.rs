@@ -1,9 +1,7 @@
 //! The answers to `LIST`, `SCAN` and `COUNT` on a line. Each takes any number of pages, one after the other.
 
 use bytes::{Bytes, BytesMut};
-
-use crate::api::{IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
-use crate::wire;
+use raftkv_base::api::{IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
 
 #[derive(Debug)]
 pub struct PagedAnswer {
@@ -45,14 +43,14 @@ impl PagedAnswer {
     pub fn write_page(&mut self, reply: &Reply, out: &mut BytesMut) -> bool {
         let goes_on = self.advance(reply);
         match &self.rest {
-            _ if reply.result.is_err() => wire::write_reply(reply, out),
+            _ if reply.result.is_err() => crate::write_reply(reply, out),
             Unlisted::Scan { scan, counted } if scan.scan.content == ScanContent::Count => {
                 if !goes_on {
                     out.extend_from_slice(format!("{counted}\n").as_bytes());
                 }
             }
             _ => {
-                wire::write_reply(reply, out);
+                crate::write_reply(reply, out);
                 if !goes_on {
                     out.extend_from_slice(b"END\n");
                 }

@@ -1,12 +1,12 @@
 //! The interface between a client's connection and its protocol: bytes become requests, and answers become bytes.
 //!
-//! The connection (`net::Session`) keeps the order of requests and all bounds, for all protocols alike. To add a
+//! The connection (`net::Conversation`) keeps the order of requests and all bounds, for all protocols alike. To add a
 //! protocol, write one type that implements [`Protocol`], and let [`Detection`] recognize its first byte.
 //!
 //! ```text
 //!              input                                        a request, to the node
-//! socket ----------------> Protocol::next ----> Session ---------------------------->
-//!        <---------------- Protocol::answer <-- Session <----------------------------
+//! socket ----------------> Protocol::next ----> Conversation ---------------------------->
+//!        <---------------- Protocol::answer <-- Conversation <----------------------------
 //!              output                                       its answer
 //! ```
 //!
@@ -35,15 +35,14 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
-
 pub use detection::Detection;
 pub use frames::Frames;
 pub use lines::Lines;
+use raftkv_base::CloseReason;
+use raftkv_base::api::{IfNotLeading, Reply, Request};
 pub use resp::{Resp, RespHost};
 
 use super::{Hello, input};
-use crate::api::{IfNotLeading, Reply, Request};
-use crate::base::CloseReason;
 
 /// One protocol on one connection.
 ///

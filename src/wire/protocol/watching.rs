@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use raftkv_base::Revision;
+use raftkv_base::api::{Error, ErrorCode, Outcome, Reply, Request, Watch, WatchCursor};
+use raftkv_base::limits::POLL_WAIT_MAX;
 
 use super::lines;
-use crate::api::{Error, ErrorCode, Outcome, Reply, Request, Watch, WatchCursor};
-use crate::base::Revision;
-use crate::base::limits::POLL_WAIT_MAX;
-use crate::wire;
 
 #[derive(Debug)]
 pub struct WatchAnswer {
@@ -33,7 +32,7 @@ impl WatchAnswer {
         match &reply.result {
             Ok(Outcome::Changes { revision, page }) => {
                 let start = out.len();
-                wire::write_reply(reply, out);
+                crate::write_reply(reply, out);
                 self.written_bytes += out.len() - start;
                 self.cursor.advance(*revision, page);
                 self.has_begun = true;
@@ -43,11 +42,11 @@ impl WatchAnswer {
             }
             Err(error) if self.has_begun && self.cursor.survive(error) => true,
             Err(error) => {
-                wire::write_reply(&Reply::refused(error.code, self.with_way_out(error), None), out);
+                crate::write_reply(&Reply::refused(error.code, self.with_way_out(error), None), out);
                 false
             }
             Ok(_) => {
-                wire::write_reply(reply, out);
+                crate::write_reply(reply, out);
                 false
             }
         }

@@ -1,5 +1,6 @@
 //! A global allocator that counts, so that a test can limit the memory of a decoder. Each program that includes this
 //! file uses it.
+#![allow(unsafe_code, reason = "an allocator has an unsafe interface")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

@@ -27,7 +27,7 @@
 
 mod edits;
 mod lines;
-mod memory;
+pub mod memory;
 mod operation;
 mod resp;
 mod session;

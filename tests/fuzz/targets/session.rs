@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv::api::{Leader, Outcome, Reply, Request, Written};
 use raftkv::base::{CloseReason, NodeId, Operation, Random, Revision};
-use raftkv::net::{Admission, Asked, NetLimits, OtherSide, Session};
+use raftkv::net::{Admission, Asked, Conversation, NetLimits, OtherSide};
 use raftkv::wire::Hello;
 
 const ANSWERING: NodeId = NodeId::new(3).unwrap();
@@ -65,7 +65,7 @@ enum Choice {
 }
 
 fn converse(said: &[u8], choose: &mut dyn FnMut(Choice, usize) -> usize) -> Heard {
-    let mut session = Session::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(0, || 0));
+    let mut session = Conversation::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(0, || 0));
     let mut admission = Admission::new(REQUESTS_MAX);
     let (mut asked, mut output) = (Vec::new(), Vec::new());
     let (mut unsaid, mut has_ended) = (said, false);
@@ -113,11 +113,11 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
 }
 
 /// The requests in progress are those that wait in the session, and those that it has passed on.
-fn check_counts(session: &Session, admission: &Admission, asked: &[Asked]) {
+fn check_counts(session: &Conversation, admission: &Admission, asked: &[Asked]) {
     assert_eq!(admission.requests(), session.undispatched() + asked.len(), "requests are counted wrongly");
 }
 
-fn check_bounds(session: &Session, said: &[u8]) {
+fn check_bounds(session: &Conversation, said: &[u8]) {
     let (held, most) = (session.buffered_bytes(), 16 * 1024 + 8 * said.len());
     assert!(held <= most, "for {} bytes, the session held {held}, but the limit is {most}", said.len());
 }

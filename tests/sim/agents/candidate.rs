@@ -16,10 +16,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv::api::{KeyRange, LeaseCommand, Lifetime, Outcome, Request, Scan, ScanPage, Transaction, Watch};
-use raftkv::base::limits::LEASE_DRIFT_PERCENT;
-use raftkv::base::{LeaseId, Revision};
-use raftkv::guard::{Guard, holds};
+use raftkv_base::api::{KeyRange, LeaseCommand, Lifetime, Outcome, Request, Scan, ScanPage, Transaction, Watch};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::LEASE_DRIFT_PERCENT;
+use raftkv_base::{LeaseId, Revision};
 
 use super::super::checkers::Violation;
 use super::super::checkers::lifetimes::Mortal;
@@ -34,10 +34,10 @@ const PREFIX: &str = "lock/a/";
 
 #[derive(Default)]
 pub struct LockCandidate {
-    claim: Option<Claim>,
+    claim: Option<RoutineCondition>,
 }
 
-struct Claim {
+struct RoutineCondition {
     lease: LeaseId,
     until: Time,
     keep_alive_due: Time,
@@ -54,7 +54,7 @@ enum LockStep {
     Leave,
 }
 
-impl Claim {
+impl RoutineCondition {
     fn key(&self) -> Bytes {
         format!("{PREFIX}{}", self.lease).into()
     }
@@ -137,16 +137,16 @@ impl Behaviour for LockCandidate {
 
     fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         if let Some((Mortal::Lease(lease), ttl)) = call.promise(answer) {
-            let new = Claim { lease, until: Time::MAX, keep_alive_due: 0, step: LockStep::Join };
+            let new = RoutineCondition { lease, until: Time::MAX, keep_alive_due: 0, step: LockStep::Join };
             self.claim.get_or_insert(new).on_lease(world, call, ttl);
         } else if let Some(claim) = &mut self.claim {
             claim.on_answer(world, call, answer)?;
         }
         Ok(match &self.claim {
-            Some(Claim { step: LockStep::Hold, keep_alive_due, .. }) => {
+            Some(RoutineCondition { step: LockStep::Hold, keep_alive_due, .. }) => {
                 keep_alive_due.saturating_sub(world.clocks.slowest(world.now))
             }
-            Some(Claim { step: LockStep::Leave, .. }) => world.random.below(4 * SECOND),
+            Some(RoutineCondition { step: LockStep::Leave, .. }) => world.random.below(4 * SECOND),
             _ => 0,
         })
     }

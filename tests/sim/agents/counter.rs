@@ -3,8 +3,8 @@
 //! Its routines also change the keys of the tenants, which may expire.
 
 use bytes::Bytes;
-use raftkv::api::{Outcome, Request};
-use raftkv::base::{Claim, Instruction, Yield};
+use raftkv_base::api::{Outcome, Request};
+use raftkv_base::{Instruction, InstructionResult, RoutineCondition};
 
 use super::super::chance::Chance;
 use super::super::checkers::model::Answer;
@@ -19,12 +19,12 @@ const KEY: Bytes = Bytes::from_static(b"raised");
 #[derive(Default)]
 pub struct Counter {
     /// The result of the last read.
-    claim: Option<Claim>,
+    condition: Option<RoutineCondition>,
 }
 
 impl Behaviour for Counter {
     fn request(&mut self, world: &mut World) -> Request {
-        let Some(claim) = self.claim.take() else { return Instruction::Get(KEY).into() };
+        let Some(condition) = self.condition.take() else { return Instruction::Get(KEY).into() };
         let key = Bytes::from(format!("e{}", world.random.below(8)));
         let other = match world.random.below(3) {
             0 => Instruction::Delete(key),
@@ -32,16 +32,19 @@ impl Behaviour for Counter {
             _ => Instruction::Splice { key, offset: None, bytes: "x".into() },
         };
         let tag = Instruction::Get(format!("{TAG_PREFIX}agent-{}", world.asked).into());
-        Instruction::when(vec![claim], vec![other, Instruction::Add { key: KEY, amount: 1 }, tag]).into()
+        Instruction::when(vec![condition], vec![other, Instruction::Add { key: KEY, amount: 1 }, tag]).into()
     }
 
     fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         if let (false, Ok(Outcome::Routine(read))) = (call.request.is_write(), answer) {
             let found = world.checks.model.get(&KEY, read.revision);
-            let expected = found.map_or(Yield::Nothing, |found| Yield::Value(found.value.clone()));
-            ensure("a routine reads the state of its revision", read.yielded == expected, || format!("{read:?}"))?;
-            self.claim =
-                Some(found.map_or(Claim::Absent(KEY), |_| Claim::Unchanged { key: KEY, since: read.revision }));
+            let expected =
+                found.map_or(InstructionResult::Nothing, |found| InstructionResult::Value(found.value.clone()));
+            ensure("a routine reads the state of its revision", read.returned == expected, || format!("{read:?}"))?;
+            self.condition = Some(found.map_or(RoutineCondition::Absent(KEY), |_| RoutineCondition::Unchanged {
+                key: KEY,
+                since: read.revision,
+            }));
         }
         Ok(world.random.within(10 * MILLI, 500 * MILLI))
     }

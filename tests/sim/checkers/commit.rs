@@ -1,6 +1,6 @@
 //! The commit index never moves back. A committed entry stays committed, and is the same on all nodes.
 
-use raftkv::base::{LogIndex, NodeId, Term};
+use raftkv_base::{LogIndex, NodeId, Term};
 
 use super::{Violation, ensure};
 

@@ -1,7 +1,7 @@
 //! Leader completeness (Raft paper, figure 3): an entry that was committed in one term is in the log of each later
 //! term's leader.
 
-use raftkv::base::{LogIndex, NodeId, Term};
+use raftkv_base::{LogIndex, NodeId, Term};
 
 use super::commit::Commit;
 use super::{Verdict, ensure};

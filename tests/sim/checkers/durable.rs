@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use raftkv::base::{HardState, InstanceId, LogIndex, Member, Members, NodeId, Term};
-use raftkv::raft::Install;
+use raftkv_base::{HardState, InstanceId, LogIndex, Member, Members, NodeId, Term};
+use raftkv_raft::Install;
 
 use super::members::is_quorum;
 use super::{Verdict, ensure};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv::base::{Entry, LogIndex, Term};
+use raftkv_base::{Entry, LogIndex, Term};
 
 use super::super::plan::{MICRO, MILLI};
 use super::super::world::Time;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use raftkv::base::{LogIndex, Term};
-use raftkv::node::replica::Replica;
+use raftkv_base::{LogIndex, Term};
+use raftkv_server::node::replica::Replica;
 
 use super::super::plan::MILLI;
 use super::super::world::Time;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv::base::{NodeId, Term};
+use raftkv_base::{NodeId, Term};
 
 use super::{Verdict, ensure};
 

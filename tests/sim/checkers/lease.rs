@@ -8,8 +8,8 @@
 //! lease at once, even if no client reads by it. Errors in how the net thread answers reads show only in what clients
 //! see.
 
-use raftkv::base::{Moment, NodeId, Revision, Term};
-use raftkv::node::replica::Replica;
+use raftkv_base::{Moment, NodeId, Revision, Term};
+use raftkv_server::node::replica::Replica;
 
 use super::{Verdict, ensure};
 

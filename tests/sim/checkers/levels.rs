@@ -1,11 +1,10 @@
 //! No node gets an entry that its program can't read, and no older program opens a directory with such an entry.
 
-use raftkv::base::limits::{
+use raftkv_base::limits::{
     ENVELOPE_VERSION, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL, MEMBER_CHANGES_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL,
     TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL, data_format_of,
 };
-use raftkv::base::{Entry, EntryKind, Members, NodeId};
-use raftkv::wire;
+use raftkv_base::{Entry, EntryKind, Members, NodeId};
 
 use super::{Verdict, ensure};
 
@@ -31,7 +30,7 @@ pub fn announced_by(entry: &Entry) -> u32 {
 }
 
 fn level_of_envelope(entry: &Entry) -> u32 {
-    match wire::decode_envelope(entry.data.clone()).map_or(0, |envelope| envelope.version) {
+    match raftkv_wire::decode_envelope(entry.data.clone()).map_or(0, |envelope| envelope.version) {
         ..=ENVELOPE_VERSION => 0,
         TRANSACTIONS_ENVELOPE_VERSION => TRANSACTIONS_LEVEL,
         EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,

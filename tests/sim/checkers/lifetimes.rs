@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv::api::{ErrorCode, Lifetime};
-use raftkv::base::{LeaseId, Revision};
+use raftkv_base::api::{ErrorCode, Lifetime};
+use raftkv_base::{LeaseId, Revision};
 
 /// A thing with a time to live.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,7 +2,7 @@
 //!
 //! All times here come from `clock::ClockBounds::slowest`.
 
-use raftkv::base::{LeaseId, Revision};
+use raftkv_base::{LeaseId, Revision};
 
 use super::super::world::Time;
 use super::{Verdict, ensure};

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raftkv::base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, Term};
+use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, Term};
 
 use super::commit::Commit;
 use super::durable::Shadow;

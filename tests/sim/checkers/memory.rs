@@ -1,6 +1,6 @@
 //! Memory stays within its limits.
 
-use raftkv::base::NodeId;
+use raftkv_base::NodeId;
 
 use super::{Verdict, ensure};
 

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use raftkv::api::{
+use raftkv_base::api::{
     Action, ActionResult, Change, Comparison, Condition, ErrorCode, Expected, Found, KeyRange, LeaseCommand,
     LeaseResult, Order, Outcome, Request, Scan, ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Watch,
     Written,
 };
-use raftkv::base::limits::UNMET_VALUE_BYTES_MAX;
-use raftkv::base::{
-    Claim, Instruction, InstructionFault, LeaseId, Operation, Revision, RoutineResult, SessionId, Yield,
+use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
+use raftkv_base::{
+    Instruction, InstructionFault, InstructionResult, LeaseId, Operation, Revision, RoutineCondition, RoutineResult,
+    SessionId,
 };
 
 use super::lifetimes::{Lifetimes, Mortal};
@@ -140,12 +141,12 @@ impl Model {
             Request::Transaction(transaction) => Outcome::Transaction(Box::new(self.transact(transaction)?)),
             Request::Routine(routine) => {
                 let began = self.revision;
-                let yielded = self.on_copy(|copy| Ok(copy.perform(routine.root())))?;
+                let returned = self.on_copy(|copy| Ok(copy.perform(routine.root())))?;
                 Outcome::Routine(Box::new(RoutineResult {
                     began,
                     revision: self.revision,
                     oldest: Revision::ZERO,
-                    yielded,
+                    returned,
                 }))
             }
             other => unreachable!("{other:?} is no write"),
@@ -222,30 +223,31 @@ impl WorkingCopy {
         })
     }
 
-    fn perform(&mut self, instruction: &Instruction) -> Yield {
+    fn perform(&mut self, instruction: &Instruction) -> InstructionResult {
         match instruction {
-            Instruction::If { claims, then, otherwise } => {
-                let held = claims.iter().all(|claim| match claim {
-                    Claim::Absent(key) => !self.state.contains_key(key),
-                    Claim::Unchanged { key, since } => self.state[key].mod_revision <= *since,
+            Instruction::If { conditions, then, otherwise } => {
+                let held = conditions.iter().all(|condition| match condition {
+                    RoutineCondition::Absent(key) => !self.state.contains_key(key),
+                    RoutineCondition::Unchanged { key, since } => self.state[key].mod_revision <= *since,
                     other => unreachable!("no client sends {other:?}"),
                 });
-                Yield::Branch {
+                InstructionResult::Branch {
                     held,
-                    yields: if held { then } else { otherwise }.iter().map(|inner| self.perform(inner)).collect(),
+                    results: if held { then } else { otherwise }.iter().map(|inner| self.perform(inner)).collect(),
                 }
             }
-            Instruction::Get(key) => {
-                self.state.get(key).map_or(Yield::Nothing, |found| Yield::Value(found.value.clone()))
-            }
-            Instruction::Delete(key) => Yield::Number(self.delete(|other| other == key) as i64),
-            Instruction::Add { key, amount } => {
-                self.add(key, *amount).map_or(Yield::Fault(InstructionFault::NoInteger), Yield::Number)
-            }
+            Instruction::Get(key) => self
+                .state
+                .get(key)
+                .map_or(InstructionResult::Nothing, |found| InstructionResult::Value(found.value.clone())),
+            Instruction::Delete(key) => InstructionResult::Number(self.delete(|other| other == key) as i64),
+            Instruction::Add { key, amount } => self
+                .add(key, *amount)
+                .map_or(InstructionResult::Fault(InstructionFault::NoInteger), InstructionResult::Number),
             Instruction::Splice { key, offset: None, bytes } => {
                 let value = [self.state.get(key).map_or(&[][..], |found| &found.value), bytes].concat().into();
                 self.put(key, &value);
-                Yield::Number(value.len() as i64)
+                InstructionResult::Number(value.len() as i64)
             }
             other => unreachable!("no client sends {other:?}"),
         }

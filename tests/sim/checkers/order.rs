@@ -1,6 +1,6 @@
 //! The requests of one connection take effect, and are answered, in the order in which they were sent.
 
-use raftkv::base::Revision;
+use raftkv_base::Revision;
 
 use super::{Verdict, ensure};
 

@@ -1,6 +1,6 @@
 //! Each start finds everything that was durable, and nothing that was not written.
 
-use raftkv::base::{HardState, NodeId, Term};
+use raftkv_base::{HardState, NodeId, Term};
 
 use super::durable::{Shadow, replace_from};
 use super::{Verdict, ensure};

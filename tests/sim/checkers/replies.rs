@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv::api::{self, Written};
-use raftkv::base::{Operation, Revision};
+use raftkv_base::api::Written;
+use raftkv_base::{Operation, Revision, api};
 
 use super::model::Model;
 use super::{Verdict, ensure};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use raftkv::api::{ErrorCode, WriteId};
-use raftkv::base::{LogIndex, SessionId};
+use raftkv_base::api::{ErrorCode, WriteId};
+use raftkv_base::{LogIndex, SessionId};
 
 use super::model::Answer;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use raftkv::base::{LogIndex, NodeId};
-use raftkv::node::replica::Replica;
+use raftkv_base::{LogIndex, NodeId};
+use raftkv_server::node::replica::Replica;
 
 use super::{Verdict, ensure};
 

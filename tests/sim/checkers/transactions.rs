@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv::api::{Action, Outcome, Request, Transaction};
-use raftkv::base::{Command, CommandKind, LogIndex, Revision, SessionId};
+use raftkv_base::api::{Action, Outcome, Request, Transaction};
+use raftkv_base::{Command, CommandKind, LogIndex, Revision, SessionId};
 
 use super::model::{Answer, Model};
 use super::sessions::{Handling, SessionModel};

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftkv::api::{Outcome, Request, WriteId};
-use raftkv::base::{Random, SessionId};
+use raftkv_base::api::{Outcome, Request, WriteId};
+use raftkv_base::{Random, SessionId};
 
 use super::super::chance::Chance;
 use super::super::checkers::model::Answer;

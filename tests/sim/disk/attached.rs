@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftkv::disk::{Disk, DiskFile};
+use raftkv_disk::{Disk, DiskFile};
 
 use super::super::chance::Chance;
 use super::file::File;

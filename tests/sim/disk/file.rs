@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raftkv::base::Random;
+use raftkv_base::Random;
 
 use super::{DiskFaults, SECTOR_BYTES};
 

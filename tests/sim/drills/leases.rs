@@ -24,10 +24,10 @@
 
 use std::time::Duration;
 
-use raftkv::base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX};
-use raftkv::node::background::BackgroundEvent;
-use raftkv::node::exits::Exits;
-use raftkv::raft::LeaseConfig;
+use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX};
+use raftkv_raft::LeaderLeaseConfig;
+use raftkv_server::node::background::BackgroundEvent;
+use raftkv_server::node::exits::Exits;
 
 use super::super::chance::Chance;
 use super::super::faults::Fault;
@@ -194,7 +194,7 @@ impl World {
     fn start_with_promise(&mut self, promise: Duration) {
         let [_, first, second] = self.lease_cast();
         for at in [first, second] {
-            self.plan.leases[at] = Some(LeaseConfig { promise, drift_percent: LEASE_DRIFT_PERCENT });
+            self.plan.leases[at] = Some(LeaderLeaseConfig { promise, drift_percent: LEASE_DRIFT_PERCENT });
             self.kill_for(at, MILLI);
         }
     }

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use raftkv::base::{ClusterId, LogIndex, NodeId};
-use raftkv::net::{FromNet, KnownMembers, LinkQueue, OtherSide, Session};
-use raftkv::wire;
+use raftkv_base::{ClusterId, LogIndex, NodeId};
+use raftkv_server::net::{Conversation, FromNet, KnownMembers, LinkQueue, OtherSide};
 
 use super::super::checkers::Verdict;
 use super::super::faults::Fault;
@@ -39,7 +38,7 @@ impl World {
         let Some(link) = net.links.get_mut(&peer) else { return };
         link.wire = Some(id);
         let mut hello = BytesMut::new();
-        wire::encode_hello(&net.me.hello(peer), &mut hello);
+        raftkv_wire::encode_hello(&net.me.hello(peer), &mut hello);
         self.network.wires.push(Wire {
             from: at,
             to,
@@ -74,9 +73,10 @@ impl World {
         let Some(net) = self.net(to) else {
             return self.schedule(delay, Event::WireGone { wire: id, why: "connection refused" });
         };
-        let mut session = Session::new(net.me.id, Arc::clone(&net.limits), raftkv::net::resp_host(0, || 0));
-        session.on_bytes(&bytes);
-        let Ok(OtherSide::Peer(hello)) = session.advance(&mut net.admission, &mut Vec::new()) else {
+        let mut conversation =
+            Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_server::net::resp_host(0, || 0));
+        conversation.on_bytes(&bytes);
+        let Ok(OtherSide::Peer(hello)) = conversation.advance(&mut net.admission, &mut Vec::new()) else {
             unreachable!("a hello was sent")
         };
         let peers: Vec<NodeId> = net.links.keys().copied().collect();
@@ -84,13 +84,13 @@ impl World {
         let mut guest = None;
         let superseded = match net.me.check_hello(&hello, &peers) {
             Err(why) => {
-                wire::encode_hello_reply(&net.me.refusal_of(&hello, why), &mut answer);
+                raftkv_wire::encode_hello_reply(&net.me.refusal_of(&hello, why), &mut answer);
                 None
             }
             Ok(()) => {
                 let mut welcome = net.me.welcome();
                 welcome.from.level = level;
-                wire::encode_hello_reply(&welcome, &mut answer);
+                raftkv_wire::encode_hello_reply(&welcome, &mut answer);
                 let inbound = Inbound { wire: id, instance: hello.from.instance, cluster: hello.from.cluster };
                 let peer = hello.from.id;
                 let older = net.inbound.insert(peer, inbound);
@@ -132,7 +132,7 @@ impl World {
         let peer = self.nodes[to].id;
         let Some(net) = self.net(at) else { return Ok(()) };
         let frame = frames_of(BytesMut::from(&bytes[..])).next().expect("an answer was sent");
-        let reply = wire::decode_hello_reply(frame).expect("an answer to a hello was sent");
+        let reply = raftkv_wire::decode_hello_reply(frame).expect("an answer to a hello was sent");
         if let Err(why) = net.me.check_reply(&reply, peer) {
             let is_removed = reply.removed_at > LogIndex::ZERO && reply.from.cluster == net.me.cluster;
             if is_removed {

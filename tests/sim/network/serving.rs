@@ -1,16 +1,16 @@
-//! The node's end of each client connection. The production `Session` decodes the client's bytes, and its requests go
+//! The node's end of each client connection. The production `Conversation` decodes the client's bytes, and its requests go
 //! to consensus.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use raftkv::api::Reply;
-use raftkv::base::Moment;
-use raftkv::guard::{Guard, holds};
-use raftkv::net::{Asked, ConnectionId, FromNet, Origin, OtherSide, Session};
-use raftkv::node::consensus::ConsensusEvent;
-use raftkv::node::exits::Exits;
-use raftkv::reads::{Served, Unconfirmed};
+use raftkv_base::Moment;
+use raftkv_base::api::Reply;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_server::net::{Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide};
+use raftkv_server::node::consensus::ConsensusEvent;
+use raftkv_server::node::exits::Exits;
+use raftkv_server::reads::{Served, Unconfirmed};
 
 use super::super::agents::FIRST_AGENT;
 use super::super::checkers::{Verdict, memory};
@@ -28,8 +28,9 @@ impl World {
         let slot = net.free_slot();
         let generation = net.generations[slot as usize];
         net.generations[slot as usize] += 1;
-        let session = Session::new(net.me.id, Arc::clone(&net.limits), raftkv::net::resp_host(0, || 0));
-        let client = ClientSession { generation, session, conn, reading: 0, held: BytesMut::new() };
+        let conversation =
+            Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_server::net::resp_host(0, || 0));
+        let client = ClientSession { generation, conversation, conn, reading: 0, held: BytesMut::new() };
         net.sessions.insert(slot, client);
         self.conns[conn as usize].server = Some((epoch, ConnectionId { slot, generation }));
     }
@@ -40,12 +41,12 @@ impl World {
             return Ok(());
         };
         debug_assert_eq!(epoch, self.nodes[at].epoch);
-        if let Some((session, _)) = self.net(at).and_then(|net| net.session(connection)) {
-            if session.reading > 0 {
-                session.held.extend_from_slice(bytes);
+        if let Some((conversation, _)) = self.net(at).and_then(|net| net.session(connection)) {
+            if conversation.reading > 0 {
+                conversation.held.extend_from_slice(bytes);
                 return Ok(());
             }
-            session.session.on_bytes(bytes);
+            conversation.conversation.on_bytes(bytes);
             self.advance(at, connection)?;
         }
         self.arm(at);
@@ -59,7 +60,7 @@ impl World {
         let Some(net) = self.net(at) else { return };
         if net.session(connection).is_some() {
             let gone = net.sessions.remove(&connection.slot).expect("it was just found");
-            net.admission.give_back(gone.session.undispatched());
+            net.admission.give_back(gone.conversation.undispatched());
         }
         // Only agents send polls that wait.
         if self.conns[conn as usize].client >= FIRST_AGENT {
@@ -70,8 +71,8 @@ impl World {
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
         net.admission.give_back(1);
-        if let Some((session, admission)) = net.session(origin.connection) {
-            session.session.on_reply(origin.sequence, reply, admission);
+        if let Some((conversation, admission)) = net.session(origin.connection) {
+            conversation.conversation.on_reply(origin.sequence, reply, admission);
             if !net.touched.contains(&origin.connection) {
                 net.touched.push(origin.connection);
             }
@@ -86,11 +87,11 @@ impl World {
         let mut asked: Vec<Asked> = Vec::new();
         let mut output = BytesMut::new();
         loop {
-            match client.session.advance(admission, &mut asked) {
+            match client.conversation.advance(admission, &mut asked) {
                 Ok(OtherSide::Client) => {}
                 other => unreachable!("a client sent a handshake or a broken frame: {other:?}"),
             }
-            let more = client.session.requests().output().split();
+            let more = client.conversation.requests().output().split();
             if more.is_empty() {
                 break;
             }
@@ -110,8 +111,8 @@ impl World {
         let limits = &actors.net.limits;
         let (me, client) = (actors.net.me.id, &actors.net.sessions[&connection.slot]);
         let bound = 2 * limits.connection_buffered_bytes_max;
-        memory::on_held(me, "bytes of a connection", client.session.buffered_bytes(), bound)?;
-        let (conn, ended) = (client.conn, client.session.finished().is_some());
+        memory::on_held(me, "bytes of a connection", client.conversation.buffered_bytes(), bound)?;
+        let (conn, ended) = (client.conn, client.conversation.finished().is_some());
         if let Some((delay, event)) = pending {
             self.schedule(delay, event);
         }
@@ -172,9 +173,9 @@ impl World {
         net.admission.give_back(replies.len());
         let Some((client, admission)) = net.session(connection) else { return Ok(()) };
         client.reading -= 1;
-        replies.into_iter().for_each(|(sequence, reply)| client.session.on_reply(sequence, reply, admission));
+        replies.into_iter().for_each(|(sequence, reply)| client.conversation.on_reply(sequence, reply, admission));
         let held = std::mem::take(&mut client.held);
-        client.session.on_bytes(&held);
+        client.conversation.on_bytes(&held);
         self.advance(at, connection)
     }
 }

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use raftkv::api::Request;
-use raftkv::base::Operation;
-use raftkv::net::FromNet;
-use raftkv::raft::Body;
+use raftkv_base::Operation;
+use raftkv_base::api::Request;
+use raftkv_raft::Body;
+use raftkv_server::net::FromNet;
 
 /// An event on one line.
 pub struct Shown<'a>(pub &'a FromNet);

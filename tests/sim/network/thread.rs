@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use raftkv::base::{ClusterId, InstanceId, NodeId, Random};
-use raftkv::net::{Admission, Backoff, ConnectionId, KnownMembers, LinkQueue, Me, NetLimits, PeerCredit, Session};
-use raftkv::reads::Served;
+use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
+use raftkv_server::net::{
+    Admission, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, Me, NetLimits, PeerCredit,
+};
+use raftkv_server::reads::Served;
 
 use super::super::node::CLUSTER_NAME;
 use super::WireId;
@@ -29,7 +31,7 @@ pub struct NodeNet {
 
 pub struct ClientSession {
     pub generation: u32,
-    pub session: Session,
+    pub conversation: Conversation,
     pub conn: u32,
     /// How many groups of reads the thread has looked up but not answered yet. Input that comes meanwhile waits in
     /// `held`.
@@ -92,8 +94,9 @@ impl NodeNet {
 
     /// The session of this connection, and the admission limits that all sessions of the node share.
     pub fn session(&mut self, id: ConnectionId) -> Option<(&mut ClientSession, &mut Admission)> {
-        let session = self.sessions.get_mut(&id.slot).filter(|session| session.generation == id.generation)?;
-        Some((session, &mut self.admission))
+        let conversation =
+            self.sessions.get_mut(&id.slot).filter(|conversation| conversation.generation == id.generation)?;
+        Some((conversation, &mut self.admission))
     }
 }
 

@@ -3,10 +3,10 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-use raftkv::api::{ErrorCode, Reply};
-use raftkv::base::NodeId;
-use raftkv::net::{FromNet, ToNet, Urgency};
-use raftkv::wire::{self, PeerFrame};
+use raftkv_base::NodeId;
+use raftkv_base::api::{ErrorCode, Reply};
+use raftkv_server::net::{FromNet, ToNet, Urgency};
+use raftkv_wire::PeerFrame;
 
 use super::super::chance::Chance;
 use super::super::checkers::{Verdict, Violation, memory};
@@ -45,7 +45,7 @@ impl World {
     fn queue_for(&mut self, at: usize, to: NodeId, urgency: Urgency, frame: &PeerFrame) {
         let Some(net) = self.net(at) else { return };
         let Some(link) = net.links.get_mut(&to).filter(|link| link.is_up) else { return };
-        if link.queue.push(urgency, |out| wire::encode_peer(frame, out)).is_err() {
+        if link.queue.push(urgency, |out| raftkv_wire::encode_peer(frame, out)).is_err() {
             self.lose_link(at, to, "too much data is queued for it");
         }
     }
@@ -148,7 +148,7 @@ impl World {
         let instance = inbound.instance;
         let me = net.me.id;
         let length = frame.len();
-        let event = match wire::decode_peer(frame, from_id, me, instance) {
+        let event = match raftkv_wire::decode_peer(frame, from_id, me, instance) {
             Ok(PeerFrame::Raft(message)) => FromNet::Raft { message },
             Ok(PeerFrame::Forward { id, term, request }) => FromNet::Forwarded { from: from_id, id, term, request },
             Ok(PeerFrame::ForwardReply { id, reply }) => FromNet::ForwardReply { from: from_id, id, reply },

@@ -3,12 +3,12 @@
 
 use std::collections::VecDeque;
 
-use raftkv::base::Random;
-use raftkv::net::ToNet;
-use raftkv::node::background::BackgroundEvent;
-use raftkv::node::consensus::ConsensusEvent;
-use raftkv::node::exits::Exits;
-use raftkv::node::wal::WalEvent;
+use raftkv_base::Random;
+use raftkv_server::net::ToNet;
+use raftkv_server::node::background::BackgroundEvent;
+use raftkv_server::node::consensus::ConsensusEvent;
+use raftkv_server::node::exits::Exits;
+use raftkv_server::node::wal::WalEvent;
 
 use super::super::chance::{Chance, Delay};
 use super::super::world::Time;

@@ -3,18 +3,17 @@
 
 use std::sync::Arc;
 
-use raftkv::base::limits::PROMISE_MAX;
-use raftkv::base::{InstanceId, LogIndex, Member, Members, NodeId};
-use raftkv::disk::{DataDir, OpenError, OpenedLog, Pace, RecoveryReport, WalSettings, Wanted};
-use raftkv::net::{KnownMembers, NetLimits};
-use raftkv::node::background::Background;
-use raftkv::node::consensus::Consensus;
-use raftkv::node::replica::{Replica, ReplicaConfig};
-use raftkv::node::scrubbing::Scrubbing;
-use raftkv::node::snapshotting::Snapshotting;
-use raftkv::node::wal::WalWork;
-use raftkv::raft;
-use raftkv::reads::Served;
+use raftkv_base::limits::PROMISE_MAX;
+use raftkv_base::{InstanceId, LogIndex, Member, Members, NodeId};
+use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, RecoveryReport, WalSettings, Wanted};
+use raftkv_server::net::{KnownMembers, NetLimits};
+use raftkv_server::node::background::Background;
+use raftkv_server::node::background::scrubbing::Scrubbing;
+use raftkv_server::node::background::snapshotting::Snapshotting;
+use raftkv_server::node::consensus::Consensus;
+use raftkv_server::node::replica::{Replica, ReplicaConfig};
+use raftkv_server::node::wal::WalWork;
+use raftkv_server::reads::Served;
 
 use super::super::chance::Chance;
 use super::super::checkers::{Verdict, Violation, ensure, levels, recovery};
@@ -143,7 +142,7 @@ impl World {
     }
 
     /// Counts the damage to snapshots that a start has found.
-    fn count_found(&mut self, recovered: &raft::Recovered, report: &RecoveryReport) {
+    fn count_found(&mut self, recovered: &raftkv_raft::Recovered, report: &RecoveryReport) {
         let lacks_state = recovered.lacks_state();
         self.tally.add(Fault::StateLost, u64::from(lacks_state));
         let is_damaged = report.warnings.iter().any(|warning| warning.starts_with("a snapshot is damaged"));
@@ -188,7 +187,7 @@ impl World {
 
     /// The members according to the operator's options. A node that joins a cluster has no vote before that (`node::start`).
     fn bootstrap(&mut self, at: usize, knows_cluster: bool) -> Members {
-        let cluster = raftkv::base::ClusterId(u128::from(self.random.next()));
+        let cluster = raftkv_base::ClusterId(u128::from(self.random.next()));
         let member = |at: usize| Member {
             id: NodeId::new(at as u32 + 1).expect("it is not 0"),
             instance: None,
@@ -201,9 +200,9 @@ impl World {
         }
     }
 
-    fn raft_config(&self, id: NodeId, instance: InstanceId, bootstrap: Members, seed: u64) -> raft::Config {
+    fn raft_config(&self, id: NodeId, instance: InstanceId, bootstrap: Members, seed: u64) -> raftkv_raft::Config {
         let plan = &self.plan;
-        raft::Config {
+        raftkv_raft::Config {
             id,
             instance,
             bootstrap,

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
-use raftkv::node::background::BackgroundEvent;
-use raftkv::node::consensus::AfterTurn;
-use raftkv::node::end::End;
-use raftkv::raft::Persist;
+use raftkv_raft::Persist;
+use raftkv_server::node::background::BackgroundEvent;
+use raftkv_server::node::consensus::AfterTurn;
+use raftkv_server::node::end::End;
 
 use super::super::chance::{Chance, PerMillion};
 use super::super::checkers::{Verdict, Violation, durable, ensure};

@@ -11,10 +11,9 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use clap::Args;
-use raftkv::api::{ErrorCode, IfNotLeading, Request};
-use raftkv::base::Operation;
-use raftkv::client::{Client, ClientSettings};
-use raftkv::wire;
+use raftkv_base::Operation;
+use raftkv_base::api::{ErrorCode, IfNotLeading, Request};
+use raftkv_client::{Client, ClientSettings};
 
 use crate::programs::Programs;
 use crate::systems::Running;
@@ -192,11 +191,11 @@ fn write(stream: &mut TcpStream, input: &mut BytesMut, number: u64) -> Option<Re
     let key = format!("key {}", number % 1000);
     let request = Request::Write(Operation::Put { key: key.into(), value: vec![b'v'; 128].into() });
     let mut output = BytesMut::new();
-    wire::encode_request(number, &request, IfNotLeading::Forward, &mut output);
+    raftkv_wire::encode_request(number, &request, IfNotLeading::Forward, &mut output);
     stream.write_all(&output).ok()?;
     let mut chunk = [0; 4096];
     loop {
-        if let Some((_, reply)) = wire::take_reply(input, &mut None).ok()? {
+        if let Some((_, reply)) = raftkv_wire::take_reply(input, &mut None).ok()? {
             return Some(reply.result.map(drop).map_err(|error| error.code));
         }
         match stream.read(&mut chunk) {

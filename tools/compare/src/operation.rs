@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use limit::leftovers::Process;
 use loadgen::descriptors::allow_connections;
-use raftkv::client::Client;
-use raftkv::tls::{Certificates, TlsFiles};
+use raftkv_client::Client;
+use raftkv_tls::{Certificates, TlsFiles};
 
 use crate::Common;
 use crate::programs::Programs;

@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use limit::leftovers::Process;
-use raftkv::base::Stage;
-use raftkv::client::{Client, ClientSettings};
-use raftkv::tls::Certificates;
+use raftkv_base::Stage;
+use raftkv_client::{Client, ClientSettings};
+use raftkv_tls::Certificates;
 
 use crate::machine;
 use crate::programs::Programs;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use limit::leftovers::Process;
 use loadgen::descriptors::allow_connections;
-use raftkv::api::Watch;
-use raftkv::client::{Client, ClientSettings};
+use raftkv_base::api::Watch;
+use raftkv_client::{Client, ClientSettings};
 
 use crate::leader::leader_of;
 use crate::programs::Programs;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftkv::disk::{Disk, DiskFile, RealDisk};
+use raftkv_disk::{Disk, DiskFile, RealDisk};
 
 use crate::figures::Latencies;
 

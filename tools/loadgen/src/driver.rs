@@ -8,7 +8,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
-use raftkv::api::{Applied, ReadBy};
+use raftkv_base::api::{Applied, ReadBy};
 
 use crate::history::{Asked, End, Witness};
 use crate::link::{Answered, Link, Protocol, Sent, Verdict};
@@ -40,7 +40,7 @@ pub struct Settings {
     pub rate: Option<f64>,
     pub protocol: Protocol,
     /// `None`: no TLS.
-    pub certificates: Option<raftkv::tls::Certificates>,
+    pub certificates: Option<raftkv_tls::Certificates>,
     /// A connection is closed if one of its requests waits longer.
     pub timeout: Duration,
 }
@@ -436,9 +436,8 @@ mod tests {
     use std::net::TcpListener;
 
     use bytes::BytesMut;
-    use raftkv::api::{Outcome, Reply};
-    use raftkv::base::{NodeId, Revision};
-    use raftkv::wire;
+    use raftkv_base::api::{Outcome, Reply};
+    use raftkv_base::{NodeId, Revision};
 
     use super::*;
     use crate::history::Recorder;
@@ -455,7 +454,7 @@ mod tests {
                 let (mut stream, mut incoming, mut buffer) = (stream.unwrap(), BytesMut::new(), [0; 4096]);
                 'connection: while let Ok(read @ 1..) = stream.read(&mut buffer) {
                     incoming.extend_from_slice(&buffer[..read]);
-                    while let Some(asked) = wire::take_request(&mut incoming).unwrap() {
+                    while let Some(asked) = raftkv_wire::take_request(&mut incoming).unwrap() {
                         left = left.wrapping_sub(1);
                         if left == 0 {
                             break 'connection;
@@ -463,7 +462,7 @@ mod tests {
                         revision = revision.next();
                         let reply = Reply { result: Ok(Outcome::Put { revision }), leader: None };
                         let mut out = BytesMut::new();
-                        wire::encode_reply(asked.id, asked.style, &reply, NodeId::new(1).unwrap(), &mut out);
+                        raftkv_wire::encode_reply(asked.id, asked.style, &reply, NodeId::new(1).unwrap(), &mut out);
                         stream.write_all(&out).unwrap();
                     }
                 }

@@ -9,10 +9,10 @@ use std::time::Instant;
 use bytes::{Buf, BufMut, BytesMut};
 use clap::ValueEnum;
 use mio::net::TcpStream;
-use raftkv::api::{Applied, ErrorCode, Outcome, ReadBy, Request};
-use raftkv::base::Operation;
-use raftkv::client::Pipeline;
-use raftkv::tls::TlsSession;
+use raftkv_base::Operation;
+use raftkv_base::api::{Applied, ErrorCode, Outcome, ReadBy, Request};
+use raftkv_client::Pipeline;
+use raftkv_tls::TlsSession;
 
 use crate::history::{Asked, Found};
 use crate::resp;
@@ -281,8 +281,8 @@ fn line_verdict(line: &[u8]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use raftkv::api::{TransactionResult, Unmet};
-    use raftkv::base::Revision;
+    use raftkv_base::Revision;
+    use raftkv_base::api::{TransactionResult, Unmet};
 
     use super::*;
 

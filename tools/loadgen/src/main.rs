@@ -8,11 +8,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use raftkv::api::ReadBy;
-use raftkv::cli::peers::Address;
-use raftkv::client::{Client, ClientSettings};
-use serde_json::{Value, json};
-
 use loadgen::descriptors::allow_connections;
 use loadgen::driver::{Driver, Settings, Until};
 use loadgen::history::{Recorder, Witness};
@@ -20,6 +15,10 @@ use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
 use loadgen::shape::{OPERATIONS_MAX, WriteKind, WriteShape};
+use raftkv_args::addresses::Address;
+use raftkv_base::api::ReadBy;
+use raftkv_client::{Client, ClientSettings};
+use serde_json::{Value, json};
 
 /// Puts load on a raftkv cluster and reports rates and latencies
 #[derive(Parser, Debug)]
@@ -47,7 +46,7 @@ struct Arguments {
     servers: Vec<Address>,
 
     #[command(flatten)]
-    tls: raftkv::cli::tls_args::ClientTlsArgs,
+    tls: raftkv_args::tls::ClientTlsArgs,
 
     /// Number of connections in total
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = positive())]

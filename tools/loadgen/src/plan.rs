@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use raftkv::api::{Request, Transaction};
-use raftkv::base::{Operation, Random};
+use raftkv_base::api::{Request, Transaction};
+use raftkv_base::{Operation, Random};
 
 use crate::shape::{WriteKind, WriteShape};
 
@@ -173,9 +173,9 @@ impl Zipf {
 
 #[cfg(test)]
 mod tests {
-    use raftkv::api::Action;
-    use raftkv::base::{Command, CommandKind};
-    use raftkv::kv::{CommandResult, Store};
+    use raftkv_base::api::Action;
+    use raftkv_base::{Command, CommandKind};
+    use raftkv_kv::{CommandResult, Store};
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The part of Redis's protocol (RESP 2) that a load needs: commands as arrays, and answers that are not arrays.
 
 use bytes::{Buf, BufMut, BytesMut};
-use raftkv::api::{Applied, Request};
-use raftkv::base::Operation;
+use raftkv_base::Operation;
+use raftkv_base::api::{Applied, Request};
 
 use crate::link::Verdict;
 

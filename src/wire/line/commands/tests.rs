@@ -1,9 +1,10 @@
 //! Tests of single lines.
 
+use raftkv_base::limits::{KEY_BYTES_MAX, LINE_BYTES_MAX, VALUE_BYTES_MAX};
+use raftkv_base::{Operation, Random};
+
 use super::*;
-use crate::base::limits::{KEY_BYTES_MAX, LINE_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::base::{Operation, Random};
-use crate::wire::testing;
+use crate::testing;
 
 fn put(key: &'static [u8], value: &'static [u8]) -> LineCommand {
     let (key, value) = (Bytes::from_static(key), Bytes::from_static(value));

@@ -8,11 +8,11 @@
 //! | a name that ends in `key` | a key |
 
 use bytes::Bytes;
+use raftkv_base::api::Outcome;
 
 use super::table::{self, Handler, RespCommand, unknown_subcommand};
 use super::value::RespValue::{self, Array, Integer, Map, Set, Simple};
 use super::words::keyword;
-use crate::api::Outcome;
 
 pub fn command(_: &Outcome, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let (subcommand, names) =

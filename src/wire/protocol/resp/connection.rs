@@ -1,14 +1,14 @@
 //! The commands that read or change the settings of a connection.
 
 use bytes::Bytes;
+use raftkv_base::CloseReason;
+use raftkv_base::limits::RESP_NAME_BYTES_MAX;
 
 use super::server::REDIS_VERSION;
 use super::table::unknown_subcommand;
 use super::value::{RespValue, RespVersion};
 use super::words::{integer, keyword, shown};
 use super::{Next, Reaction, Resp};
-use crate::base::CloseReason;
-use crate::base::limits::RESP_NAME_BYTES_MAX;
 
 pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let version = match arguments.first().map(|word| integer(word)) {

@@ -3,12 +3,12 @@
 //! The store knows no dates. So the node that gets a command turns a date into a duration, by its own clock.
 
 use bytes::Bytes;
+use raftkv_base::{Comparison, Instruction, NewEnd, RoutineCondition};
 
 use super::RespHost;
 use super::plan::{Planned, Shape};
 use super::value::RespValue;
 use super::words::{RespCall, integer, keyword, shown};
-use crate::base::{Claim, Comparison, Instruction, NewEnd};
 
 /// The unit of a time in a command, and whether the time counts from now or from 1970.
 #[derive(Clone, Copy, Debug)]
@@ -83,13 +83,13 @@ pub fn expire(call: RespCall, form: TimeForm) -> Planned {
         (Comparison::Less, Some(ms)),
         (Comparison::Greater, Some(ms)),
     ];
-    let claims = comparisons.into_iter().zip(given).filter(|(_, is_given)| *is_given);
-    let claims = claims.map(|((how, ms), _)| Claim::Life { key: call.key(), how, ms }).collect();
-    Shape::Count.of(Instruction::when(claims, vec![end_after(call.key(), ms)]))
+    let conditions = comparisons.into_iter().zip(given).filter(|(_, is_given)| *is_given);
+    let conditions = conditions.map(|((how, ms), _)| RoutineCondition::Life { key: call.key(), how, ms }).collect();
+    Shape::Count.of(Instruction::when(conditions, vec![end_after(call.key(), ms)]))
 }
 
 pub fn persist(call: RespCall) -> Planned {
-    let expires = Claim::Life { key: call.key(), how: Comparison::NotEqual, ms: None };
+    let expires = RoutineCondition::Life { key: call.key(), how: Comparison::NotEqual, ms: None };
     Shape::Count.of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), end: NewEnd::Never }]))
 }
 

@@ -4,9 +4,9 @@
 //! pattern takes more than one step for each byte of a key.
 
 use bytes::Bytes;
+use raftkv_base::{KeyRange, ScanPage};
 
 use super::value::RespValue;
-use crate::base::{KeyRange, ScanPage};
 
 /// A set of states. Bit `n` means that the first `n` characters of the pattern have matched.
 type States = u128;

@@ -1,21 +1,21 @@
 //! The plans of the commands for keys of any type, and for all keys.
 
 use bytes::Bytes;
+use raftkv_base::limits::RESP_SCAN_KEYS_MAX;
+use raftkv_base::{Instruction, KeyRange, Order, RoutineCondition, Scan};
 
 use super::glob::Glob;
 use super::plan::{Planned, Shape};
 use super::server::check_database;
 use super::value::RespValue;
 use super::words::{RespCall, integer, keyword, shown};
-use crate::base::limits::RESP_SCAN_KEYS_MAX;
-use crate::base::{Claim, Instruction, KeyRange, Order, Scan};
 
 /// The default of `COUNT`, as in Redis.
 const SCAN_KEYS: u64 = 10;
 
 /// A branch that holds if the key exists.
 pub fn existence(key: &Bytes) -> Instruction {
-    Instruction::when(vec![Claim::Exists(key.clone())], Vec::new())
+    Instruction::when(vec![RoutineCondition::Exists(key.clone())], Vec::new())
 }
 
 pub fn exists(call: RespCall) -> Planned {
@@ -40,20 +40,20 @@ fn moving(call: RespCall) -> Vec<Instruction> {
 
 pub fn rename(call: RespCall) -> Planned {
     Shape::either(RespValue::OK, RespValue::error("no such key"))
-        .of(Instruction::when(vec![Claim::Exists(call.key())], moving(call)))
+        .of(Instruction::when(vec![RoutineCondition::Exists(call.key())], moving(call)))
 }
 
 pub fn renamenx(call: RespCall) -> Planned {
-    let unless_taken = Instruction::when(vec![Claim::Absent(call.word(1))], moving(call));
-    Shape::Renamed.of(Instruction::when(vec![Claim::Exists(call.key())], vec![unless_taken]))
+    let unless_taken = Instruction::when(vec![RoutineCondition::Absent(call.word(1))], moving(call));
+    Shape::Renamed.of(Instruction::when(vec![RoutineCondition::Exists(call.key())], vec![unless_taken]))
 }
 
 pub fn copy(call: RespCall) -> Planned {
     let (from, to, mut options) = (call.key(), call.word(1), call.arguments[2..].iter());
-    let mut claims = vec![Claim::Absent(to.clone())];
+    let mut conditions = vec![RoutineCondition::Absent(to.clone())];
     while let Some(option) = options.next() {
         match keyword(option).as_str() {
-            "replace" => claims.clear(),
+            "replace" => conditions.clear(),
             "db" => check_database(options.next().ok_or_else(RespValue::syntax_error)?)?,
             _ => return Err(RespValue::syntax_error()),
         }
@@ -61,7 +61,7 @@ pub fn copy(call: RespCall) -> Planned {
     if from == to {
         return Err(RespValue::error("source and destination objects are the same"));
     }
-    Shape::Count.of(Instruction::when(claims, vec![Instruction::Copy { from, to }]))
+    Shape::Count.of(Instruction::when(conditions, vec![Instruction::Copy { from, to }]))
 }
 
 fn listing(range: KeyRange, limit: u64) -> Instruction {

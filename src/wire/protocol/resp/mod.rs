@@ -33,17 +33,17 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-
-use super::{Length, Next, Open, Pacing, Protocol, Rest};
-use crate::api::{ErrorCode, Outcome, ReadBy, Reply, Request};
-use crate::base::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, RESP_MERGED_SETS_MAX, RESP_REPORT_WORDS_MAX};
-use crate::base::{CloseReason, Instruction, NewEnd, Operation};
 use multi::Multi;
 use plan::{CommandPlan, Shape};
+use raftkv_base::api::{ErrorCode, Outcome, ReadBy, Reply, Request};
+use raftkv_base::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, RESP_MERGED_SETS_MAX, RESP_REPORT_WORDS_MAX};
+use raftkv_base::{CloseReason, Instruction, NewEnd, Operation};
 use sweep::Sweep;
 use table::{Handler, ReportWriter};
 use value::{RespValue, RespVersion};
 use words::{RespCall, WordReader};
+
+use super::{Length, Next, Open, Pacing, Protocol, Rest};
 
 /// The services of the node that all its connections share.
 pub trait RespHost: fmt::Debug + Send + Sync {

@@ -1,4 +1,4 @@
-//! Transactions. `WATCH` reads the revision, and `EXEC` claims that no later revision has changed a watched key.
+//! Transactions. `WATCH` reads the revision, and `EXEC` conditions that no later revision has changed a watched key.
 //!
 //! | state | command | next state |
 //! |---|---|---|
@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use bytes::Bytes;
+use raftkv_base::api::{Error, ErrorCode, Outcome, Request, check_key};
+use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
+use raftkv_base::{Instruction, Revision, RoutineCondition};
 
 use super::plan::{CommandPlan, Shape};
 use super::table::{Handler, Planner, RespCommand};
 use super::value::RespValue;
 use super::words::{RespCall, held_bytes};
 use super::{Awaited, Reaction, Resp};
-use crate::api::{Error, ErrorCode, Outcome, Request, check_key};
-use crate::base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
-use crate::base::{Claim, Instruction, Revision};
 
 #[derive(Debug, Default)]
 pub struct Multi {
@@ -145,8 +145,8 @@ pub fn exec(resp: &mut Resp, _: &[Bytes]) -> Reaction {
         planner(RespCall { name, arguments, host: &*resp.host }).unwrap_or_else(CommandPlan::fixed)
     });
     let (instructions, shapes) = plans.map(|plan| (plan.instruction, plan.shape)).unzip();
-    let claims = watched.into_iter().map(|(key, since)| Claim::Unchanged { key, since }).collect();
-    let request = Request::from(Instruction::when(claims, instructions));
+    let conditions = watched.into_iter().map(|(key, since)| RoutineCondition::Unchanged { key, since }).collect();
+    let request = Request::from(Instruction::when(conditions, instructions));
     if let Err(Error { code: code @ ErrorCode::TransactionTooLarge, message }) = request.check() {
         return Err((&Error::new(code, format!("{message}, or send a pipeline without MULTI"))).into());
     }

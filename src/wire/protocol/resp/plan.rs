@@ -1,14 +1,14 @@
 //! The plan of a command, and the way from its result to Redis's answer.
 
 use bytes::Bytes;
+use raftkv_base::api::{Outcome, ScanPage};
+use raftkv_base::limits::VALUE_BYTES_MAX;
+use raftkv_base::{Instruction, InstructionFault, InstructionResult};
 
 use super::RespHost;
 use super::expiry::TimeForm;
 use super::glob::Glob;
 use super::value::RespValue;
-use crate::api::{Outcome, ScanPage};
-use crate::base::limits::VALUE_BYTES_MAX;
-use crate::base::{Instruction, InstructionFault, Yield};
 
 pub struct CommandPlan {
     pub instruction: Instruction,
@@ -25,17 +25,17 @@ impl CommandPlan {
     }
 }
 
-/// How a [`Yield`] becomes an answer.
+/// How a [`InstructionResult`] becomes an answer.
 #[derive(Debug)]
 pub enum Shape {
     Fixed(RespValue),
     /// The yield itself. A branch is an array.
     Plain,
-    /// The first answer if the claims of the branch held, and otherwise the second.
+    /// The first answer if the conditions of the branch held, and otherwise the second.
     Either(Box<[RespValue; 2]>),
     /// The first yield of a branch.
     First,
-    /// The number of yields that are 1, or branches that held.
+    /// The number of results that are 1, or branches that held.
     Count,
     /// An absent key has the length 0.
     Length,
@@ -65,7 +65,7 @@ impl Shape {
         Shape::Either(Box::new([held, otherwise]))
     }
 
-    /// 1 if the claims held, and otherwise 0.
+    /// 1 if the conditions held, and otherwise 0.
     pub fn flag() -> Shape {
         Shape::either(RespValue::Integer(1), RespValue::Integer(0))
     }
@@ -83,65 +83,73 @@ impl Shape {
 
     pub fn of_outcome(&self, outcome: &Outcome, host: &dyn RespHost) -> RespValue {
         match outcome {
-            Outcome::Value { found: Some(found), .. } => self.answer(&Yield::Value(found.value.clone()), host),
-            Outcome::Value { found: None, .. } => self.answer(&Yield::Nothing, host),
+            Outcome::Value { found: Some(found), .. } => {
+                self.answer(&InstructionResult::Value(found.value.clone()), host)
+            }
+            Outcome::Value { found: None, .. } => self.answer(&InstructionResult::Nothing, host),
             Outcome::Deleted { existed, .. } => RespValue::Integer((*existed).into()),
-            Outcome::Routine(result) => self.answer(&result.yielded, host),
+            Outcome::Routine(result) => self.answer(&result.returned, host),
             _ => RespValue::unexpected(),
         }
     }
 
-    fn answer(&self, yielded: &Yield, host: &dyn RespHost) -> RespValue {
+    fn answer(&self, returned: &InstructionResult, host: &dyn RespHost) -> RespValue {
         use RespValue::{Array, Integer, Nil};
-        match (self, yielded) {
+        match (self, returned) {
             (Shape::Fixed(answer), _) => answer.clone(),
             (Shape::Flushed, _) => RespValue::OK,
-            (Shape::Either(answers), Yield::Branch { held, .. }) => answers[usize::from(!held)].clone(),
-            (Shape::First, Yield::Branch { yields, .. }) => yields.first().map_or(Nil, plain),
-            (Shape::Renamed, Yield::Branch { held: false, .. }) => RespValue::error("no such key"),
-            (Shape::Count | Shape::Renamed, Yield::Branch { yields, .. }) => Integer(
-                yields
+            (Shape::Either(answers), InstructionResult::Branch { held, .. }) => answers[usize::from(!held)].clone(),
+            (Shape::First, InstructionResult::Branch { results, .. }) => results.first().map_or(Nil, plain),
+            (Shape::Renamed, InstructionResult::Branch { held: false, .. }) => RespValue::error("no such key"),
+            (Shape::Count | Shape::Renamed, InstructionResult::Branch { results, .. }) => Integer(
+                results
                     .iter()
-                    .filter(|inner| matches!(inner, Yield::Number(1) | Yield::Branch { held: true, .. }))
+                    .filter(|inner| {
+                        matches!(inner, InstructionResult::Number(1) | InstructionResult::Branch { held: true, .. })
+                    })
                     .count() as i64,
             ),
-            (Shape::Length, Yield::Nothing) => Integer(0),
-            (Shape::Slice(..), Yield::Nothing) => RespValue::bulk(""),
-            (Shape::Slice(start, end), Yield::Value(value)) => RespValue::bulk(slice(value, *start, *end)),
-            (Shape::Time(_), Yield::Nothing) => Integer(-2),
-            (Shape::Time(form), Yield::Number(left_ms @ 0..)) => Integer(form.show(*left_ms, host)),
-            (Shape::Keys(glob), Yield::Page { page, .. }) => matching(page, Some(glob)),
-            (Shape::Scanned { cursor, glob }, Yield::Page { page, .. }) => {
+            (Shape::Length, InstructionResult::Nothing) => Integer(0),
+            (Shape::Slice(..), InstructionResult::Nothing) => RespValue::bulk(""),
+            (Shape::Slice(start, end), InstructionResult::Value(value)) => RespValue::bulk(slice(value, *start, *end)),
+            (Shape::Time(_), InstructionResult::Nothing) => Integer(-2),
+            (Shape::Time(form), InstructionResult::Number(left_ms @ 0..)) => Integer(form.show(*left_ms, host)),
+            (Shape::Keys(glob), InstructionResult::Page { page, .. }) => matching(page, Some(glob)),
+            (Shape::Scanned { cursor, glob }, InstructionResult::Page { page, .. }) => {
                 let next = page.next.as_ref().map_or(0, |key| host.new_cursor(key, *cursor));
                 Array(vec![RespValue::bulk(next.to_string()), matching(page, glob.as_ref())])
             }
-            (Shape::RandomKey, Yield::Page { page, .. }) => page
+            (Shape::RandomKey, InstructionResult::Page { page, .. }) => page
                 .pairs
                 .get(host.random_below(page.pairs.len().max(1)))
                 .map_or(Nil, |(key, _)| RespValue::bulk(key.clone())),
-            (Shape::Exec(_), Yield::Branch { held: false, .. }) => RespValue::NilArray,
-            (Shape::Exec(shapes), Yield::Branch { yields, .. }) => {
-                Array(shapes.iter().zip(yields).map(|(shape, inner)| shape.answer(inner, host)).collect())
+            (Shape::Exec(_), InstructionResult::Branch { held: false, .. }) => RespValue::NilArray,
+            (Shape::Exec(shapes), InstructionResult::Branch { results, .. }) => {
+                Array(shapes.iter().zip(results).map(|(shape, inner)| shape.answer(inner, host)).collect())
             }
-            _ => plain(yielded),
+            _ => plain(returned),
         }
     }
 }
 
-fn plain(yielded: &Yield) -> RespValue {
-    match yielded {
-        Yield::Done => RespValue::OK,
-        Yield::Nothing => RespValue::Nil,
-        Yield::Number(number) => RespValue::Integer(*number),
-        Yield::Value(value) => RespValue::Bulk(value.clone()),
-        Yield::Branch { yields, .. } => RespValue::Array(yields.iter().map(plain).collect()),
-        Yield::Fault(InstructionFault::NoInteger) => RespValue::no_integer(),
-        Yield::Fault(InstructionFault::NoDecimal) => RespValue::no_float(),
-        Yield::Fault(InstructionFault::Overflow) => RespValue::error("increment or decrement would overflow"),
-        Yield::Fault(InstructionFault::ValueTooLarge) => {
+fn plain(returned: &InstructionResult) -> RespValue {
+    match returned {
+        InstructionResult::Done => RespValue::OK,
+        InstructionResult::Nothing => RespValue::Nil,
+        InstructionResult::Number(number) => RespValue::Integer(*number),
+        InstructionResult::Value(value) => RespValue::Bulk(value.clone()),
+        InstructionResult::Branch { results, .. } => RespValue::Array(results.iter().map(plain).collect()),
+        InstructionResult::Fault(InstructionFault::NoInteger) => RespValue::no_integer(),
+        InstructionResult::Fault(InstructionFault::NoDecimal) => RespValue::no_float(),
+        InstructionResult::Fault(InstructionFault::Overflow) => {
+            RespValue::error("increment or decrement would overflow")
+        }
+        InstructionResult::Fault(InstructionFault::ValueTooLarge) => {
             RespValue::error(format_args!("string exceeds maximum allowed size ({VALUE_BYTES_MAX} bytes)"))
         }
-        Yield::Page { .. } | Yield::Lease { .. } | Yield::Leases(_) => RespValue::unexpected(),
+        InstructionResult::Page { .. } | InstructionResult::Lease { .. } | InstructionResult::Leases(_) => {
+            RespValue::unexpected()
+        }
     }
 }
 

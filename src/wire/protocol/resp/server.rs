@@ -1,13 +1,13 @@
 //! The commands about the server. Each node presents itself as a single Redis, because each node takes every command.
 
 use bytes::Bytes;
+use raftkv_base::api::{MemberRole, Outcome};
 
 use super::glob::Glob;
 use super::plan::{CommandPlan, Planned};
 use super::table::unknown_subcommand;
 use super::value::RespValue;
 use super::words::{RespCall, integer, keyword};
-use crate::api::{MemberRole, Outcome};
 
 /// The version of Redis whose answers the node gives.
 pub const REDIS_VERSION: &str = "7.0.15";

@@ -1,13 +1,13 @@
 //! The plans of the commands for strings and counters.
 
 use bytes::Bytes;
+use raftkv_base::decimal::Decimal;
+use raftkv_base::{Instruction, NewEnd, RoutineCondition};
 
 use super::expiry::{self, TimeForm};
 use super::plan::{Planned, Shape};
 use super::value::RespValue;
 use super::words::{RespCall, integer, keyword};
-use crate::base::decimal::Decimal;
-use crate::base::{Claim, Instruction, NewEnd};
 
 pub fn get(call: RespCall) -> Planned {
     Shape::Plain.of(Instruction::Get(call.key()))
@@ -74,13 +74,13 @@ pub fn set(call: RespCall) -> Planned {
         Some(ms) => put(call.arguments, NewEnd::AfterMs(ms.unsigned_abs())),
         None => put(call.arguments, if options.lifetime.is_some() { NewEnd::Kept } else { NewEnd::Never }),
     };
-    let claim = options
-        .condition
-        .map(|option| if option == "nx" { Claim::Absent(call.key()) } else { Claim::Exists(call.key()) });
-    if claim.is_none() && !options.gets && matches!(write, Instruction::Put { .. }) {
+    let condition = options.condition.map(|option| {
+        if option == "nx" { RoutineCondition::Absent(call.key()) } else { RoutineCondition::Exists(call.key()) }
+    });
+    if condition.is_none() && !options.gets && matches!(write, Instruction::Put { .. }) {
         return Shape::Plain.of(write);
     }
-    let write = Instruction::when(claim.into_iter().collect(), vec![write]);
+    let write = Instruction::when(condition.into_iter().collect(), vec![write]);
     if options.gets { after_get(call, write) } else { Shape::either(RespValue::OK, RespValue::Nil).of(write) }
 }
 
@@ -120,8 +120,10 @@ pub fn mset(call: RespCall) -> Planned {
 }
 
 pub fn msetnx(call: RespCall) -> Planned {
-    Shape::flag()
-        .of(Instruction::when(call.arguments.iter().step_by(2).cloned().map(Claim::Absent).collect(), puts(call)?))
+    Shape::flag().of(Instruction::when(
+        call.arguments.iter().step_by(2).cloned().map(RoutineCondition::Absent).collect(),
+        puts(call)?,
+    ))
 }
 
 pub fn append(call: RespCall) -> Planned {

@@ -8,12 +8,12 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{Error, ErrorCode, KeyRange, Order, Outcome, Request, Scan, ScanPage};
+use raftkv_base::limits::{FRAME_BYTES_MAX, LISTING_RESTARTS_MAX, WRITES_MAX};
+use raftkv_base::{Operation, Revision};
 
 use super::glob::Glob;
 use super::value::{RespValue, write_bulk};
-use crate::api::{Error, ErrorCode, KeyRange, Order, Outcome, Request, Scan, ScanPage};
-use crate::base::limits::{FRAME_BYTES_MAX, LISTING_RESTARTS_MAX, WRITES_MAX};
-use crate::base::{Operation, Revision};
 
 #[derive(Debug, Default)]
 pub struct Sweep {

@@ -1,6 +1,9 @@
 //! All commands. A new command needs a row here and in `manual/redis.md`, and a template in the comparison with Redis.
 
+use Handler::{Control, Read, Report, Setting, Write};
 use bytes::Bytes;
+use raftkv_base::Instruction;
+use raftkv_base::api::{Outcome, Request};
 
 use super::expiry::TimeForm::{DateMillis, DateSeconds, Millis, Seconds};
 use super::expiry::{expire, persist, time_left};
@@ -8,9 +11,6 @@ use super::plan::{Planned, Shape};
 use super::value::RespValue;
 use super::words::{RespCall, keyword, shown};
 use super::{Reaction, Resp, catalog, connection, keys, multi, server, strings};
-use crate::api::{Outcome, Request};
-use crate::base::Instruction;
-use Handler::{Control, Read, Report, Setting, Write};
 
 pub struct RespCommand {
     pub name: &'static str,

@@ -3,9 +3,8 @@
 use std::fmt::{Display, Write};
 
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::api::{Error, ErrorCode};
-use crate::base::Value;
+use raftkv_base::Value;
+use raftkv_base::api::{Error, ErrorCode};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RespVersion {

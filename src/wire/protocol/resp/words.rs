@@ -10,12 +10,12 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
+use raftkv_base::decimal::parse_integer;
+use raftkv_base::limits::{NUMBER_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESP_WORDS_MAX};
 use smallvec::SmallVec;
 
 use super::RespHost;
 use super::value::RespValue;
-use crate::base::decimal::parse_integer;
-use crate::base::limits::{NUMBER_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESP_WORDS_MAX};
 
 #[derive(Debug, Default)]
 pub struct WordReader {

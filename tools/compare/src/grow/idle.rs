@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use limit::leftovers::Process;
 use loadgen::descriptors::allow_connections;
-use raftkv::api::{IfNotLeading, Request};
-use raftkv::client::{Connection, Patience};
+use raftkv_base::api::{IfNotLeading, Request};
+use raftkv_client::{Connection, Patience};
 
 /// Time to establish one connection and to get its first answer.
 const PATIENCE: Duration = Duration::from_secs(10);

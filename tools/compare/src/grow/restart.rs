@@ -10,8 +10,8 @@ use loadgen::driver::{Driver, Settings, Until};
 use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
-use raftkv::api::Status;
-use raftkv::client::{Client, ClientSettings};
+use raftkv_base::api::Status;
+use raftkv_client::{Client, ClientSettings};
 use serde_json::Value;
 use tempfile::TempDir;
 

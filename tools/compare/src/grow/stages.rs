@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use loadgen::descriptors::allow_connections;
 use loadgen::link::Protocol;
 use loadgen::report::Report;
-use raftkv::client::{Client, ClientSettings};
+use raftkv_client::{Client, ClientSettings};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv::base::Random;
+use raftkv_base::Random;
 
 const AWAY_MAX: Duration = Duration::from_secs(60);
 

@@ -9,8 +9,8 @@ use loadgen::ledger::Ledger;
 use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
-use raftkv::api::Status;
-use raftkv::client::{Client, ClientSettings};
+use raftkv_base::api::Status;
+use raftkv_client::{Client, ClientSettings};
 use serde_json::{Value, json};
 
 use super::Arguments;

@@ -1,0 +1,134 @@
+//! The options for certificates, of a node and of a client.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use clap::{Arg, Args, Command};
+use raftkv_tls::{Certificates, TlsFiles, TlsMode};
+
+/// The environment variable with a client's default for `--certs`.
+pub const CERTS_VARIABLE: &str = "RAFTKV_CERTS";
+
+#[derive(Args, Clone, Debug)]
+pub struct NodeTlsArgs {
+    /// This node's folder from raftkv certs. The node then accepts only TLS, and follows changes of the files [default: no TLS]
+    #[arg(long, value_name = "DIR")]
+    certs: Option<PathBuf>,
+
+    /// This node's certificate in PEM, with the name nodeID.raftkv.internal [default: cert.pem in --certs]
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+
+    /// The certificate's key [default: key.pem in --certs]
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+
+    /// The authorities of the nodes [default: ca.pem in --certs]
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+
+    /// Further authorities, which can vouch only for clients [default: client-ca.pem in --certs, if it exists]
+    #[arg(long, value_name = "FILE")]
+    tls_client_ca: Option<PathBuf>,
+
+    /// Revocation lists [default: crl.pem in --certs, if it exists]
+    #[arg(long, value_name = "FILE")]
+    tls_crl: Option<PathBuf>,
+
+    /// With optional, the node also accepts connections without TLS, while a cluster changes to TLS [default: required]
+    #[arg(long, value_name = "required|optional", value_parser = mode)]
+    pub tls_mode: Option<TlsMode>,
+}
+
+fn mode(text: &str) -> Result<TlsMode, String> {
+    let mode = [TlsMode::Required, TlsMode::Optional].into_iter().find(|mode| text.eq_ignore_ascii_case(mode.as_str()));
+    mode.ok_or_else(|| "use required or optional".to_string())
+}
+
+impl NodeTlsArgs {
+    /// A part of the options is an error, because the node would run without the protection that its operator expects.
+    pub fn files(&self) -> Result<Option<TlsFiles>, String> {
+        let NodeTlsArgs { certs, tls_cert, tls_key, tls_ca, tls_client_ca, tls_crl, tls_mode } = self.clone();
+        let defaults = match (certs, &tls_cert, &tls_key, &tls_ca) {
+            // The other options may name all required files. The folder's revocations would then be missing unnoticed.
+            (Some(folder), ..) if !folder.exists() => {
+                return Err(format!("--certs {}: there is no such folder", folder.display()));
+            }
+            (Some(folder), ..) => in_folder(&folder, "node1")?,
+            (None, Some(certificate), Some(key), Some(authority)) => TlsFiles::new(certificate, key, authority),
+            (None, None, None, None) if tls_client_ca.is_none() && tls_crl.is_none() && tls_mode.is_none() => {
+                return Ok(None);
+            }
+            _ => return Err("TLS needs --certs DIR, or all of --tls-cert, --tls-key and --tls-ca".to_string()),
+        };
+        let mut files = TlsFiles::new(
+            tls_cert.unwrap_or(defaults.certificate),
+            tls_key.unwrap_or(defaults.key),
+            tls_ca.unwrap_or(defaults.authority),
+        );
+        files.client_authority = tls_client_ca;
+        files.revocations = tls_crl;
+        files.directory = defaults.directory;
+        Ok(Some(files))
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let is_mistaken = std::env::var_os(CERTS_VARIABLE).is_some_and(|folder| !folder.is_empty());
+        (is_mistaken && matches!(self.files(), Ok(None))).then(|| {
+            format!("this node runs without TLS: {CERTS_VARIABLE} is for clients, and a node reads RAFTKV_NODE_CERTS")
+        })
+    }
+}
+
+fn in_folder(folder: &Path, example: &str) -> Result<TlsFiles, String> {
+    match folder.join("authority").is_dir() {
+        true => Err(format!(
+            "{} holds all certificates; name one folder in it, such as {}",
+            folder.display(),
+            folder.join(example).display()
+        )),
+        false if folder.is_file() => Err(format!("{} is a file; name its folder", folder.display())),
+        false => Ok(TlsFiles::in_directory(folder)),
+    }
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct ClientTlsArgs {
+    /// Use TLS with this folder from raftkv certs. It holds cert.pem, key.pem and ca.pem [default: no TLS]
+    #[arg(long, value_name = "DIR", env = CERTS_VARIABLE, hide_env_values = true, value_parser = FolderParser)]
+    certs: Option<ClientFolder>,
+}
+
+/// An empty name counts as unset.
+type ClientFolder = Option<(PathBuf, Certificates)>;
+
+impl ClientTlsArgs {
+    pub fn certificates(&self) -> Option<Certificates> {
+        self.certs.clone().flatten().map(|(_, certificates)| certificates)
+    }
+
+    /// A path that stays valid in another working directory. Empty: no TLS.
+    pub fn folder(&self) -> PathBuf {
+        self.certs
+            .clone()
+            .flatten()
+            .map(|(folder, _)| std::path::absolute(&folder).unwrap_or(folder))
+            .unwrap_or_default()
+    }
+}
+
+/// Unlike the parsers of clap, it does not repeat the value, which may be a key.
+#[derive(Clone)]
+struct FolderParser;
+
+impl TypedValueParser for FolderParser {
+    type Value = ClientFolder;
+
+    fn parse_ref(&self, _: &Command, _: Option<&Arg>, folder: &OsStr) -> Result<ClientFolder, clap::Error> {
+        let load = || Certificates::load(in_folder(Path::new(folder), "client")?).map_err(|error| error.to_string());
+        let loaded = (!folder.is_empty()).then(|| load().map(|loaded| (folder.into(), loaded))).transpose();
+        loaded.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, format!("{why} (--certs or RAFTKV_CERTS)\n")))
+    }
+}

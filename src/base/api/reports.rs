@@ -1,0 +1,75 @@
+//! The answers to [`super::Request::Storage`] and [`super::Request::Report`]: facts about one node for its operator.
+
+use crate::{LogIndex, Revision};
+
+/// The data that a node stores, and the space that they take.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredData {
+    /// The newest snapshot on the node's disk.
+    pub snapshot: Option<StoredSnapshot>,
+    /// The last image of all keys that a client has read from this node and stored.
+    pub backup: Option<TakenBackup>,
+    /// The size of the log: of all segments.
+    pub log_bytes: u64,
+    /// The free space on the disk that holds the data directory. `None`: the node does not know it.
+    pub disk_free: Option<u64>,
+    /// The size of this disk.
+    pub disk_total: Option<u64>,
+    /// The memory that the data take.
+    pub data_bytes: u64,
+    /// The memory that the data may take.
+    pub data_bytes_max: u64,
+    /// The time at which the node's certificate expires, in ms since 1970. `None`: the node has no TLS.
+    pub certificate_expires_ms: Option<u64>,
+}
+
+impl StoredData {
+    /// Adds the figures that only the consensus thread knows.
+    #[doc(hidden)]
+    pub fn with_data(self, data_bytes: u64, data_bytes_max: u64) -> StoredData {
+        StoredData { data_bytes, data_bytes_max, ..self }
+    }
+}
+
+/// A snapshot on the disk of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredSnapshot {
+    /// The last log entry that the snapshot includes.
+    pub index: LogIndex,
+    pub revision: Revision,
+    pub keys: u64,
+    /// The size of the file.
+    pub bytes: u64,
+    /// The time at which the snapshot was taken, in ms since 1970.
+    pub taken_ms: u64,
+}
+
+/// An image of all keys that a client has stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TakenBackup {
+    /// The last log entry that the image includes.
+    pub index: LogIndex,
+    pub revision: Revision,
+    /// The time at which the client had stored the image, in ms since 1970.
+    pub ended_ms: u64,
+}
+
+impl TakenBackup {
+    #[doc(hidden)]
+    pub fn new(index: LogIndex, revision: Revision, ended_ms: u64) -> TakenBackup {
+        TakenBackup { index, revision, ended_ms }
+    }
+}
+
+/// Facts about a node for a support archive. They hold no keys, values or secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// Names and values: versions, settings, and facts about the machine.
+    pub facts: Vec<(String, String)>,
+    /// The last lines of the node's own log.
+    pub log: Vec<String>,
+}

@@ -1,0 +1,455 @@
+//! The fast path for nearly all traffic: PUT, DELETE, GET and simple transactions, their answers, and their log entries.
+//! It reads and writes fields without prost's structs. `mod.rs` explains its place beside prost.
+//!
+//! The encoders write the same bytes as prost. The decoders read only messages that are written as prost writes them:
+//! the fields are in the order of their numbers, none is repeated, and none is unknown. For all other messages a
+//! function here returns `None` or `false`, and its caller uses prost.
+//!
+//! The numbers in the code are the field numbers of `proto/raftkv.proto`.
+
+mod transactions;
+
+use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
+
+use super::client::{ClientRequest, Style, checked};
+use super::fields::{Fields, Message, Reader, length_of, write_over};
+use super::frame::begin_frame;
+use super::generated::raft_message::Type;
+use crate::api::{ActionResult, Found, IfNotLeading, Leader, Outcome, Reply, Request, Transaction, WriteId};
+use crate::limits::FRAME_BYTES_MAX;
+use crate::{Command, CommandKind, Envelope, NodeId, Operation, Revision, SessionId};
+
+/// Appends `message` as a frame. Returns false if it is too long for one.
+fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
+    let length = length_of(message);
+    if length > FRAME_BYTES_MAX {
+        return false;
+    }
+    begin_frame(length, out);
+    let begin = out.len();
+    out.resize(begin + length, 0);
+    write_over(&mut out[begin..], message);
+    true
+}
+
+/// The client's request or the node's answer inside a `RaftMessage`.
+struct Inner<'a, T>(&'a T);
+
+// ---- requests ----------------------------------------------------------------------------------------------
+
+struct RequestMessage<'a> {
+    id: u64,
+    request: FrequentRequest<'a>,
+    if_not_leading: IfNotLeading,
+}
+
+enum FrequentRequest<'a> {
+    Write(FrequentWrite<'a>),
+    Once(Once<'a>),
+    Get(Get<'a>),
+}
+
+enum FrequentWrite<'a> {
+    Single(&'a Operation),
+    Transaction(&'a Transaction),
+}
+
+struct Once<'a>(WriteId, FrequentWrite<'a>);
+
+/// The fields for a put, a delete and a transaction in a `ClientRequest`, and in a `Once`.
+const WRITE_FIELDS: [u32; 3] = [16, 17, 34];
+const ONCE_FIELDS: [u32; 3] = [4, 5, 7];
+
+impl FrequentWrite<'_> {
+    fn of(request: &Request) -> Option<FrequentWrite<'_>> {
+        match request {
+            Request::Write(operation) => Some(FrequentWrite::Single(operation)),
+            Request::Transaction(asked) if transactions::is_frequent(asked) => Some(FrequentWrite::Transaction(asked)),
+            _ => None,
+        }
+    }
+
+    #[inline(always)]
+    fn write_as(&self, [put, delete, transaction]: [u32; 3], out: &mut impl Fields) {
+        match *self {
+            FrequentWrite::Single(operation @ Operation::Put { .. }) => out.message(put, &PutOrDelete(operation)),
+            FrequentWrite::Single(operation @ Operation::Delete { .. }) => out.message(delete, &PutOrDelete(operation)),
+            FrequentWrite::Transaction(asked) => out.message(transaction, asked),
+        }
+    }
+}
+
+impl Message for Once<'_> {
+    fn write(&self, out: &mut impl Fields) {
+        let Once(id, write) = self;
+        out.number(1, id.session.0);
+        out.number(2, id.number);
+        out.number(3, id.confirmed);
+        write.write_as(ONCE_FIELDS, out);
+    }
+}
+
+struct Get<'a> {
+    key: &'a [u8],
+    revision: Option<Revision>,
+    by_any: bool,
+}
+
+/// The content of an operation. `Put` and `Delete` have the same field for the key.
+struct PutOrDelete<'a>(&'a Operation);
+
+impl Message for RequestMessage<'_> {
+    fn write(&self, out: &mut impl Fields) {
+        out.number(1, Type::ClientRequest as u64);
+        out.message(14, &Inner(self));
+    }
+}
+
+impl Message for Inner<'_, RequestMessage<'_>> {
+    fn write(&self, out: &mut impl Fields) {
+        let RequestMessage { id, request, if_not_leading } = self.0;
+        out.number(2, *id);
+        match request {
+            FrequentRequest::Write(write) => write.write_as(WRITE_FIELDS, out),
+            FrequentRequest::Once(once) => out.message(36, once),
+            FrequentRequest::Get(get) => out.message(18, get),
+        }
+        out.number(21, u64::from(*if_not_leading == IfNotLeading::Refuse));
+    }
+}
+
+impl Message for PutOrDelete<'_> {
+    fn write(&self, out: &mut impl Fields) {
+        match self.0 {
+            Operation::Put { key, value } => {
+                out.bytes(1, key);
+                out.bytes(2, value);
+            }
+            Operation::Delete { key } => out.bytes(1, key),
+        }
+    }
+}
+
+impl Message for Get<'_> {
+    fn write(&self, out: &mut impl Fields) {
+        out.bytes(1, self.key);
+        if let Some(revision) = self.revision {
+            out.present_number(2, revision.0);
+        }
+        out.number(3, u64::from(self.by_any));
+    }
+}
+
+/// Appends the frame of a request. Returns false if prost must write it.
+#[must_use]
+pub fn encode_request(id: u64, request: &Request, if_not_leading: IfNotLeading, out: &mut BytesMut) -> bool {
+    let by_any = if_not_leading == IfNotLeading::Read;
+    let request = match request {
+        Request::Get { key, revision } => Some(FrequentRequest::Get(Get { key, revision: *revision, by_any })),
+        Request::Once { id, write } => FrequentWrite::of(write).map(|write| FrequentRequest::Once(Once(*id, write))),
+        other => FrequentWrite::of(other).map(FrequentRequest::Write),
+    };
+    request.is_some_and(|request| encode_frame(&RequestMessage { id, request, if_not_leading }, out))
+}
+
+/// Copies the key and the value, so that the buffer behind `frame` can be reused.
+pub fn decode_request(frame: &[u8]) -> Option<ClientRequest> {
+    let mut message = Reader::new(frame);
+    if message.number(1)? != Type::ClientRequest as u64 {
+        return None;
+    }
+    let mut asked = message.message(14)??;
+    message.end()?;
+    let id = asked.number(2)?;
+    let (request, by_any) = if let Some(write) = write(&mut asked, WRITE_FIELDS)? {
+        (write, false)
+    } else if let Some(fields) = asked.message(18)? {
+        let Get { key, revision, by_any } = get(fields)?;
+        (Request::Get { key: Bytes::copy_from_slice(key), revision }, by_any)
+    } else {
+        (once(asked.message(36)??)?, false)
+    };
+    let if_not_leading = match (asked.flag(21)?, by_any) {
+        (_, true) => IfNotLeading::Read,
+        (true, false) => IfNotLeading::Refuse,
+        (false, false) => IfNotLeading::Forward,
+    };
+    asked.end()?;
+    Some(ClientRequest { id, style: Style::Typed, if_not_leading, request: checked(request) })
+}
+
+/// Reads the next field of `message` if it is one of these three.
+#[inline(always)]
+fn write(message: &mut Reader<'_>, [put, delete, transaction]: [u32; 3]) -> Option<Option<Request>> {
+    if let Some(operation) = operation(message, [put, delete], Bytes::copy_from_slice)? {
+        return Some(Some(Request::Write(operation)));
+    }
+    let Some(fields) = message.message(transaction)? else { return Some(None) };
+    Some(Some(transactions::transaction(fields, Bytes::copy_from_slice)?.into()))
+}
+
+fn once(mut message: Reader<'_>) -> Option<Request> {
+    let id =
+        WriteId { session: SessionId(message.number(1)?), number: message.number(2)?, confirmed: message.number(3)? };
+    let write = Box::new(write(&mut message, ONCE_FIELDS)??);
+    message.end()?;
+    Some(Request::Once { id, write })
+}
+
+fn get(mut message: Reader<'_>) -> Option<Get<'_>> {
+    let key = message.bytes(1)?;
+    let revision = message.present_number(2)?.map(Revision);
+    let by_any = message.flag(3)?;
+    message.end()?;
+    Some(Get { key, revision, by_any })
+}
+
+/// Reads the next field of `message` if it is the field `put` or `delete`. `own` turns a part of the message into the
+/// operation's own bytes.
+#[inline(always)]
+fn operation(
+    message: &mut Reader<'_>,
+    [put, delete]: [u32; 2],
+    own: impl Fn(&[u8]) -> Bytes,
+) -> Option<Option<Operation>> {
+    if let Some(mut fields) = message.message(put)? {
+        let (key, value) = (fields.bytes(1)?, fields.bytes(2)?);
+        fields.end()?;
+        return Some(Some(Operation::Put { key: own(key), value: own(value) }));
+    }
+    let Some(mut fields) = message.message(delete)? else { return Some(None) };
+    let key = fields.bytes(1)?;
+    fields.end()?;
+    Some(Some(Operation::Delete { key: own(key) }))
+}
+
+// ---- answers -----------------------------------------------------------------------------------------------
+
+struct ReplyMessage<'a> {
+    id: u64,
+    answering: NodeId,
+    leader: Option<&'a Leader>,
+    revision: Revision,
+    done: Done<'a>,
+}
+
+enum Done<'a> {
+    Put,
+    Deleted { existed: bool },
+    Value(Option<&'a Found>),
+    Committed(&'a [ActionResult]),
+}
+
+impl Message for ReplyMessage<'_> {
+    fn write(&self, out: &mut impl Fields) {
+        out.number(1, Type::ClientResponse as u64);
+        out.number(2, self.answering.get().into());
+        out.message(15, &Inner(self));
+    }
+}
+
+impl Message for Inner<'_, ReplyMessage<'_>> {
+    fn write(&self, out: &mut impl Fields) {
+        let ReplyMessage { id, leader, revision, done, .. } = self.0;
+        out.number(1, 1); // success
+        out.number(4, leader.map_or(0, |leader| leader.id.get().into()));
+        out.number(16, *id);
+        out.number(17, revision.0);
+        out.bytes(19, leader.map_or(&[], |leader| leader.address.as_bytes()));
+        match done {
+            Done::Put => out.message(20, done),
+            Done::Deleted { .. } => out.message(21, done),
+            Done::Value(_) => out.message(22, done),
+            Done::Committed(_) => out.message(33, done),
+        }
+    }
+}
+
+impl Message for Done<'_> {
+    fn write(&self, out: &mut impl Fields) {
+        match self {
+            Done::Put | Done::Value(None) => {}
+            Done::Deleted { existed } => out.number(1, u64::from(*existed)),
+            Done::Value(Some(found)) => out.message(1, *found),
+            Done::Committed(results) => results.iter().for_each(|result| out.message(2, result)),
+        }
+    }
+}
+
+impl Message for Found {
+    fn write(&self, out: &mut impl Fields) {
+        out.bytes(1, &self.value);
+        out.number(2, self.create_revision.0);
+        out.number(3, self.mod_revision.0);
+        out.number(4, self.version);
+    }
+}
+
+/// Appends the frame of an answer to a typed request. Returns false if prost must write it.
+#[must_use]
+pub fn encode_reply(id: u64, reply: &Reply, answering: NodeId, out: &mut BytesMut) -> bool {
+    let (revision, done) = match &reply.result {
+        Ok(Outcome::Put { revision }) => (*revision, Done::Put),
+        Ok(Outcome::Deleted { revision, existed }) => (*revision, Done::Deleted { existed: *existed }),
+        Ok(Outcome::Value { revision, found }) => (*revision, Done::Value(found.as_ref())),
+        Ok(Outcome::Transaction(result)) if transactions::is_frequent_result(result) => {
+            (result.revision, Done::Committed(&result.results))
+        }
+        _ => return false,
+    };
+    encode_frame(&ReplyMessage { id, answering, leader: reply.leader.as_ref(), revision, done }, out)
+}
+
+/// Returns the request's id and the answer. `known_leader` is the leader that the last answer named. If this answer
+/// names the same leader, both share the memory of its address.
+pub fn decode_reply(frame: &[u8], known_leader: &mut Option<Leader>) -> Option<(u64, Reply)> {
+    let mut message = Reader::new(frame);
+    if message.number(1)? != Type::ClientResponse as u64 {
+        return None;
+    }
+    message.number_32(2)?;
+    let mut response = message.message(15)??;
+    message.end()?;
+    if !response.flag(1)? {
+        return None;
+    }
+    let leader = response.number_32(4)?;
+    let id = response.number(16)?;
+    let revision = Revision(response.number(17)?);
+    let address = response.bytes(19)?;
+    let outcome = if let Some(put) = response.message(20)? {
+        put.end()?;
+        Outcome::Put { revision }
+    } else if let Some(mut deleted) = response.message(21)? {
+        let existed = deleted.flag(1)?;
+        deleted.end()?;
+        Outcome::Deleted { revision, existed }
+    } else if let Some(done) = response.message(33)? {
+        Outcome::Transaction(Box::new(transactions::result(revision, done)?))
+    } else {
+        let mut got = response.message(22)??;
+        let found = match got.message(1)? {
+            Some(message) => Some(found(message)?),
+            None => None,
+        };
+        got.end()?;
+        Outcome::Value { revision, found }
+    };
+    response.end()?;
+    Some((id, Reply { result: Ok(outcome), leader: leader_at(leader, address, known_leader)? }))
+}
+
+fn found(mut message: Reader<'_>) -> Option<Found> {
+    let value = message.bytes(1)?.into();
+    let create_revision = Revision(message.number(2)?);
+    let mod_revision = Revision(message.number(3)?);
+    let version = message.number(4)?;
+    message.end()?;
+    Some(Found { value, create_revision, mod_revision, version })
+}
+
+/// The id 0 stands for no leader. `None`: the address is not UTF-8.
+fn leader_at(id: u32, address: &[u8], known: &mut Option<Leader>) -> Option<Option<Leader>> {
+    let address = std::str::from_utf8(address).ok()?;
+    let Some(id) = NodeId::new(id) else { return Some(None) };
+    if known.as_ref().is_none_or(|leader| leader.id != id || *leader.address != *address) {
+        *known = Some(Leader { id, address: address.into() });
+    }
+    Some(known.clone())
+}
+
+// ---- the data of log entries -------------------------------------------------------------------------------
+
+impl Message for Envelope {
+    fn write(&self, out: &mut impl Fields) {
+        out.number(1, self.version.into());
+        out.number(2, self.cluster_time_ms);
+        self.commands.iter().for_each(|command| out.message(3, command));
+    }
+}
+
+impl Message for Command {
+    fn write(&self, out: &mut impl Fields) {
+        out.number(1, self.group);
+        out.number(2, self.session);
+        out.number(3, self.sequence);
+        out.bytes(4, &self.principal);
+        out.number(5, self.auth_revision);
+        self.operations.iter().for_each(|operation| out.message(6, operation));
+        out.number(7, self.confirmed);
+        match &self.kind {
+            CommandKind::List => out.number(8, 1),
+            CommandKind::Transaction(transaction) => out.message(9, &**transaction),
+            _ => {}
+        }
+    }
+}
+
+impl Message for Operation {
+    fn write(&self, out: &mut impl Fields) {
+        match self {
+            Operation::Put { .. } => out.message(1, &PutOrDelete(self)),
+            Operation::Delete { .. } => out.message(2, &PutOrDelete(self)),
+        }
+    }
+}
+
+/// `None`: prost must write the envelope.
+pub fn encode_envelope(envelope: &Envelope) -> Option<Bytes> {
+    let is_frequent = |command: &Command| match &command.kind {
+        CommandKind::Plain | CommandKind::List => true,
+        CommandKind::Transaction(transaction) => transactions::is_frequent(transaction),
+        CommandKind::OpenSession { .. }
+        | CommandKind::Trim { .. }
+        | CommandKind::Lease { .. }
+        | CommandKind::Routine(_)
+        | CommandKind::Expire => false,
+    };
+    if !envelope.commands.iter().all(is_frequent) {
+        return None;
+    }
+    let mut bytes = vec![0; length_of(envelope)];
+    write_over(&mut bytes, envelope);
+    Some(bytes.into())
+}
+
+/// Keys and values share the memory of `data`. The caller checks the version and the limits.
+pub fn decode_envelope(data: &Bytes) -> Option<Envelope> {
+    let mut message = Reader::new(data);
+    let version = message.number_32(1)?;
+    let cluster_time_ms = message.number(2)?;
+    let mut commands = Vec::new();
+    while let Some(fields) = message.message(3)? {
+        commands.push(command(data, fields)?);
+    }
+    message.end()?;
+    Some(Envelope { version, cluster_time_ms, commands })
+}
+
+fn command(data: &Bytes, mut message: Reader<'_>) -> Option<Command> {
+    let group = message.number(1)?;
+    let session = message.number(2)?;
+    let sequence = message.number(3)?;
+    let principal = data.slice_ref(message.bytes(4)?);
+    let auth_revision = message.number(5)?;
+    // Most commands have one operation, which needs no memory of its own.
+    let mut operations = SmallVec::new();
+    while let Some(mut fields) = message.message(6)? {
+        operations.push(operation(&mut fields, [1, 2], |bytes| data.slice_ref(bytes))??);
+        fields.end()?;
+    }
+    let confirmed = message.number(7)?;
+    let kind = match (message.flag(8)?, message.message(9)?) {
+        (_, Some(fields)) => {
+            CommandKind::Transaction(transactions::transaction(fields, |bytes| data.slice_ref(bytes))?.into())
+        }
+        (true, None) => CommandKind::List,
+        (false, None) => CommandKind::Plain,
+    };
+    message.end()?;
+    Some(Command { group, session, sequence, confirmed, kind, principal, auth_revision, operations })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,259 @@
+//! Routines and their results as bytes, inside frames and log entries. `base::packing` describes the single values.
+//!
+//! prost could not limit the elements of nested branches before it allocates them, so this codec is written by hand.
+//!
+//! ```text
+//! instruction  | 0 if | list of conditions | list of instructions | list of instructions |      | 1 refuse | sentence |
+//!              | 2 get, 3 length, 4 time left, 14 delete | key |      | 5 count keys, 18 leases |
+//!              | 6 scan, 7 page | scan | option: revision |      | 8 put | key | value | end |      | 9 retime | key | end |
+//!              | 10 copy, 20 move | from | to |      | 11 splice | key | option: offset | bytes |      | 12 add | key | amount |
+//!              | 13 add decimal | key | i128 |      | 15 delete range | range |      | 16 grant | id | ms |
+//!              | 17 lease | id | with keys, one byte |      | 19 trim | revision |
+//! end          | 0 never, 1 kept |      | 2 | ms |      | 3 | lease |
+//! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |
+//!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
+//! attribute    | 0 | value |      | 1 version, 2 created, 3 modified, 4 lease | number |
+//! result       | revision before | oldest revision | yield |
+//! yield        | 0 done, 1 nothing |      | 2 | number |      | 3 | value |      | 4 | fault, one byte |
+//!              | 5 branch | held, one byte | list of results |      | 6 | page | list of: option: lease |
+//!              | 7 lease | ms left | time to live in ms | list of keys |      | 8 | list of leases |
+//! ```
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+
+use crate::decimal::Decimal;
+use crate::limits::{FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX};
+use crate::packing::{Pack, Unpacker};
+use crate::{
+    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Revision, Routine,
+    RoutineCondition, RoutineResult,
+};
+
+pub fn encode(routine: &Routine) -> Bytes {
+    let mut out = Vec::with_capacity(routine.demands().cost_bytes);
+    pack_instruction(&mut out, routine.root());
+    out.into()
+}
+
+/// The caller checks the limits of keys and values.
+pub fn decode(code: &[u8]) -> Option<Routine> {
+    let mut from = Unpacker(code);
+    let root = Allowance(Cell::new(ROUTINE_PARTS_MAX)).instruction(&mut from, 0)?;
+    from.end(Routine::new(root))
+}
+
+/// Leaves out the revision, which the answer has.
+pub fn encode_result(result: &RoutineResult) -> Bytes {
+    let mut out = Vec::new();
+    pack_result(out.number(result.began.0).number(result.oldest.0), &result.returned);
+    out.into()
+}
+
+pub fn decode_result(revision: Revision, bytes: &[u8]) -> Option<RoutineResult> {
+    let mut from = Unpacker(bytes);
+    let allowance = Allowance(Cell::new(ROUTINE_PARTS_MAX + ROUTINE_ANSWER_BYTES_MAX / FOUND_OVERHEAD_BYTES));
+    let (began, oldest, returned) = (from.revision()?, from.revision()?, allowance.returned(&mut from, 0)?);
+    from.end(RoutineResult { began, revision, oldest, returned })
+}
+
+fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o mut Vec<u8> {
+    use Instruction::*;
+    match instruction {
+        If { conditions, then, otherwise } => {
+            out.tag(0).list(conditions, pack_condition).list(then, pack_instruction).list(otherwise, pack_instruction)
+        }
+        Refuse(sentence) => out.tag(1).sized(sentence),
+        Get(key) => out.tag(2).sized(key),
+        Length(key) => out.tag(3).sized(key),
+        TimeLeft(key) => out.tag(4).sized(key),
+        CountKeys => out.tag(5),
+        Scan { scan, at } => out.tag(6).scan(scan).option(at.map(|at| at.0), Pack::number),
+        Page { scan, at } => out.tag(7).scan(scan).option(at.map(|at| at.0), Pack::number),
+        Put { key, value, end } => pack_end(out.tag(8).sized(key).sized(value), *end),
+        Retime { key, end } => pack_end(out.tag(9).sized(key), *end),
+        Copy { from, to } => out.tag(10).sized(from).sized(to),
+        Splice { key, offset, bytes } => out.tag(11).sized(key).option(*offset, Pack::number).sized(bytes),
+        Add { key, amount } => out.tag(12).sized(key).signed(*amount),
+        AddDecimal { key, amount } => out.tag(13).sized(key).raw(&amount.0.to_be_bytes()),
+        Delete(key) => out.tag(14).sized(key),
+        DeleteRange(range) => out.tag(15).range(range),
+        Grant { id, ttl_ms } => out.tag(16).number(id.0).number(*ttl_ms),
+        Lease { id, with_keys } => out.tag(17).number(id.0).tag((*with_keys).into()),
+        Move { from, to } => out.tag(20).sized(from).sized(to),
+        Leases => out.tag(18),
+        Trim(oldest) => out.tag(19).number(oldest.0),
+    }
+}
+
+fn pack_end(out: &mut Vec<u8>, end: NewEnd) -> &mut Vec<u8> {
+    match end {
+        NewEnd::Never => out.tag(0),
+        NewEnd::Kept => out.tag(1),
+        NewEnd::AfterMs(ms) => out.tag(2).number(ms),
+        NewEnd::Lease(id) => out.tag(3).number(id.0),
+    }
+}
+
+fn pack_condition<'o>(out: &'o mut Vec<u8>, condition: &RoutineCondition) -> &'o mut Vec<u8> {
+    match condition {
+        RoutineCondition::Exists(key) => out.tag(0).sized(key),
+        RoutineCondition::Absent(key) => out.tag(1).sized(key),
+        RoutineCondition::Life { key, how, ms } => out.tag(2).sized(key).tag(*how as u8).option(*ms, Pack::signed),
+        RoutineCondition::Unchanged { key, since } => out.tag(3).sized(key).number(since.0),
+        RoutineCondition::Each { range, how, attribute } => {
+            out.tag(4).range(range).tag(*how as u8);
+            match attribute {
+                Attribute::Value(value) => out.tag(0).sized(value),
+                Attribute::Version(number) => out.tag(1).signed(*number),
+                Attribute::Created(number) => out.tag(2).signed(*number),
+                Attribute::Modified(number) => out.tag(3).signed(*number),
+                Attribute::Lease(number) => out.tag(4).signed(*number),
+            }
+        }
+    }
+}
+
+fn pack_result<'o>(out: &'o mut Vec<u8>, returned: &InstructionResult) -> &'o mut Vec<u8> {
+    match returned {
+        InstructionResult::Done => out.tag(0),
+        InstructionResult::Nothing => out.tag(1),
+        InstructionResult::Number(number) => out.tag(2).signed(*number),
+        InstructionResult::Value(value) => out.tag(3).sized(value),
+        InstructionResult::Fault(fault) => out.tag(4).tag(*fault as u8),
+        InstructionResult::Branch { held, results } => out.tag(5).tag((*held).into()).list(results, pack_result),
+        InstructionResult::Page { page, leases } => {
+            out.tag(6).page(page).list(leases, |out, lease| out.option(lease.map(|id| id.0), Pack::number))
+        }
+        InstructionResult::Lease { left_ms, ttl_ms, keys } => {
+            out.tag(7).number(*left_ms).number(*ttl_ms).list(keys, |out, key| out.sized(key))
+        }
+        InstructionResult::Leases(ids) => out.tag(8).list(ids, |out, id| out.number(id.0)),
+    }
+}
+
+/// The number of elements that all further lists may have together.
+struct Allowance(Cell<usize>);
+
+impl Allowance {
+    fn list<'a, T>(&self, from: &mut Unpacker<'a>, unpack: impl Fn(&mut Unpacker<'a>) -> Option<T>) -> Option<Vec<T>> {
+        from.list(self.0.get(), |from| {
+            self.0.set(self.0.get().checked_sub(1)?);
+            unpack(from)
+        })
+    }
+
+    fn instruction(&self, from: &mut Unpacker<'_>, depth: usize) -> Option<Instruction> {
+        use Instruction::*;
+        let inner = |from: &mut Unpacker<'_>| self.instruction(from, depth + 1);
+        Some(match from.tag().filter(|_| depth <= ROUTINE_DEPTH_MAX)? {
+            0 => If {
+                conditions: self.list(from, unpack_condition)?,
+                then: self.list(from, inner)?,
+                otherwise: self.list(from, inner)?,
+            },
+            1 => Refuse(from.bytes()?),
+            2 => Get(from.bytes()?),
+            3 => Length(from.bytes()?),
+            4 => TimeLeft(from.bytes()?),
+            5 => CountKeys,
+            6 => Scan { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
+            7 => Page { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
+            8 => Put { key: from.bytes()?, value: from.bytes()?, end: unpack_end(from)? },
+            9 => Retime { key: from.bytes()?, end: unpack_end(from)? },
+            10 => Copy { from: from.bytes()?, to: from.bytes()? },
+            11 => Splice { key: from.bytes()?, offset: from.option(Unpacker::number)?, bytes: from.bytes()? },
+            12 => Add { key: from.bytes()?, amount: from.signed()? },
+            13 => AddDecimal { key: from.bytes()?, amount: Decimal(i128::from_be_bytes(from.array()?)) },
+            14 => Delete(from.bytes()?),
+            15 => DeleteRange(from.range()?),
+            16 => Grant { id: unpack_lease(from)?, ttl_ms: from.number()? },
+            17 => Lease { id: unpack_lease(from)?, with_keys: from.flag()? },
+            18 => Leases,
+            19 => Trim(from.revision()?),
+            20 => Move { from: from.bytes()?, to: from.bytes()? },
+            _ => return None,
+        })
+    }
+
+    fn returned(&self, from: &mut Unpacker<'_>, depth: usize) -> Option<InstructionResult> {
+        const FAULTS: [InstructionFault; 4] = [
+            InstructionFault::NoInteger,
+            InstructionFault::NoDecimal,
+            InstructionFault::Overflow,
+            InstructionFault::ValueTooLarge,
+        ];
+        Some(match from.tag().filter(|_| depth <= ROUTINE_DEPTH_MAX)? {
+            0 => InstructionResult::Done,
+            1 => InstructionResult::Nothing,
+            2 => InstructionResult::Number(from.signed()?),
+            3 => InstructionResult::Value(from.sized()?.into()),
+            4 => InstructionResult::Fault(*FAULTS.get(usize::from(from.tag()?))?),
+            5 => InstructionResult::Branch {
+                held: from.flag()?,
+                results: self.list(from, |from| self.returned(from, depth + 1))?,
+            },
+            6 => InstructionResult::Page {
+                page: from.page()?.into(),
+                leases: self.list(from, |from| from.option(unpack_lease))?,
+            },
+            7 => InstructionResult::Lease {
+                left_ms: from.number()?,
+                ttl_ms: from.number()?,
+                keys: self.list(from, Unpacker::bytes)?,
+            },
+            8 => InstructionResult::Leases(from.list(LEASES_MAX, unpack_lease)?),
+            _ => return None,
+        })
+    }
+}
+
+fn unpack_lease(from: &mut Unpacker<'_>) -> Option<LeaseId> {
+    from.number().map(LeaseId)
+}
+
+fn unpack_end(from: &mut Unpacker<'_>) -> Option<NewEnd> {
+    match from.tag()? {
+        0 => Some(NewEnd::Never),
+        1 => Some(NewEnd::Kept),
+        2 => from.number().map(NewEnd::AfterMs),
+        3 => unpack_lease(from).map(NewEnd::Lease),
+        _ => None,
+    }
+}
+
+fn unpack_condition(from: &mut Unpacker<'_>) -> Option<RoutineCondition> {
+    let how = |from: &mut Unpacker<'_>| Comparison::ALL.get(usize::from(from.tag()?)).copied();
+    Some(match from.tag()? {
+        0 => RoutineCondition::Exists(from.bytes()?),
+        1 => RoutineCondition::Absent(from.bytes()?),
+        2 => RoutineCondition::Life { key: from.bytes()?, how: how(from)?, ms: from.option(Unpacker::signed)? },
+        3 => RoutineCondition::Unchanged { key: from.bytes()?, since: from.revision()? },
+        4 => RoutineCondition::Each { range: from.range()?, how: how(from)?, attribute: unpack_attribute(from)? },
+        _ => return None,
+    })
+}
+
+fn unpack_attribute(from: &mut Unpacker<'_>) -> Option<Attribute> {
+    match from.tag()? {
+        0 => from.bytes().map(Attribute::Value),
+        1 => from.signed().map(Attribute::Version),
+        2 => from.signed().map(Attribute::Created),
+        3 => from.signed().map(Attribute::Modified),
+        4 => from.signed().map(Attribute::Lease),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The golden directories hold the other instructions.
+    #[test]
+    fn a_move_keeps_its_bytes() {
+        let routine = Routine::new(Instruction::Move { from: "a".into(), to: "b".into() });
+        assert_eq!(encode(&routine), &b"\x14\0\0\0\x01a\0\0\0\x01b"[..]);
+    }
+}

@@ -1,0 +1,195 @@
+//! The options that all client commands share.
+
+use std::ops::RangeInclusive;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use raftkv_args::addresses::Servers;
+use raftkv_args::tls::{CERTS_VARIABLE, ClientTlsArgs};
+use raftkv_base::api::ReadBy;
+use raftkv_base::{LeaseId, Random, parse_time, time_text};
+use raftkv_client::{Client, ClientSettings};
+
+use crate::input::interrupt::Interrupt;
+
+/// The environment variable with the default for `--server`. An empty value counts as unset.
+pub const SERVERS_VARIABLE: &str = "RAFTKV_SERVERS";
+/// The id of `--server` in clap: the name of its field.
+pub const SERVERS: &str = "servers";
+
+#[derive(Args, Clone, Debug)]
+pub struct ServerArgs {
+    #[command(flatten)]
+    pub list: ServerList,
+
+    #[command(flatten)]
+    pub answers: AnswerArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct ServerList {
+    /// Nodes to ask, separated by commas. One is enough, because each node names the others. The default port is 5001
+    #[arg(long = "server", value_name = "HOST:PORT,...", env = SERVERS_VARIABLE)]
+    #[arg(default_value = "127.0.0.1:5001", value_parser = servers)]
+    pub servers: Vec<Servers>,
+
+    #[command(flatten)]
+    tls: ClientTlsArgs,
+}
+
+impl ServerList {
+    pub fn client(&self, settings: ClientSettings) -> Client {
+        Client::with_tls(Servers::addresses(&self.servers), settings, self.tls.certificates())
+    }
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct AnswerArgs {
+    /// Time limit for the whole command, including retries, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = number_within(1..=3_600_000))]
+    #[arg(allow_negative_numbers = true)]
+    pub timeout_ms: u64,
+
+    /// Print each answer as one JSON object a line. Bytes that are not UTF-8 appear as {"hex": "..."}
+    #[arg(long)]
+    pub json: bool,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct ReadArgs {
+    /// The node that answers reads: the leader, or any node (the first that the command reaches). Both are linearizable
+    #[arg(long = "read", value_name = "leader|any", default_value = "leader")]
+    pub read_by: ReadBy,
+}
+
+// For commands that make all nodes do long work, and wait for the results. This is no doc comment, because clap would show
+// it as the description of these commands.
+#[derive(Args, Debug)]
+pub struct AllNodesArgs {
+    #[command(flatten)]
+    list: ServerList,
+
+    /// Time limit for the whole command, in milliseconds. The nodes finish their work even after it [default: none]
+    #[arg(long, value_name = "MS", value_parser = number_within(1..=1_000_000_000))]
+    #[arg(allow_negative_numbers = true)]
+    timeout_ms: Option<u64>,
+
+    /// Print one JSON object a line for each node
+    #[arg(long)]
+    pub json: bool,
+}
+
+// For commands that move all data. Their duration depends on the data, so the time limit holds for each answer. This is no
+// doc comment, because clap would show it as the description of these commands.
+#[derive(Args, Clone, Debug)]
+pub struct TransferArgs {
+    #[command(flatten)]
+    list: ServerList,
+
+    /// Give up when the cluster has not answered for this long, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = number_within(1..=3_600_000))]
+    #[arg(allow_negative_numbers = true)]
+    timeout_ms: u64,
+}
+
+impl TransferArgs {
+    pub fn client(&self, interrupt: &Interrupt) -> Client {
+        let settings = ClientSettings {
+            timeout: Duration::from_millis(self.timeout_ms),
+            seed: process_seed(),
+            interrupt: Some(interrupt.flag()),
+            ..ClientSettings::default()
+        };
+        self.list.client(settings)
+    }
+
+    /// Makes each `raftkv` within `command` ask the same cluster.
+    pub fn pass_to(&self, command: &mut Command) {
+        command.env(SERVERS_VARIABLE, Servers::addresses(&self.list.servers).join(","));
+        command.env(CERTS_VARIABLE, self.list.tls.folder());
+    }
+}
+
+impl AllNodesArgs {
+    /// Returns a client, and the end of the time for the command.
+    pub fn begin(&self) -> (Client, Option<Instant>) {
+        let limit = self.timeout_ms.map(Duration::from_millis);
+        let mut settings = ClientSettings { seed: process_seed(), ..ClientSettings::default() };
+        // The time limit of one request. Most of the command's time is waiting for the nodes' disks.
+        settings.timeout = limit.map_or(settings.timeout, |limit| settings.timeout.min(limit));
+        let client = self.list.client(settings);
+        (client, limit.map(|limit| Instant::now() + limit))
+    }
+}
+
+impl AnswerArgs {
+    pub fn settings(&self) -> ClientSettings {
+        ClientSettings {
+            timeout: Duration::from_millis(self.timeout_ms),
+            seed: process_seed(),
+            ..ClientSettings::default()
+        }
+    }
+}
+
+impl ServerArgs {
+    pub fn client(&self) -> Client {
+        self.list.client(self.answers.settings())
+    }
+
+    pub fn certificates(&self) -> Option<raftkv_tls::Certificates> {
+        self.list.tls.certificates()
+    }
+
+    pub fn reader(&self, read: ReadArgs) -> Client {
+        let settings = ClientSettings { read_by: read.read_by, ..self.answers.settings() };
+        self.list.client(settings)
+    }
+}
+
+/// The error names the variable too, because the user may have set it long ago and does not see it in the command.
+fn servers(text: &str) -> Result<Servers, String> {
+    text.parse().map_err(|why| format!("{why} (--server or RAFTKV_SERVERS)"))
+}
+
+/// Parses a whole number in `range`.
+pub fn number_within(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
+    move |text| {
+        let known = text.parse::<u64>().ok().filter(|number| range.contains(number));
+        known.ok_or_else(|| format!("use a whole number from {} to {}", range.start(), range.end()))
+    }
+}
+
+/// Parses a time with a unit in `range`.
+pub fn time_within(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
+    move |text| {
+        let time = if text.trim() == "0" { Some(Duration::ZERO) } else { parse_time(text.trim()) };
+        time.filter(|time| range.contains(time)).ok_or_else(|| {
+            let [least, most] = [*range.start(), *range.end()].map(time_text);
+            format!("use a whole number and one of the units ms, s, m, h and d, such as 30s; from {least} to {most}")
+        })
+    }
+}
+
+pub fn lease_id(text: &str) -> Result<LeaseId, String> {
+    text.trim().parse().map(LeaseId).map_err(|_| "use the number that raftkv lease grant has printed".to_string())
+}
+
+/// A seed that differs between processes, so that many clients don't retry at the same moments. Not for secrets.
+pub fn process_seed() -> u64 {
+    let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let mixed = u64::try_from(clock.as_nanos()).unwrap_or(u64::MAX) ^ (u64::from(std::process::id()) << 32);
+    Random::new(mixed).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_outside_its_range_is_told_the_range() {
+        assert_eq!(number_within(1..=9)("9"), Ok(9));
+        assert!(number_within(1..=9)("0").unwrap_err().contains("from 1 to 9"));
+    }
+}

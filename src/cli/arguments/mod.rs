@@ -1,0 +1,4 @@
+//! Parses the arguments, and defines the options that all client commands share.
+
+pub(crate) mod client;
+pub(crate) mod usage;

@@ -1,0 +1,163 @@
+//! `raftkv restore`: makes the data directory of a new cluster from a backup.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use clap::Args;
+use raftkv_args::addresses::{Address, parse_id};
+use raftkv_base::limits::SEGMENT_BYTES_MIN;
+use raftkv_base::{NodeId, counted};
+use raftkv_clock::unix_ms;
+use raftkv_disk::{DataDir, NewDirectory, RestoreError, Restored, Restoring, WalSettings, Wanted};
+use serde_json::json;
+
+use super::crypt::KeyArgs;
+use super::file::{BackupFile, Refusal};
+use crate::Exit;
+use crate::input::interrupt::Interrupt;
+use crate::node::args::check_cluster_name;
+use crate::output::progress::Progress;
+use crate::output::{complain, confirm, emit, emit_json, local_error_json, shell_word};
+
+/// Makes the data directory of a new cluster of one node from a backup
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The new node leads its cluster alone, and begins to serve as soon as it starts. Its revisions begin far above those of the \
+backup, and nothing can be read as of an earlier one: see raftkv manual restore.
+
+Examples:
+  raftkv restore monday.backup --data-dir d1
+  raftkv restore --key-file backup.key monday.backup --data-dir d1 --address 10.0.0.1:5001
+  ssh otherhost raftkv backup - | raftkv restore - --data-dir d1 --cluster test
+
+Exit status: 0 the directory is complete, 1 the backup or the directory can't be used, and nothing has changed.")]
+pub struct RestoreArgs {
+    /// A file that raftkv backup has written; - reads standard input
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    /// The data directory of the new node. It must be empty, or not exist yet
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+
+    /// The id of the new node: 1 to 4294967295
+    #[arg(long, default_value = "1", value_parser = parse_id)]
+    id: NodeId,
+
+    /// The address at which clients and peers reach the new node
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5001")]
+    address: Address,
+
+    /// The name of the new cluster [default: the name of the old one]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+
+    #[command(flatten)]
+    keys: KeyArgs,
+
+    /// Print the result as one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub fn run(args: RestoreArgs) -> Exit {
+    let interrupt = match Interrupt::watch() {
+        Ok(interrupt) => interrupt,
+        Err(exit) => return exit,
+    };
+    let exit = match restore(&args, &interrupt) {
+        Ok(new) => new.say(&args),
+        Err(why) => fail(&why, args.json),
+    };
+    interrupt.pass_on();
+    exit
+}
+
+struct NewCluster {
+    name: String,
+    restored: Restored,
+}
+
+/// After an error, the directory is as it was before.
+fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refusal> {
+    let refused = |message: String| Refusal { code: "refused", message };
+    if args.address.is_unspecified() {
+        return Err(refused(format!("nobody can dial {}; name this machine with --address HOST:PORT", args.address)));
+    }
+    // This comes first, because it needs no passphrase.
+    let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
+    let BackupFile { name: file, bytes, image } = BackupFile::open(&args.file, &args.keys)?;
+    let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());
+    check_cluster_name(&name).map_err(refused)?;
+    let wanted = Wanted { node: args.id, cluster_name: name.clone() };
+    let data_dir = DataDir::open(&directory.unfinished(), &wanted).map_err(|error| refused(error.to_string()))?;
+    let failed = |error| match error {
+        _ if interrupt.is_set() => refused("interrupted; nothing was restored".to_string()),
+        RestoreError::Image(error) => Refusal::new(&file, &error),
+        RestoreError::Directory(error) => refused(error.to_string()),
+    };
+    let address = args.address.to_string();
+    // The log stays empty here. The first start gives it a segment of the size in its own options.
+    let settings = WalSettings { segment_bytes: SEGMENT_BYTES_MIN, ..WalSettings::default() };
+    let restoring = Restoring::begin(image, data_dir, &address, settings, unix_ms(SystemTime::now()));
+    let restored = restoring
+        .and_then(|restoring| finish(restoring, 2 * bytes, Progress::new("restore"), interrupt))
+        .map_err(failed)?;
+    directory.publish().map_err(|error| refused(error.to_string()))?;
+    Ok(NewCluster { name, restored })
+}
+
+/// Shows the progress. Ends with an error after Ctrl-C. The files are closed when this returns, so that they can move.
+pub fn finish(
+    mut restoring: Restoring<impl Read>,
+    bytes_total: u64,
+    mut progress: Progress,
+    interrupt: &Interrupt,
+) -> Result<Restored, RestoreError> {
+    loop {
+        if interrupt.is_set() {
+            return Err(io::Error::from(io::ErrorKind::Interrupted).into());
+        }
+        progress.at(restoring.bytes_done(), bytes_total);
+        if let Some(restored) = restoring.step()? {
+            return Ok(restored);
+        }
+    }
+}
+
+impl NewCluster {
+    fn say(&self, args: &RestoreArgs) -> Exit {
+        let Restored { cluster, revision, keys } = self.restored;
+        let start = start_command(args.id, &args.address.to_string(), &args.data_dir, &self.name);
+        let complete = format!("the restore is complete; start its node: {start}");
+        if args.json {
+            let printed = emit_json(&json!({
+                "cluster": self.name,
+                "cluster_id": cluster.to_string(),
+                "revision": revision.0,
+                "keys": keys,
+                "start": start,
+            }));
+            return confirm(printed, &complete);
+        }
+        let (name, keys) = (&self.name, counted(keys, "key", "keys"));
+        let about = format!("{keys} restored; the new cluster {name} ({cluster}) begins with revision {revision}");
+        confirm(emit(format!("{about}\nstart its node: {start}\n").as_bytes()), &complete)
+    }
+}
+
+/// The command that starts the new node, for a shell.
+pub fn start_command(id: NodeId, address: &str, data_dir: &Path, cluster: &str) -> String {
+    let (data_dir, cluster) = (shell_word(&data_dir.to_string_lossy()), shell_word(cluster));
+    format!("raftkv node --id {id} --listen {address} --data-dir {data_dir} --cluster {cluster}")
+}
+
+fn fail(Refusal { code, message }: &Refusal, json: bool) -> Exit {
+    if json {
+        emit_json(&local_error_json(code, message));
+    } else {
+        complain(message);
+    }
+    Exit::Refused
+}

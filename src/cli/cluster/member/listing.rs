@@ -1,0 +1,191 @@
+//! The members of the cluster as the leader sees them, with the version that each node reports itself.
+
+use raftkv_base::NodeId;
+use raftkv_base::api::{Leader, MemberList, MemberRole, MemberStatus, Status};
+use raftkv_client::{Client, Error};
+use serde_json::{Value, json};
+
+use crate::output::table::{aligned, or_dash};
+
+const HEADINGS: [&str; 6] = ["ID", "ADDRESS", "ROLE", "LAG", "VERSION", "PROBLEM"];
+
+pub struct Listing {
+    list: MemberList,
+    leader: Option<Leader>,
+    /// The status that each member has sent itself, in the order of the members. An error says why there is none.
+    statuses: Vec<Result<Status, String>>,
+}
+
+impl Listing {
+    /// Asks the leader, and then each member.
+    pub fn ask(client: &mut Client) -> Result<Listing, Error> {
+        let list = client.members()?;
+        Ok(Listing::of(client, list))
+    }
+
+    /// Asks each member of `list` for its status, all at the same time.
+    pub fn of(client: &Client, list: MemberList) -> Listing {
+        let statuses = std::thread::scope(|scope| {
+            let ask = |member: &MemberStatus| {
+                let address = member.address.to_string();
+                scope.spawn(move || client.status(&address))
+            };
+            let asked: Vec<_> = list.members.iter().map(|member| (member, ask(member))).collect();
+            let answered = asked.into_iter().map(|(member, thread)| {
+                match thread.join().expect("asking for a status does not panic") {
+                    Ok(status) if status.id == member.id => Ok(status),
+                    Ok(other) => Err(format!("node {} answers there", other.id)),
+                    Err(error) => Err(error.why()),
+                }
+            });
+            answered.collect()
+        });
+        Listing { leader: client.leader().cloned(), list, statuses }
+    }
+
+    fn rows(&self) -> impl Iterator<Item = (&MemberStatus, &Result<Status, String>)> {
+        self.list.members.iter().zip(&self.statuses)
+    }
+
+    fn leads(&self, member: &MemberStatus) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.id == member.id)
+    }
+
+    /// The entries that are committed, but not on the member's disk, as far as the leader knows.
+    fn lag(&self, member: &MemberStatus) -> u64 {
+        self.list.commit.0.saturating_sub(member.matched.0)
+    }
+
+    fn role(&self, member: &MemberStatus) -> String {
+        let role = member.role.as_str();
+        match member.replaces {
+            Some(replaced) => format!("{role} (replaces {replaced})"),
+            None if self.leads(member) => format!("{role} (leads)"),
+            None => role.to_string(),
+        }
+    }
+
+    /// A table with a row for each member.
+    pub fn text(&self) -> String {
+        let mut rows = vec![HEADINGS.map(String::from)];
+        rows.extend(self.rows().map(|(member, status)| {
+            [
+                member.id.to_string(),
+                member.address.to_string(),
+                self.role(member),
+                self.lag(member).to_string(),
+                or_dash(status.as_ref().ok().map(|status| &status.version)),
+                problem(member, status).unwrap_or_default(),
+            ]
+        }));
+        let changing = if self.list.is_changing { "a change of the members is not complete yet\n" } else { "" };
+        aligned(&rows) + changing
+    }
+
+    pub fn json(&self) -> Value {
+        let member = |(member, status): (&MemberStatus, &Result<Status, String>)| {
+            json!({
+                "id": member.id.get(),
+                "address": &*member.address,
+                "role": member.role.as_str(),
+                "leads": self.leads(member),
+                "replaces": member.replaces.map(NodeId::get),
+                "lag": self.lag(member),
+                "version": status.as_ref().ok().map(|status| &status.version),
+                "problem": problem(member, status),
+            })
+        };
+        json!({
+            "members": self.rows().map(member).collect::<Vec<_>>(),
+            "leader": self.leader.as_ref().map(|leader| json!({ "id": leader.id.get(), "address": &*leader.address })),
+            "changing": self.list.is_changing,
+            "commit": self.list.commit.0,
+        })
+    }
+}
+
+/// The leader's view comes first, because the leader decides about the members.
+fn problem(member: &MemberStatus, status: &Result<Status, String>) -> Option<String> {
+    match status {
+        _ if !member.problem.is_empty() => Some(member.problem.clone()),
+        Ok(status) if status.problems.is_empty() => None,
+        Ok(status) => Some(status.problems.join("; ")),
+        Err(why) => Some(format!("it does not answer this command: {why}")),
+    }
+}
+
+/// The role of a node that is no voter. `None`: it is one.
+pub fn special_role(list: &MemberList, id: NodeId) -> Option<&'static str> {
+    match list.members.iter().find(|member| member.id == id) {
+        None => Some("no member"),
+        Some(member) if member.role == MemberRole::Voter => None,
+        Some(member) => Some(member.role.as_str()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::LogIndex;
+
+    use super::super::super::status::tests::status;
+    use super::*;
+
+    fn member(id: u32, role: MemberRole, matched: u64) -> MemberStatus {
+        let id = NodeId::new(id).unwrap();
+        {
+            let mut status = MemberStatus::new(id, format!("h:{id}").into(), role);
+            status.matched = LogIndex(matched);
+            status
+        }
+    }
+
+    fn listing() -> Listing {
+        let silent = {
+            let mut status = member(2, MemberRole::Voter, 90);
+            status.problem = "silent for 2.0 s".to_string();
+            status
+        };
+        let joining = {
+            let mut status = member(4, MemberRole::Joining, 0);
+            status.replaces = NodeId::new(2);
+            status
+        };
+        let members = vec![member(1, MemberRole::Voter, 101), silent, joining];
+        let list = {
+            let mut list = MemberList::default();
+            list.members = members;
+            list.is_changing = true;
+            list.commit = LogIndex(100);
+            list
+        };
+        let leader = Some(Leader { id: NodeId::new(1).unwrap(), address: "h:1".into() });
+        let statuses = vec![Ok(status(1)), Err("no answer".to_string()), Err("connection refused".to_string())];
+        Listing { list, leader, statuses }
+    }
+
+    #[test]
+    fn the_table_shows_who_leads_who_is_behind_and_who_has_a_problem() {
+        assert_eq!(
+            listing().text(),
+            "\
+ID  ADDRESS  ROLE                  LAG  VERSION  PROBLEM
+1   h:1      voter (leads)         0    1
+2   h:2      voter                 10   -        silent for 2.0 s
+4   h:4      joining (replaces 2)  100  -        it does not answer this command: connection refused
+a change of the members is not complete yet
+"
+        );
+    }
+
+    #[test]
+    fn the_json_has_the_same_facts() {
+        let json = listing().json();
+        let first = json!({
+            "id": 1, "address": "h:1", "role": "voter", "leads": true, "replaces": null, "lag": 0, "version": "1",
+            "problem": null,
+        });
+        assert_eq!(json["members"][0], first);
+        assert_eq!((&json["members"][2]["role"], &json["members"][2]["replaces"]), (&json!("joining"), &json!(2)));
+        assert_eq!((&json["leader"]["id"], &json["changing"], &json["commit"]), (&json!(1), &json!(true), &json!(100)));
+    }
+}

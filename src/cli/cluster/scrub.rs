@@ -1,0 +1,156 @@
+//! `raftkv scrub`: makes all nodes check their logs and snapshots for damage, and waits for the results.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use raftkv_base::api::Status;
+use raftkv_base::{counted, mebibytes};
+use raftkv_client::{Client, Error, Seen};
+use serde_json::json;
+
+use crate::arguments::client::AllNodesArgs;
+use crate::output::{complain, emit, emit_json};
+use crate::{Exit, output};
+
+/// Pause between two requests for the progress of a node.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// Makes all nodes check their logs and snapshots for damage, and waits for the results
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Each node also checks its disk once a day by itself (raftkv node --scrub-hours). A node with damaged entries fetches \
+them from the other nodes while it runs; raftkv status shows the progress. It replaces a damaged snapshot by a new one, \
+at the latest after the next write.
+
+Examples:
+  raftkv scrub
+  raftkv scrub --server 10.0.0.1:5001 --json
+
+Exit status: 0 no damage and no problems, 1 damage found or a node has problems, 3 a node can't be reached or did not \
+finish in time.")]
+pub struct ScrubArgs {
+    #[command(flatten)]
+    nodes: AllNodesArgs,
+}
+
+/// A node, and its status when it began its check.
+struct NodeScrub {
+    address: String,
+    answer: Result<Status, Error>,
+}
+
+pub fn run(args: ScrubArgs) -> Exit {
+    let (mut client, until) = args.nodes.begin();
+    pass(&mut client, until, args.nodes.json)
+}
+
+/// Makes all nodes that `client` finds check their logs, and prints the results.
+pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
+    let census = client.census();
+    // All nodes begin before this function waits for the first one: they have different disks.
+    let ask = |Seen { address, status, .. }: Seen| {
+        let answer = status.and_then(|_| client.scrub(&address));
+        NodeScrub { address, answer }
+    };
+    let asked: Vec<NodeScrub> = census.nodes.into_iter().map(ask).collect();
+    let client = &*client;
+    let report = |asked: &NodeScrub| match finish(client, asked, until) {
+        Ok((status, damaged)) => say(json, asked, &status, damaged),
+        Err(why) => fail(json, asked, &why),
+    };
+    asked.iter().map(report).max().unwrap_or(Exit::Usage)
+}
+
+/// Waits until the node has finished its check. Returns its status, and the number of damaged places that it found.
+fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<(Status, u64), String> {
+    let before = asked.answer.as_ref().map_err(Error::why)?;
+    loop {
+        let status = client.status(&asked.address).map_err(|error| error.why())?;
+        if status.uptime < before.uptime {
+            return Err(format!("node {} restarted during its check; run the command again", status.id));
+        }
+        if status.scrub.passes > before.scrub.passes {
+            let damaged = status.scrub.damaged.saturating_sub(before.scrub.damaged);
+            return Ok((status, damaged));
+        }
+        if until.is_some_and(|until| Instant::now() >= until) {
+            let (done, total) = (mebibytes(status.scrub.bytes_done), mebibytes(status.scrub.bytes_total));
+            return Err(format!("node {} has checked {done} of {total}, and continues by itself", status.id));
+        }
+        let interrupt = client.settings().interrupt.as_ref();
+        if interrupt.is_some_and(|interrupt| interrupt.load(Ordering::Relaxed)) {
+            return Err(format!("interrupted; node {} continues its check by itself", status.id));
+        }
+        std::thread::sleep(LOOK_AGAIN);
+    }
+}
+
+fn say(json: bool, asked: &NodeScrub, status: &Status, damaged: u64) -> Exit {
+    let said = match json {
+        true => emit_json(&json!({
+            "id": status.id.get(),
+            "address": asked.address,
+            "bytes_read": status.scrub.bytes_total,
+            "damaged": damaged,
+            "problems": status.problems,
+        })),
+        false => {
+            status.problems.iter().for_each(|problem| complain(&format!("node {}: {problem}", status.id)));
+            emit(line(status, damaged).as_bytes())
+        }
+    };
+    said.max(verdict(status, damaged))
+}
+
+fn line(status: &Status, damaged: u64) -> String {
+    let damage = match (damaged, status.problems.len()) {
+        (0, 0) => "no damage".to_string(),
+        (0, problems) => format!("no new damage, but {}", counted(problems as u64, "problem", "problems")),
+        (damaged, _) => format!("damage in {}", counted(damaged, "place", "places")),
+    };
+    format!("node {}: {} bytes read, {damage}\n", status.id, status.scrub.bytes_total)
+}
+
+/// The problems in the status count, too. A check does not report known damage again, such as an entry without any
+/// intact copy.
+fn verdict(status: &Status, damaged: u64) -> Exit {
+    if damaged == 0 && status.problems.is_empty() { Exit::Done } else { Exit::Refused }
+}
+
+fn fail(json: bool, asked: &NodeScrub, why: &str) -> Exit {
+    match (json, &asked.answer) {
+        (false, _) => complain(&format!("{}: {why}", asked.address)),
+        (true, Err(error)) => {
+            let mut object = output::error_json(error);
+            object["address"] = json!(asked.address);
+            emit_json(&object);
+        }
+        (true, Ok(status)) => {
+            let error = json!({ "code": "timeout", "message": why });
+            emit_json(&json!({ "id": status.id.get(), "address": asked.address, "error": error }));
+        }
+    }
+    Exit::Unreachable
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::status::tests::status;
+    use super::*;
+
+    #[test]
+    fn a_pass_that_finds_nothing_new_on_a_node_with_problems_is_no_success() {
+        let mut status = status(1);
+        status.scrub.bytes_total = 4096;
+        assert_eq!(
+            (line(&status, 0).as_str(), verdict(&status, 0)),
+            ("node 1: 4096 bytes read, no damage\n", Exit::Done)
+        );
+        assert_eq!(verdict(&status, 1), Exit::Refused);
+        assert!(line(&status, 1).ends_with("damage in 1 place\n"));
+        status.problems.push("every copy of log entry 7 is bad".to_string());
+        assert_eq!(verdict(&status, 0), Exit::Refused);
+        assert!(line(&status, 0).ends_with("no new damage, but 1 problem\n"));
+    }
+}

@@ -1,0 +1,366 @@
+//! `raftkv status`: a table of all nodes, what they store, and whether there is a leader.
+
+pub(crate) mod latency;
+pub(crate) mod safe_to_stop;
+pub(crate) mod storage;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::BytesMut;
+use clap::Args;
+use raftkv_args::addresses::parse_id;
+use raftkv_base::api::{MemberList, Status};
+use raftkv_base::{NodeId, Role, counted};
+use raftkv_client::{Census, Client, ClientSettings, Error, Leading, Patience, Seen};
+
+use super::member::listing::special_role;
+use crate::arguments::client::ServerArgs;
+use crate::output::table::{aligned, brief_span};
+use crate::output::{complain, emit};
+use crate::{Exit, output};
+
+/// Pause between two attempts to find a leader.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The roles are left out if the leader takes longer to name them.
+const MEMBERS_WITHIN: Duration = Duration::from_secs(1);
+
+/// Shows all nodes of the cluster in a table
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv status
+  raftkv status --server 10.0.0.1:5001 --json | jq .leader
+  raftkv status --wait --timeout-ms 30000     returns as soon as there is a leader
+  raftkv status --latency                     how long each stage of a request takes, in each node
+  raftkv status --latency --only --server 10.0.0.2:5001
+  raftkv status --safe-to-stop 2 --wait && ssh two systemctl restart raftkv
+
+Columns:
+  ROLE        leader, follower, or during an election pre-candidate or candidate
+              learner: gets the data, but does not count. joining: a learner that becomes a voter when it keeps up
+              leaving: a change removes this voter. no member: the cluster has removed this node, or does not know it
+              uncounted: the vote and the log of this node count in no majority
+              (lease): this leader answers reads without asking the other nodes
+  TERM        rises with each election
+  LEADER      the leader that this node knows
+  COMMIT      the last log entry that this node knows to be on the disks of a majority
+  APPLIED     the last log entry whose effect reads can see
+  REVISION    counts the writes
+  NOTE        problems of this node; empty if there are none
+
+Columns of the second table, which nodes of older versions lack:
+  SNAPSHOT    the age of the node's newest snapshot
+  LOG         the size of the log on its disk, with the space that is ready for new entries
+  DATA        the memory that the keys and values take
+  DATA MAX    the memory that they may take; the node with the least memory decides
+  DISK FREE   the free space on its disk
+
+Stages that --latency shows:
+  decode              the network thread receives a request, and passes it on
+  inbox wait          the request waits for the consensus thread
+  append to durable   a batch goes to this node's disk; includes fsync
+  fsync               one write and fsync of a batch
+  send to ack         the leader sends entries to a follower, and gets its acknowledgement; includes the follower's disk
+  commit to apply     a committed entry is applied
+  apply to reply      the answer goes to the client's socket
+COUNT is the number of requests, but of batches for append to durable and fsync, of appends for send to ack, and of \
+entries for commit to apply. Percentiles may be up to 1/16 too high, and are never too low; MAX is exact.
+
+Exit status: 0 the cluster has a leader, 1 no leader, 3 no node can be reached. A leader that only the other nodes can \
+reach counts, because they forward requests to it.
+With --latency: 0 all nodes answered, 1 a node does not measure, 3 a node can't be reached.
+With --safe-to-stop: 0 the cluster goes on without the node, 1 it would not, or has no leader, 3 no node can be reached.")]
+pub struct StatusArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    /// Wait until the cluster has a leader, or until the node can be stopped, for at most --timeout-ms
+    #[arg(long)]
+    wait: bool,
+    /// Show how long each stage of a request takes in each node: in the last minute, and since the node's start
+    #[arg(long, conflicts_with = "wait")]
+    latency: bool,
+    /// With --latency: ask only the nodes that --server names, not the other nodes of their cluster
+    #[arg(long, requires = "latency")]
+    only: bool,
+    /// Say whether the cluster can still write while this node is stopped: the others are up, have the data and have room
+    #[arg(long, value_name = "ID", conflicts_with = "latency")]
+    #[arg(value_parser = |text: &str| parse_id(text.trim()))]
+    safe_to_stop: Option<NodeId>,
+}
+
+pub fn run(args: StatusArgs) -> Exit {
+    let mut client = args.server.client();
+    for problem in args.server.certificates().iter().flat_map(|own| own.problems()) {
+        complain(&format!("this client: {problem}"));
+    }
+    if let Some(id) = args.safe_to_stop {
+        return safe_to_stop::run(&mut client, id, args.wait, args.server.answers.json);
+    }
+    if args.latency {
+        let census = if args.only { only_named(&client) } else { client.census() };
+        return latency::run(&client, census, args.server.answers.json);
+    }
+    let until = Instant::now() + client.settings().timeout;
+    let (census, leading) = await_leader(&mut client, until, || args.wait);
+    let members = members(&client, leading.as_ref());
+    let stored = storage::ask(&client, &census);
+    let mut out = BytesMut::new();
+    match args.server.answers.json {
+        true => {
+            let mut object = output::census_json(&census, leading.as_ref(), members.as_ref());
+            stored.add_to(&mut object);
+            output::line(&mut out, &object);
+        }
+        false => {
+            out.extend_from_slice(table(&census, members.as_ref()).as_bytes());
+            out.extend_from_slice(stored.lines(SystemTime::now()).as_bytes());
+        }
+    }
+    emit(&out).max(verdict(&census, leading.as_ref())).max(one_cluster(&census))
+}
+
+/// Asks only the nodes that the user named.
+fn only_named(client: &Client) -> Census {
+    let look = |address: &String| {
+        let status = client.status(address);
+        Seen { address: address.clone(), id: status.as_ref().ok().map(|status| status.id), status }
+    };
+    Census { nodes: client.addresses().iter().map(look).collect() }
+}
+
+/// The members as the leader sees them. `None`: there is no leader, it does not answer soon, or its version is older.
+pub fn members(client: &Client, leading: Option<&Leading>) -> Option<MemberList> {
+    let leader = leading?;
+    let addresses = match leader.unreachable_because {
+        None => vec![leader.address.clone()],
+        Some(_) => client.addresses().to_vec(),
+    };
+    let settings = client.settings().clone();
+    let timeout = settings.timeout.min(MEMBERS_WITHIN);
+    client.sibling_at(addresses, ClientSettings { timeout, ..settings }).members().ok()
+}
+
+/// Asks all nodes again and again until one leads, `until` has passed, or `go_on` returns false. Returns the last
+/// result.
+pub fn await_leader(client: &mut Client, until: Instant, mut go_on: impl FnMut() -> bool) -> (Census, Option<Leading>) {
+    loop {
+        let census = client.census();
+        let leading = client.leading(&census);
+        if leading.is_some() || Instant::now() >= until || !go_on() {
+            return (census, leading);
+        }
+        Patience::until(until).pause(LOOK_AGAIN);
+    }
+}
+
+/// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
+fn one_cluster(census: &Census) -> Exit {
+    let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for status in census.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
+        // A node that belongs to no cluster yet may join this one.
+        if !status.cluster.ends_with("(not formed yet)") {
+            clusters.entry(&status.cluster).or_default().push(status.id.to_string());
+        }
+    }
+    if clusters.len() <= 1 {
+        return Exit::Done;
+    }
+    let named: Vec<String> =
+        clusters.iter().map(|(cluster, nodes)| format!("nodes {} in {cluster}", nodes.join(", "))).collect();
+    complain(&format!(
+        "these nodes belong to different clusters: {}; stop those that were left behind",
+        named.join("; ")
+    ));
+    Exit::Refused
+}
+
+/// The exit status for the state of the cluster. If there is no leader, or this program can't reach it, a message on
+/// standard error says so.
+pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
+    if let Some(Leading { id, address, unreachable_because, .. }) = leading {
+        if let Some(why) = unreachable_because {
+            complain(&format!(
+                "node {id} leads, but can't be reached from here at {address} ({why}); the other nodes forward \
+                 requests to it"
+            ));
+        }
+        return Exit::Done;
+    }
+    let reached = census.nodes.iter().filter(|seen| seen.status.is_ok()).count();
+    if reached == 0 {
+        if census
+            .nodes
+            .iter()
+            .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(raftkv_base::api::ErrorCode::TlsRequired)))
+        {
+            complain("tls_required: name a client's certificates with --certs DIR or RAFTKV_CERTS");
+            return Exit::Refused;
+        }
+        let refuses = |seen: &Seen| matches!(seen.status, Err(Error::Refused(_)));
+        complain(match census.nodes.iter().any(refuses) {
+            true => "no node has room for this client; try again, or raise --connections-max",
+            false => "no node can be reached; is one running, and does --server name it?",
+        });
+        return Exit::Unreachable;
+    }
+    complain(&format!("no leader; {reached} of {} known nodes can be reached from here", census.nodes.len()));
+    Exit::Refused
+}
+
+const HEADINGS: [&str; 10] =
+    ["ID", "ADDRESS", "ROLE", "TERM", "LEADER", "COMMIT", "APPLIED", "REVISION", "UPTIME", "NOTE"];
+
+/// A row for each node. `members` adds the roles of those that are no voters.
+pub fn table(census: &Census, members: Option<&MemberList>) -> String {
+    let mut rows = vec![HEADINGS.map(String::from)];
+    rows.extend(census.nodes.iter().map(|seen| row(seen, census, members)));
+    aligned(&rows)
+}
+
+fn row(seen: &Seen, census: &Census, members: Option<&MemberList>) -> [String; 10] {
+    let id = seen.id.map_or("?".to_string(), |id| id.to_string());
+    let address = seen.address.clone();
+    match &seen.status {
+        Ok(status) => [
+            id,
+            address,
+            role(status, members),
+            status.term.to_string(),
+            status.leader.as_ref().map_or("-".to_string(), |leader| leader.id.to_string()),
+            status.commit.to_string(),
+            status.applied.to_string(),
+            status.revision.to_string(),
+            brief_span(status.uptime),
+            note(status, census),
+        ],
+        Err(error) => {
+            let none = || "-".to_string();
+            [id, address, "unreachable".to_string(), none(), none(), none(), none(), none(), none(), error.why()]
+        }
+    }
+}
+
+/// A leader with a lease answers reads without asking the other nodes.
+fn role(status: &Status, members: Option<&MemberList>) -> String {
+    // A leader that removes itself leads until the change is complete.
+    if status.role != Role::Leader
+        && let Some(special) = members.and_then(|members| special_role(members, status.id))
+    {
+        return special.to_string();
+    }
+    format!("{}{}", status.role.as_str(), if status.holds_lease { " (lease)" } else { "" })
+}
+
+/// The NOTE column: the node's problems, the entries that it has not applied yet, and its broken links.
+fn note(status: &Status, census: &Census) -> String {
+    let mut notes = status.problems.clone();
+    let behind = status.commit.0.saturating_sub(status.applied.0);
+    if behind > 0 {
+        notes.push(format!("{} not applied yet", counted(behind, "entry", "entries")));
+    }
+    let reached = |id: NodeId| census.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
+    // The row of an unreachable node shows the fault already, so the other rows don't repeat it.
+    for peer in status.peers.iter().filter(|peer| !peer.down_because.is_empty() && reached(peer.id)) {
+        notes.push(format!("no connection to node {}: {}", peer.id, peer.down_because));
+    }
+    notes.join("; ")
+}
+
+#[cfg(test)]
+pub mod tests {
+    use raftkv_base::api::{Leader, MemberRole, MemberStatus, PeerStatus};
+    use raftkv_base::{LogIndex, Revision, Term};
+    use raftkv_client::Tried;
+
+    use super::*;
+
+    fn id(id: u32) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    pub fn node(number: u32, role: Role, term: u64) -> Seen {
+        let address = format!("127.0.0.1:500{number}");
+        Seen { address, id: Some(id(number)), status: Ok(Status { role, term: Term(term), ..status(number) }) }
+    }
+
+    pub fn status(number: u32) -> Status {
+        let leader = Some(Leader { id: id(1), address: "127.0.0.1:5001".into() });
+        let peer = PeerStatus {
+            id: id(3),
+            address: "c:1".into(),
+            down_because: "refused".into(),
+            matched: None,
+            counted: true,
+        };
+        Status {
+            id: id(number),
+            cluster: "raftkv".into(),
+            role: Role::Follower,
+            term: Term(1),
+            leader,
+            commit: LogIndex(12),
+            applied: LogIndex(11),
+            last: LogIndex(12),
+            revision: Revision(9),
+            keys: 3,
+            digest: 5,
+            peers: vec![peer],
+            version: "1".into(),
+            problems: Vec::new(),
+            scrub: Default::default(),
+            uptime: Duration::from_secs(3661),
+            holds_lease: false,
+        }
+    }
+
+    pub fn silent(number: u32) -> Seen {
+        let tried = vec![Tried { address: "c:1".into(), why: "connection refused".into() }];
+        Seen { address: "c:1".into(), id: Some(id(number)), status: Err(Error::Unreachable { tried }) }
+    }
+
+    #[test]
+    fn the_table_names_every_node_and_why_one_is_not_reached() {
+        let census = Census { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Follower, 4), silent(3)] };
+        assert_eq!(
+            table(&census, None),
+            "\
+ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME  NOTE
+1   127.0.0.1:5001  leader       4     1       12      11       9         1h1m    1 entry not applied yet
+2   127.0.0.1:5002  follower     4     1       12      11       9         1h1m    1 entry not applied yet
+3   c:1             unreachable  -     -       -       -        -         -       connection refused
+"
+        );
+    }
+
+    #[test]
+    fn a_node_that_is_no_voter_shows_its_place_in_the_cluster() {
+        let census = Census { nodes: (1..=4).map(|number| node(number, Role::Follower, 4)).collect() };
+        let member = |number, role| MemberStatus::new(id(number), "h:1".into(), role);
+        let listed = vec![member(1, MemberRole::Voter), member(2, MemberRole::Learner), member(3, MemberRole::Joining)];
+        let members = {
+            let mut list = MemberList::default();
+            list.members = listed;
+            list
+        };
+        let shown = table(&census, Some(&members));
+        for (row, role) in shown.lines().skip(1).zip(["follower", "learner", "joining", "no member"]) {
+            assert!(row.contains(role), "{role}: {row}");
+        }
+        let json = output::census_json(&census, None, Some(&members));
+        let roles: Vec<&str> =
+            json["nodes"].as_array().unwrap().iter().filter_map(|node| node["member"].as_str()).collect();
+        assert_eq!(roles, ["voter", "learner", "joining", "none"]);
+        assert!(output::census_json(&census, None, None)["nodes"][0]["member"].is_null());
+    }
+
+    #[test]
+    fn a_leader_of_an_older_term_or_one_that_is_only_named_is_none() {
+        let deposed = Census { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Candidate, 5)] };
+        assert!(deposed.leader().is_none());
+        let named = Census { nodes: vec![node(2, Role::Follower, 4)] };
+        assert!(named.leader().is_none());
+        assert_eq!(verdict(&named, None), Exit::Refused);
+        assert_eq!(verdict(&Census { nodes: vec![silent(3)] }, None), Exit::Unreachable);
+    }
+}

@@ -1,0 +1,149 @@
+//! `raftkv status --safe-to-stop`: whether the cluster goes on without a node.
+
+use std::time::{Duration, Instant};
+
+use raftkv_base::api::{MemberList, MemberRole, MemberStatus};
+use raftkv_base::{LogIndex, NodeId, counted};
+use raftkv_client::{Client, Patience};
+use serde_json::json;
+
+use crate::output::{complain, emit, emit_json};
+use crate::{Exit, output};
+
+/// Members that only lack the last entries get this time for them.
+const CATCH_UP: Duration = Duration::from_secs(2);
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// The answer, and its reason.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Safe(String),
+    Unsafe(String),
+    /// Members work, but lack entries that they may get soon.
+    NotYet(String),
+}
+
+/// `waits`: until the node can be stopped, or the command's time is over.
+pub fn run(client: &mut Client, id: NodeId, waits: bool, json: bool) -> Exit {
+    let timeout = client.settings().timeout;
+    let until = Instant::now() + if waits { timeout } else { CATCH_UP.min(timeout / 2) };
+    let mut goal = None;
+    let (is_safe, why) = loop {
+        let list = match client.members() {
+            Ok(list) => list,
+            Err(error) if output::is_from_older_node(&error) => {
+                let said = "the leader runs an older version of raftkv, which can't tell; raftkv status shows whether all nodes \
+                            are up and have applied the same entries";
+                return output::fail(&error, said, json);
+            }
+            Err(error) => return output::fail(&error, &output::sentence(&error), json),
+        };
+        match judge(&list, id, *goal.get_or_insert(list.commit)) {
+            Verdict::Safe(why) => break (true, why),
+            Verdict::NotYet(_) if Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
+            Verdict::Unsafe(_) if waits && Instant::now() < until => Patience::until(until).pause(LOOK_AGAIN),
+            Verdict::NotYet(why) | Verdict::Unsafe(why) => break (false, why),
+        }
+    };
+    let said = match (json, is_safe) {
+        (true, _) => emit_json(&json!({ "id": id.get(), "safe_to_stop": is_safe, "reason": why })),
+        (false, true) => emit(format!("{why}\n").as_bytes()),
+        (false, false) => {
+            complain(&why);
+            Exit::Done
+        }
+    };
+    said.max(if is_safe { Exit::Done } else { Exit::Refused })
+}
+
+/// Whether a majority of the voters is sound without node `id`, and has the log up to `goal`.
+fn judge(list: &MemberList, id: NodeId, goal: LogIndex) -> Verdict {
+    let Some(member) = list.members.iter().find(|member| member.id == id) else {
+        let ids: Vec<String> = list.members.iter().map(|member| member.id.to_string()).collect();
+        return Verdict::Unsafe(format!("node {id} is no member; the members are nodes {}", ids.join(", ")));
+    };
+    let votes = |member: &MemberStatus| matches!(member.role, MemberRole::Voter | MemberRole::Leaving);
+    if !votes(member) {
+        return Verdict::Safe(format!("node {id} can be stopped: it has no vote"));
+    }
+    if list.is_changing {
+        return Verdict::NotYet(format!("keep node {id} running: a change of the members is not complete yet"));
+    }
+    let voters = list.members.iter().filter(|member| votes(member));
+    let (count, others) = (voters.clone().count(), voters.filter(|member| member.id != id));
+    let needed = count / 2 + 1;
+    if count - 1 < needed {
+        return Verdict::Unsafe(format!(
+            "keep node {id} running: the cluster has {}, and can write only with {needed}",
+            counted(count as u64, "voter", "voters")
+        ));
+    }
+    let (sound, broken): (Vec<_>, Vec<_>) = others.partition(|member| member.problem.is_empty());
+    let (ready, late): (Vec<_>, Vec<_>) = sound.into_iter().partition(|member| member.matched >= goal);
+    if ready.len() >= needed {
+        let ids: Vec<String> = ready.iter().map(|member| member.id.to_string()).collect();
+        return Verdict::Safe(format!("node {id} can be stopped: nodes {} go on with all data", ids.join(" and ")));
+    }
+    let lacks = |member: &&MemberStatus| {
+        let entries = counted(goal.0 - member.matched.0, "log entry", "log entries");
+        format!("node {} still lacks {entries}", member.id)
+    };
+    let reasons = broken.iter().map(|member| format!("node {}: {}", member.id, member.problem));
+    let reasons: Vec<String> = reasons.chain(late.iter().map(lacks)).collect();
+    let why = format!("keep node {id} running: {}", reasons.join("; "));
+    if ready.len() + late.len() >= needed { Verdict::NotYet(why) } else { Verdict::Unsafe(why) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: u32) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    /// Voters with these last log entries.
+    fn list(matched: &[u64]) -> MemberList {
+        let member = |(place, matched): (usize, &u64)| {
+            let id = node(place as u32 + 1);
+            let mut member = MemberStatus::new(id, format!("h:{id}").into(), MemberRole::Voter);
+            member.matched = LogIndex(*matched);
+            member
+        };
+        let mut list = MemberList::default();
+        (list.members, list.commit) = (matched.iter().enumerate().map(member).collect(), LogIndex(9));
+        list
+    }
+
+    fn judged(list: &MemberList, id: u32) -> Verdict {
+        judge(list, node(id), LogIndex(9))
+    }
+
+    #[test]
+    fn a_node_can_be_stopped_if_the_others_are_a_sound_majority() {
+        let safe = "node 2 can be stopped: nodes 1 and 3 go on with all data";
+        assert_eq!(judged(&list(&[9, 4, 9]), 2), Verdict::Safe(safe.to_string()));
+        let late = "keep node 2 running: node 3 still lacks 5 log entries";
+        assert_eq!(judged(&list(&[9, 9, 4]), 2), Verdict::NotYet(late.to_string()));
+        let mut one_is_down = list(&[9, 9, 9]);
+        one_is_down.members[2].problem = "connection refused".to_string();
+        let down = "keep node 2 running: node 3: connection refused";
+        assert_eq!(judged(&one_is_down, 2), Verdict::Unsafe(down.to_string()));
+        assert!(matches!(judged(&one_is_down, 3), Verdict::Safe(_)), "the cluster goes on without it already");
+    }
+
+    #[test]
+    fn small_clusters_need_all_nodes_and_learners_are_never_needed() {
+        let two = "keep node 1 running: the cluster has 2 voters, and can write only with 2";
+        assert_eq!(judged(&list(&[9, 9]), 1), Verdict::Unsafe(two.to_string()));
+        assert!(matches!(judged(&list(&[9]), 1), Verdict::Unsafe(_)));
+        let mut with_learner = list(&[9, 9]);
+        with_learner.members[1].role = MemberRole::Learner;
+        assert_eq!(judged(&with_learner, 2), Verdict::Safe("node 2 can be stopped: it has no vote".to_string()));
+        let stranger = "node 7 is no member; the members are nodes 1, 2";
+        assert_eq!(judged(&list(&[9, 9]), 7), Verdict::Unsafe(stranger.to_string()));
+        let mut changing = list(&[9, 9, 9]);
+        changing.is_changing = true;
+        assert!(matches!(judged(&changing, 1), Verdict::NotYet(_)));
+    }
+}

@@ -1,0 +1,204 @@
+//! The lines of `raftkv status` about stored data: the snapshot, the log, the data and the disk of each node, and the last
+//! backup of the cluster.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use raftkv_base::api::{StoredData, StoredSnapshot, TakenBackup};
+use raftkv_base::{NodeId, mebibytes};
+use raftkv_client::{Census, Client, Seen};
+use raftkv_http::json::{backup_json, storage_json};
+use serde_json::{Value, json};
+
+use crate::output::table::{aligned, brief_span};
+use crate::output::utc::Utc;
+
+const GIB: u64 = 1024 * 1024 * 1024;
+
+/// The nodes of a census, and their storage.
+pub struct Stored<'a> {
+    pub nodes: Vec<(&'a Seen, Option<StoredData>)>,
+}
+
+/// Asks all nodes that answered the census, at the same time. Nodes of older versions don't know these figures, so they are
+/// shown without them. The same holds for nodes that don't answer in time.
+pub fn ask<'a>(client: &Client, census: &'a Census) -> Stored<'a> {
+    std::thread::scope(|scope| {
+        let ask = |seen: &'a Seen| {
+            let is_reached = seen.status.is_ok();
+            is_reached.then(|| scope.spawn(move || client.storage(&seen.address).ok()))
+        };
+        let asked: Vec<_> = census.nodes.iter().map(|seen| (seen, ask(seen))).collect();
+        let answers = asked.into_iter().map(|(seen, thread)| {
+            (seen, thread.and_then(|thread| thread.join().expect("asking for the storage does not panic")))
+        });
+        Stored { nodes: answers.collect() }
+    })
+}
+
+impl Stored<'_> {
+    fn known(&self) -> impl Iterator<Item = (&Seen, &StoredData)> {
+        self.nodes.iter().filter_map(|(seen, storage)| Some((*seen, storage.as_ref()?)))
+    }
+
+    /// The last backup of the cluster, and the node that gave it.
+    fn last_backup(&self) -> Option<(Option<NodeId>, TakenBackup)> {
+        let backups = self.known().filter_map(|(seen, storage)| Some((seen.id, storage.backup?)));
+        backups.max_by_key(|(_, backup)| backup.ended_ms)
+    }
+
+    /// The lines after the table of nodes. Empty if no node knows its storage.
+    pub fn lines(&self, now: SystemTime) -> String {
+        let mut rows = vec![["ID", "SNAPSHOT", "LOG", "DATA", "DATA MAX", "DISK FREE"].map(String::from)];
+        rows.extend(self.known().map(|(seen, storage)| row(seen, storage, now)));
+        if rows.len() == 1 {
+            return String::new();
+        }
+        let backup = match self.last_backup() {
+            Some((node, TakenBackup { revision, ended_ms, .. })) => {
+                let node = node.map_or_else(String::new, |node| format!(", from node {node}"));
+                format!("{}, revision {revision}{node}", ago(ended_ms, now))
+            }
+            None if rows.len() > self.nodes.len() => "none".to_string(),
+            None => "none that these nodes know of".to_string(),
+        };
+        let expiry = |(seen, storage): (&Seen, &StoredData)| {
+            Some(format!(
+                "certificate of node {}: expires {}\n",
+                seen.id?,
+                Utc::of_unix_ms(storage.certificate_expires_ms?)
+            ))
+        };
+        format!("\n{}\nlast backup: {backup}\n{}", aligned(&rows), self.known().filter_map(expiry).collect::<String>())
+    }
+
+    /// Adds the same facts to the JSON of the census.
+    pub fn add_to(&self, census: &mut Value) {
+        let nodes = census["nodes"].as_array_mut().into_iter().flatten();
+        for (node, (_, storage)) in nodes.zip(&self.nodes) {
+            node["storage"] = storage.as_ref().map_or(Value::Null, storage_json);
+        }
+        let last = self.last_backup().map(|(node, backup)| {
+            let mut last = backup_json(&backup);
+            last["node"] = json!(node.map(NodeId::get));
+            last
+        });
+        census["last_backup"] = json!(last);
+    }
+}
+
+fn row(seen: &Seen, storage: &StoredData, now: SystemTime) -> [String; 6] {
+    let unknown = || "-".to_string();
+    [
+        seen.id.map_or_else(unknown, |id| id.to_string()),
+        match storage.snapshot {
+            None => "none".to_string(),
+            Some(StoredSnapshot { taken_ms: 0, index, .. }) => format!("up to entry {index}"),
+            Some(StoredSnapshot { taken_ms, .. }) => ago(taken_ms, now),
+        },
+        if storage.log_bytes == 0 { unknown() } else { size(storage.log_bytes) },
+        size(storage.data_bytes),
+        if storage.data_bytes_max == 0 { unknown() } else { size(storage.data_bytes_max) },
+        storage.disk_free.map_or_else(unknown, size),
+    ]
+}
+
+/// The clocks of the node and of this machine may differ, so a time in the future counts as now.
+pub fn ago(then_ms: u64, now: SystemTime) -> String {
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    format!("{} ago", brief_span(now.saturating_sub(Duration::from_millis(then_ms))))
+}
+
+/// In GiB from 10 GiB on, else in MiB. Rounded down, like [`mebibytes`].
+fn size(bytes: u64) -> String {
+    if bytes < 10 * GIB { mebibytes(bytes) } else { format!("{} GiB", bytes / GIB) }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::{LogIndex, Revision, Role};
+
+    use super::*;
+    use crate::cluster::status::tests::{node, silent};
+
+    const MIB: u64 = 1024 * 1024;
+
+    fn at_ms(ms: u64) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(ms)
+    }
+
+    fn storage(backup_ms: Option<u64>) -> StoredData {
+        let (index, revision) = (LogIndex(12), Revision(9));
+        {
+            let mut stored = StoredData::default();
+            stored.certificate_expires_ms = None;
+            stored.snapshot = Some({
+                let mut snapshot = StoredSnapshot::default();
+                snapshot.index = index;
+                snapshot.revision = revision;
+                snapshot.keys = 3;
+                snapshot.bytes = 16384;
+                snapshot.taken_ms = 1_000_000;
+                snapshot
+            });
+            stored.backup = backup_ms.map(|ended_ms| TakenBackup::new(index, Revision(ended_ms / 1000), ended_ms));
+            stored.log_bytes = 96 * MIB;
+            stored.disk_free = Some(120 * GIB + 5);
+            stored.disk_total = Some(500 * GIB);
+            stored.data_bytes = MIB / 2;
+            stored.data_bytes_max = 3 * GIB;
+            stored
+        }
+    }
+
+    #[test]
+    fn each_node_that_knows_its_storage_has_a_row_and_the_cluster_has_one_last_backup() {
+        let seen = [node(1, Role::Leader, 4), node(2, Role::Follower, 4), silent(3)];
+        let new = {
+            let mut stored = storage(Some(1_500_000));
+            stored.data_bytes_max = 0;
+            stored.disk_free = None;
+            stored.snapshot = None;
+            stored
+        };
+        let nodes = vec![(&seen[0], Some(storage(Some(1_200_000)))), (&seen[1], Some(new)), (&seen[2], None)];
+        let stored = Stored { nodes };
+        assert_eq!(
+            stored.lines(at_ms(1_512_000)),
+            "
+ID  SNAPSHOT   LOG     DATA     DATA MAX  DISK FREE
+1   8m32s ago  96 MiB  0.5 MiB  3072 MiB  120 GiB
+2   none       96 MiB  0.5 MiB  -         -
+
+last backup: 12s ago, revision 1500, from node 2
+"
+        );
+        let mut census = json!({ "leader": null, "nodes": [{ "id": 1 }, { "id": 2 }, { "id": 3 }] });
+        stored.add_to(&mut census);
+        assert_eq!(census["last_backup"], json!({ "node": 2, "index": 12, "revision": 1500, "ended_ms": 1_500_000 }));
+        assert_eq!(census["nodes"][0]["storage"]["snapshot"]["taken_ms"], 1_000_000);
+        assert_eq!(census["nodes"][1]["storage"]["data_bytes_max"], Value::Null);
+        assert_eq!(census["nodes"][2], json!({ "id": 3, "storage": null }));
+    }
+
+    #[test]
+    fn without_a_backup_the_line_says_whether_all_nodes_were_asked() {
+        let seen = [node(1, Role::Leader, 4), silent(2)];
+        let last = |nodes| Stored { nodes }.lines(at_ms(0)).lines().last().map(str::to_string);
+        assert_eq!(last(vec![(&seen[0], Some(storage(None)))]).as_deref(), Some("last backup: none"));
+        let some = last(vec![(&seen[0], Some(storage(None))), (&seen[1], None)]);
+        assert_eq!(some.as_deref(), Some("last backup: none that these nodes know of"));
+    }
+
+    #[test]
+    fn a_cluster_of_older_nodes_gets_no_lines() {
+        let seen = [node(1, Role::Leader, 4)];
+        let stored = Stored { nodes: vec![(&seen[0], None)] };
+        assert_eq!(stored.lines(at_ms(0)), "");
+    }
+
+    #[test]
+    fn a_time_in_the_future_counts_as_now() {
+        assert_eq!(ago(5000, at_ms(1000)), "0s ago");
+        assert_eq!([9 * GIB, 10 * GIB, 10 * GIB - 1].map(size), ["9216 MiB", "10 GiB", "10239.9 MiB"]);
+    }
+}

@@ -1,0 +1,102 @@
+//! `raftkv lease` and `raftkv expiry`: one request each, for scripts.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use raftkv_base::LeaseId;
+use raftkv_base::api::{LeaseCommand, Outcome, Request};
+use raftkv_base::limits::{TTL_MAX, TTL_MIN};
+use raftkv_wire::LineForm;
+
+use crate::arguments::client::{ServerArgs, lease_id, time_within};
+use crate::keys::single::{bytes, failed, format, write};
+use crate::output::emit;
+use crate::{Exit, output};
+
+/// Grants, keeps, ends and shows leases. The keys of a lease disappear when it ends
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  id=$(raftkv lease grant 30s)
+  raftkv put --lease $id services/web/1 10.0.0.7:80
+  while sleep 6; do raftkv lease keep $id; done")]
+pub struct LeaseArgs {
+    #[command(subcommand)]
+    verb: LeaseVerb,
+}
+
+#[derive(Subcommand, Debug)]
+enum LeaseVerb {
+    /// Begins a lease, and prints its id
+    Grant {
+        #[command(flatten)]
+        server: ServerArgs,
+        /// The lease ends this long after its last keep-alive, for example 30s
+        #[arg(value_name = "TIME", value_parser = time_within(TTL_MIN..=TTL_MAX))]
+        ttl: Duration,
+    },
+    /// Begins the lease's time again
+    Keep(NamedLease),
+    /// Ends the lease, and deletes its keys
+    #[command(alias = "revoke")]
+    End(NamedLease),
+    /// Prints the time that the lease has left and the number of its keys, or (nil)
+    Show {
+        #[command(flatten)]
+        lease: NamedLease,
+        #[command(flatten)]
+        absent: NoTimeArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+struct NamedLease {
+    #[command(flatten)]
+    server: ServerArgs,
+    /// The id from raftkv lease grant
+    #[arg(value_parser = lease_id)]
+    id: LeaseId,
+}
+
+#[derive(Args, Debug)]
+struct NoTimeArgs {
+    /// In place of (nil), print nothing (also with --json) and exit with status 5
+    #[arg(short = 'e', long)]
+    exit_status: bool,
+}
+
+/// Prints the time that a key has left, or (nil) if the key is absent or permanent
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  raftkv put --ttl 30s code 4711 && raftkv expiry code")]
+pub struct ExpiryArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    absent: NoTimeArgs,
+    /// The key: any bytes, at most 4 KiB
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+}
+
+pub fn run(args: LeaseArgs) -> Exit {
+    let (server, command) = match args.verb {
+        LeaseVerb::Grant { server, ttl } => (server, LeaseCommand::Grant { ttl }),
+        LeaseVerb::Keep(NamedLease { server, id }) => (server, LeaseCommand::Keep(id)),
+        LeaseVerb::End(NamedLease { server, id }) => (server, LeaseCommand::End(id)),
+        LeaseVerb::Show { lease, absent } => return show(&lease.server, &Request::LeaseTimeLeft(lease.id), &absent),
+    };
+    write(&server, Ok(Request::Lease(command)), LineForm::Plain, |_| false)
+}
+
+pub fn expiry(args: ExpiryArgs) -> Exit {
+    show(&args.server, &Request::KeyTimeLeft(bytes(args.key)), &args.absent)
+}
+
+fn show(server: &ServerArgs, request: &Request, absent: &NoTimeArgs) -> Exit {
+    match server.client().call(request) {
+        Ok(Outcome::TimeLeft { left: None, .. }) if absent.exit_status => Exit::Absent,
+        Ok(outcome) => emit(&output::outcome(outcome, format(server))),
+        Err(error) => failed(&error, format(server)),
+    }
+}

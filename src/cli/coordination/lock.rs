@@ -1,0 +1,203 @@
+//! `raftkv lock`: runs a command while this process holds a lock. `watchdog` ends the command in time.
+
+pub(crate) mod process_groups;
+pub(crate) mod watchdog;
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, ExitCode, ExitStatus};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use clap::Args;
+use raftkv_base::limits::TTL_MAX;
+use raftkv_base::time_text;
+use raftkv_client::{Candidate, Lock, LockQueue};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, waitid};
+use signal_hook::consts::{SIGINT, SIGTTIN, SIGTTOU};
+use signal_hook::low_level::emulate_default_handler;
+use watchdog::{Deadlines, Supervision, Watchdog};
+
+use super::user_command;
+use crate::Exit;
+use crate::arguments::client::{TransferArgs, time_within};
+use crate::input::interrupt::Interrupt;
+use crate::keys::single::failed;
+use crate::output::{Format, complain};
+
+/// A shorter lease would not outlast even a quick election.
+const LOCK_TTL_MIN: Duration = Duration::from_secs(1);
+/// The command gets SIGTERM this fraction of the time to live before SIGKILL, and SIGKILL half of that before the lease ends.
+const GRACES_PER_TTL: u32 = 10;
+const GRACE_MAX: Duration = Duration::from_secs(30);
+/// How often this process passes the lease's deadline and its own signals on.
+const RENEW_EVERY: Duration = Duration::from_millis(40);
+
+/// Waits for a lock, runs a command while it holds the lock, and releases it
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv lock migration -- ./migrate.sh
+  raftkv lock --wait 0s nightly -- make report      exits with status 6 if another process has the lock
+  raftkv lock disk -- sh -c 'echo $RAFTKV_FENCING'  each holder gets a higher number than all before it
+
+If the lock can't be kept, the command gets SIGTERM and then SIGKILL before another process can have the lock.
+Exit status: that of the command, 6 not acquired in time, 7 lock lost, 126 and 127 the command can't start.")]
+pub struct LockArgs {
+    #[command(flatten)]
+    server: TransferArgs,
+    /// If this process dies, the lock is free after this time; at least 1s. The command survives an outage of half of it
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(LOCK_TTL_MIN..=TTL_MAX))]
+    #[arg(allow_hyphen_values = true)]
+    ttl: Duration,
+    /// Give up if another process still has the lock after this time [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = time_within(Duration::ZERO..=TTL_MAX), allow_hyphen_values = true)]
+    wait: Option<Duration>,
+    /// The name of the lock: any bytes, at most 1 KiB
+    name: OsString,
+    /// A program and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+pub fn run(args: &LockArgs) -> ExitCode {
+    lock_and_run(args).map_or_else(ExitCode::from, user_command::exit_code)
+}
+
+fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
+    let interrupt = Interrupt::watch()?;
+    let mut watchdog = Watchdog::start().map_err(|error| broken(&error))?;
+    let mut lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
+    interrupt.survive_all();
+    let status = run_command(args, &lock, &mut watchdog, &interrupt);
+    let was_ctrl_c =
+        watchdog.has_terminal() && !interrupt.is_set() && status.is_ok_and(|status| status.signal() == Some(SIGINT));
+    // No process of the command may outlive the lock.
+    let loss = match watchdog.finish() {
+        Supervision::InTime => None,
+        Supervision::WatchdogKilled => Some("somebody has killed the process that supervises the command".to_string()),
+        Supervision::Overdue if lock.lease().is_broken() => {
+            Some("somebody has ended its lease or deleted its key".to_string())
+        }
+        Supervision::Overdue => Some(format!(
+            "the lease of {} got no keep-alive in time; a longer --ttl survives longer outages",
+            time_text(args.ttl)
+        )),
+    };
+    if let Some(why) = &loss {
+        complain(&format!(
+            "the lock is lost, and the command {}: {why}",
+            if status.is_ok() { "was ended" } else { "has not run" }
+        ));
+    }
+    let is_lost = loss.is_some() || is_broken_at_end(&mut lock);
+    if let Err(error) = lock.unlock() {
+        complain(&format!("the lock becomes free only when its lease expires: {}", error.why()));
+    }
+    if was_ctrl_c {
+        // The terminal has told only the command's group. A script around this process must end too.
+        let _ = kill_current_process_group(Signal::INT);
+        let _ = emulate_default_handler(SIGINT);
+    }
+    if is_lost { Err(Exit::LockLost) } else { status }
+}
+
+/// Somebody may have broken the lock since the last keep-alive. Reports that.
+fn is_broken_at_end(lock: &mut Lock) -> bool {
+    let checked = lock.check_broken();
+    match &checked {
+        Ok(true) => complain("the lock was lost before the command had finished: its lease or its key is gone"),
+        Ok(false) => {}
+        Err(error) => complain(&format!("the lock has not expired, but somebody may have broken it: {}", error.why())),
+    }
+    checked == Ok(true)
+}
+
+fn broken(error: &io::Error) -> Exit {
+    complain(&format!("the command can't be supervised: {error}"));
+    Exit::Refused
+}
+
+fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
+    let own = format!("process {} on {}", std::process::id(), rustix::system::uname().nodename().to_string_lossy());
+    let (wait, mut holder) = (args.wait.unwrap_or(Duration::MAX), None);
+    let mut on_held = |Candidate { value, lease, .. }: &Candidate| {
+        let name = if value.is_empty() { "a program".into() } else { String::from_utf8_lossy(value) };
+        let held = format!("{name} has the lock, with lease {lease}");
+        if holder.is_none() && !wait.is_zero() && io::stderr().is_terminal() {
+            complain(&format!("waiting: {held}"));
+        }
+        holder = Some(held);
+    };
+    let client = &mut args.server.client(interrupt);
+    let queue = LockQueue::of_lock(args.name.as_bytes());
+    match queue.and_then(|queue| queue.acquire_within(client, &own.into(), args.ttl, wait, &mut on_held)) {
+        _ if interrupt.is_set() => Err(Exit::Refused),
+        Ok(Some(lock)) => Ok(lock),
+        Ok(None) => {
+            complain(&format!("the command has not run: {}", holder.unwrap_or_default()));
+            Err(Exit::Unmet)
+        }
+        Err(error) => {
+            let exit = failed(&error, Format::Text);
+            complain("the command has not run");
+            // A lease or key with an unknown outcome expires by itself.
+            Err(exit.min(Exit::Unreachable))
+        }
+    }
+}
+
+fn run_command(
+    args: &LockArgs,
+    lock: &Lock,
+    watchdog: &mut Watchdog,
+    interrupt: &Interrupt,
+) -> Result<ExitStatus, Exit> {
+    let grace = (args.ttl / GRACES_PER_TTL).min(GRACE_MAX);
+    let deadlines = || {
+        // The clock comes first, so a stall between the two readings only shortens the time.
+        let kill_at = raftkv_clock::now() + lock.lease().time_left() - grace / 2;
+        Deadlines { term_at: kill_at - grace, kill_at }
+    };
+    watchdog.renew(deadlines());
+    if !watchdog.is_in_time() {
+        return Err(Exit::LockLost);
+    }
+    watchdog.lend_terminal();
+    let mut command = user_command::of(&args.command);
+    command.env("RAFTKV_FENCING", lock.fencing().to_string()).env("RAFTKV_LEASE", lock.lease().id().to_string());
+    args.server.pass_to(&mut command);
+    let child = user_command::start(command.process_group(watchdog.group().as_raw_pid()))?;
+    watchdog.adopt(&child);
+    let (process, mut has_told) = (Pid::from_child(&child), false);
+    let ended = await_in_thread(child).map_err(|error| broken(&error))?;
+    loop {
+        if let Ok(status) = ended.recv_timeout(RENEW_EVERY) {
+            return status.map_err(|error| broken(&error));
+        }
+        watchdog.renew(deadlines());
+        if let Some(signal) = interrupt.take_signal().and_then(Signal::from_named_raw) {
+            watchdog.signal_command(signal);
+        }
+        if !has_told && awaits_terminal(process) {
+            has_told = true;
+            complain(
+                "the command waits for the terminal, and keeps the lock; it gets the terminal only in the foreground, and not in a \
+                 pipeline; SIGINT or Ctrl-C ends it",
+            );
+        }
+    }
+}
+
+fn awaits_terminal(process: Pid) -> bool {
+    let state = waitid(WaitId::Pid(process), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT);
+    matches!(state.ok().flatten().and_then(|state| state.stopping_signal()), Some(SIGTTIN | SIGTTOU))
+}
+
+fn await_in_thread(mut child: Child) -> io::Result<mpsc::Receiver<io::Result<ExitStatus>>> {
+    let (sender, ended) = mpsc::channel();
+    std::thread::Builder::new().name("command".into()).spawn(move || sender.send(child.wait()))?;
+    Ok(ended)
+}

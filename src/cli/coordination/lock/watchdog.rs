@@ -1,0 +1,284 @@
+//! A second process that ends the command of `raftkv lock` in time, even if `raftkv lock` is frozen or killed.
+//!
+//! The watchdog leads the command's process group. So the group's id stays reserved until `raftkv lock` has reaped the
+//! watchdog. Programs such as `timeout` move to a group of their own, so the signals also go to the groups of all descendants.
+//!
+//! ```text
+//! to the watchdog    | time for SIGTERM | time for SIGKILL | id of the command, or 0 |     u64 each
+//! from the watchdog  | one byte when it is ready | one byte if a deadline has passed |
+//! ```
+//!
+//! | watchdog | event | action | next state |
+//! |---|---|---|---|
+//! | watching | new deadlines | | watching |
+//! | watching | the time for SIGTERM, or the end of its input | SIGTERM to the command | ending |
+//! | ending | earlier deadlines | | ending |
+//! | any | the time for SIGKILL | returns the terminal; SIGKILL to the command and to itself | |
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use raftkv_base::Moment;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, fstat};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process_group};
+use rustix::termios::{tcgetpgrp, tcsetpgrp};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2};
+
+use super::process_groups::{group_of, with_descendants};
+use crate::Exit;
+
+/// The only argument of the watchdog's process.
+pub const ARGUMENT: &str = "--lock-watchdog";
+const TERMINAL: &str = "/dev/tty";
+/// A wait does not count suspended time, so the watchdog reads the clock this often.
+const WAIT_SLICE: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deadlines {
+    pub term_at: Moment,
+    pub kill_at: Moment,
+}
+
+const NEVER: Deadlines = Deadlines { term_at: Moment(u64::MAX), kill_at: Moment(u64::MAX) };
+/// The command has ended by itself.
+const FINISHED: Deadlines = Deadlines { kill_at: Moment::ZERO, ..NEVER };
+
+/// The state that both processes keep.
+struct Supervised {
+    group: Pid,
+    command: Option<Pid>,
+    /// The other groups at the last signal. That signal may have ended the parents through which they were found.
+    descendants: Vec<Pid>,
+    deadlines: Deadlines,
+}
+
+impl Supervised {
+    fn new(group: Pid) -> Supervised {
+        Supervised { group, command: None, descendants: Vec::new(), deadlines: NEVER }
+    }
+
+    /// The watchdog's group comes last, because SIGKILL ends the watchdog.
+    fn signal(&mut self, signal: Signal) {
+        self.signal_other_groups(signal);
+        let _ = kill_process_group(self.group, signal);
+    }
+
+    fn signal_other_groups(&mut self, signal: Signal) {
+        self.descendants = with_descendants(self.descendants.iter().copied().chain(self.command).chain([self.group]));
+        self.descendants.retain(|group| *group != self.group && Some(*group) != self.command);
+        for group in self.descendants.iter().chain(&self.command) {
+            // Most commands have no group of their own.
+            let _ = kill_process_group(*group, signal);
+        }
+    }
+}
+
+/// The signals of the terminal's keys, which reach only the watchdog's group.
+#[derive(Default)]
+struct PressedKeys {
+    stop: Arc<AtomicBool>,
+    interrupt: Arc<AtomicBool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Supervision {
+    InTime,
+    Overdue,
+    WatchdogKilled,
+}
+
+/// The watchdog, as `raftkv lock` sees it.
+pub struct Watchdog {
+    process: Child,
+    supervised: Supervised,
+    is_overdue: bool,
+    is_gone: bool,
+    has_terminal: bool,
+}
+
+impl Watchdog {
+    pub fn start() -> io::Result<Watchdog> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg(ARGUMENT).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut process = command.spawn()?;
+        process.stdout.as_mut().expect("it is piped").read_exact(&mut [0])?;
+        // A frozen watchdog must not block this process.
+        rustix::io::ioctl_fionbio(process.stdin.as_ref().expect("it is piped"), true)?;
+        let supervised = Supervised::new(Pid::from_child(&process));
+        Ok(Watchdog { process, supervised, is_overdue: false, is_gone: false, has_terminal: false })
+    }
+
+    /// The process group in which the command must start.
+    pub fn group(&self) -> Pid {
+        self.supervised.group
+    }
+
+    pub fn adopt(&mut self, command: &Child) {
+        self.supervised.command = Some(Pid::from_child(command));
+        // This process may have been frozen just before the start.
+        self.is_overdue |= raftkv_clock::now() >= self.supervised.deadlines.term_at;
+        self.renew(self.supervised.deadlines);
+    }
+
+    /// Lets the command read the terminal. In a pipeline, the terminal stays with the other programs, such as a pager.
+    pub fn lend_terminal(&mut self) {
+        // A script gives `/dev/null` to its jobs in the background. A command that reads a file may still ask for a password.
+        let may_prompt = io::stdin().is_terminal() || has_type(io::stdin(), FileType::RegularFile);
+        if may_prompt
+            && !has_type(io::stdout(), FileType::Fifo)
+            && let Ok(terminal) = File::open(TERMINAL)
+            && tcgetpgrp(&terminal).is_ok_and(|group| Some(group) == group_of(getpid()))
+        {
+            // After a failure, the command runs like a job in the background.
+            self.has_terminal = tcsetpgrp(&terminal, self.group()).is_ok();
+        }
+    }
+
+    pub fn has_terminal(&self) -> bool {
+        self.has_terminal
+    }
+
+    /// Passes the deadlines on. After the time for SIGKILL, the next call sends it too: the watchdog may be frozen or killed.
+    pub fn renew(&mut self, deadlines: Deadlines) {
+        if self.is_overdue
+            && raftkv_clock::now() >= deadlines.kill_at.max(self.supervised.deadlines.kill_at) + WAIT_SLICE / 2
+        {
+            self.supervised.signal(Signal::KILL);
+        }
+        self.is_overdue |= raftkv_clock::now() >= deadlines.term_at;
+        if self.send(deadlines).is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
+            self.is_gone = true;
+            self.supervised.signal(Signal::KILL);
+        }
+    }
+
+    /// Whether each call of [`Watchdog::renew`] came before the time for SIGTERM, and reached the watchdog.
+    pub fn is_in_time(&self) -> bool {
+        !self.is_overdue && !self.is_gone
+    }
+
+    pub fn signal_command(&mut self, signal: Signal) {
+        match signal {
+            // The watchdog passes it to the other groups, as for Ctrl-C.
+            Signal::INT => _ = kill_process_group(self.group(), signal),
+            _ => self.supervised.signal(signal),
+        }
+        self.supervised.signal(Signal::CONT);
+    }
+
+    /// Kills all processes that the command has left.
+    pub fn finish(mut self) -> Supervision {
+        let _ = self.send(FINISHED);
+        drop(self.process.stdin.take());
+        let _ = kill_process_group(self.group(), Signal::CONT);
+        let mut said = Vec::new();
+        // The output ends with the watchdog, which has returned the terminal by then.
+        let _ = self.process.stdout.take().expect("it is piped").read_to_end(&mut said);
+        self.supervised.signal(Signal::KILL);
+        let _ = self.process.wait();
+        match self.is_overdue || !said.is_empty() {
+            true => Supervision::Overdue,
+            false if self.is_gone => Supervision::WatchdogKilled,
+            false => Supervision::InTime,
+        }
+    }
+
+    fn send(&mut self, deadlines: Deadlines) -> io::Result<()> {
+        self.supervised.deadlines = deadlines;
+        let command = Pid::as_raw(self.supervised.command).unsigned_abs().into();
+        let message = [deadlines.term_at.0, deadlines.kill_at.0, command].map(u64::to_ne_bytes);
+        // A pipe takes such a short message whole or not at all. Without it, the watchdog keeps its earlier deadlines.
+        self.process.stdin.as_mut().expect("it is piped").write_all(message.as_flattened())
+    }
+}
+
+fn has_type(file: impl AsFd, wanted: FileType) -> bool {
+    fstat(file).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == wanted)
+}
+
+/// The watchdog's process. It returns only if `raftkv lock` has not started it.
+pub fn run() -> Exit {
+    let (parent_group, keys) = (getppid().and_then(group_of), PressedKeys::default());
+    if group_of(getpid()).is_some_and(|group| group != getpid()) || survive_signals(&keys).is_err() {
+        return Exit::Usage;
+    }
+    report();
+    let mut supervised = Supervised::new(getpid());
+    watch(&mut supervised, &keys);
+    if let (Ok(terminal), Some(parent_group)) = (File::open(TERMINAL), parent_group)
+        && tcgetpgrp(&terminal) == Ok(supervised.group)
+    {
+        let _ = tcsetpgrp(&terminal, parent_group);
+    }
+    supervised.signal(Signal::KILL);
+    Exit::Refused
+}
+
+/// The watchdog gets each signal for the command's group.
+fn survive_signals(keys: &PressedKeys) -> io::Result<()> {
+    for signal in [SIGHUP, SIGQUIT, SIGTERM, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2] {
+        signal_hook::flag::register(signal, Arc::default())?;
+    }
+    signal_hook::flag::register(SIGINT, keys.interrupt.clone())?;
+    signal_hook::flag::register(SIGTSTP, keys.stop.clone()).map(drop)
+}
+
+fn report() {
+    // After the end of `raftkv lock`, nobody reads this.
+    let _ = rustix::io::write(io::stdout(), b"!");
+}
+
+/// Returns at the time for SIGKILL.
+fn watch(supervised: &mut Supervised, keys: &PressedKeys) {
+    let (mut has_parent, mut is_ending) = (true, false);
+    while raftkv_clock::now() < supervised.deadlines.kill_at {
+        let Deadlines { term_at, kill_at } = supervised.deadlines;
+        let wait = if is_ending { kill_at } else { term_at }.since(raftkv_clock::now()).min(WAIT_SLICE);
+        if !has_parent {
+            std::thread::sleep(wait);
+        } else if receive(supervised, wait).is_none() {
+            has_parent = false;
+            if supervised.deadlines != FINISHED {
+                supervised.deadlines = Deadlines {
+                    term_at: Moment::ZERO,
+                    kill_at: supervised.deadlines.kill_at.min(raftkv_clock::now() + kill_at.since(term_at)),
+                };
+            }
+        }
+        if is_ending {
+            supervised.deadlines.kill_at = supervised.deadlines.kill_at.min(kill_at);
+        } else if raftkv_clock::now() >= supervised.deadlines.term_at {
+            is_ending = true;
+            report();
+            supervised.signal(Signal::TERM);
+            supervised.signal(Signal::CONT);
+        }
+        if keys.interrupt.swap(false, Ordering::Relaxed) {
+            supervised.signal_other_groups(Signal::INT);
+        }
+        // After Ctrl-Z, the command would keep the lock and the terminal, and no shell could resume it.
+        if keys.stop.swap(false, Ordering::Relaxed) {
+            supervised.signal(Signal::CONT);
+        }
+    }
+}
+
+/// Waits for `wait` at most, and takes all messages that have come. `None`: the input has ended.
+fn receive(supervised: &mut Supervised, wait: Duration) -> Option<()> {
+    let (input, mut wait) = (io::stdin(), Timespec::try_from(wait).expect("the wait is short"));
+    while poll(&mut [PollFd::new(&input, PollFlags::IN)], Some(&std::mem::take(&mut wait))) == Ok(1) {
+        let mut message = [[0; 8]; 3];
+        rustix::io::read(&input, message.as_flattened_mut()).ok().filter(|bytes| *bytes == size_of_val(&message))?;
+        let [term_at, kill_at, command] = message.map(u64::from_ne_bytes);
+        supervised.deadlines = Deadlines { term_at: Moment(term_at), kill_at: Moment(kill_at) };
+        supervised.command = i32::try_from(command).ok().and_then(Pid::from_raw);
+    }
+    Some(())
+}

@@ -1,0 +1,188 @@
+//! `raftkv watch`: prints each change, or runs a command for it. The prompt shares its handling of outages.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, IsTerminal, Write};
+use std::ops::ControlFlow;
+use std::os::unix::ffi::OsStrExt;
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use clap::Args;
+use raftkv_base::api::{Change, KeyRange, Watch};
+use raftkv_base::{Revision, api};
+use raftkv_client::{Error, Watcher};
+use raftkv_http::json::{event_of, hex};
+use rustix::event::{PollFd, PollFlags, poll};
+
+use super::user_command;
+use crate::Exit;
+use crate::arguments::client::{ReadArgs, ServerArgs, number_within};
+use crate::keys::single::{bytes, failed, format};
+use crate::output::{Format, complain, emit_part, results};
+
+/// With a very short timeout, the client itself makes no pause between two attempts.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Prints each change of the keys with a prefix, or runs a command for it, until Ctrl-C
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv watch services/                      prints lines like 13 PUT services/a up, and 14 DELETE services/a
+  raftkv watch services/ --from 13 --json
+  raftkv watch --key config -- sh -c 'if [ $RAFTKV_EVENT = PUT ]; then cat > app.conf && systemctl reload app; fi'
+
+The command runs once for each change, in order. It gets the value on its standard input, and RAFTKV_REVISION, \
+RAFTKV_EVENT (PUT or DELETE) and RAFTKV_KEY in its environment. If it fails, the watch ends with its exit status.
+--timeout-ms limits only the start. Afterwards, the watch waits for the end of an outage.")]
+pub struct WatchArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    read: ReadArgs,
+    /// Only keys that start with this prefix [default: all]
+    #[arg(default_value = "", hide_default_value = true, allow_negative_numbers = true)]
+    prefix: OsString,
+    /// PREFIX is a whole key
+    #[arg(long, conflicts_with = "before")]
+    key: bool,
+    /// Has no effect. Accepted because raftkv delete has the same option
+    #[arg(long = "prefix", hide = true, conflicts_with_all = ["key", "before"])]
+    _is_prefix: bool,
+    /// Watch the keys from PREFIX up to, but without, this key [default: the end of the prefix]
+    #[arg(long, value_name = "END", allow_negative_numbers = true)]
+    before: Option<OsString>,
+    /// Begin with the changes of this revision [default: the next revision]
+    #[arg(long, value_name = "REVISION", value_parser = number_within(0..=u64::MAX / 2), allow_negative_numbers = true)]
+    from: Option<u64>,
+    /// Also print the value that each change has replaced
+    #[arg(long)]
+    previous: bool,
+    /// End after this many revisions with changes [default: never]
+    #[arg(long, value_name = "COUNT", value_parser = number_within(1..=u64::MAX), allow_negative_numbers = true)]
+    limit: Option<u64>,
+    /// A program and its arguments. With --json, it gets the object of the change in place of the value
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+impl WatchArgs {
+    fn watch(&self) -> Result<Watch, api::Error> {
+        let first = bytes(self.prefix.clone());
+        let range = match &self.before {
+            Some(end) => raftkv_wire::range_between(&first, end.as_bytes())?,
+            None if self.key => api::check_key(&first).map(|()| KeyRange::key(&first))?,
+            None => KeyRange::prefix(&first),
+        };
+        Ok(Watch::new(range, self.from.map(Revision), self.previous))
+    }
+}
+
+pub fn run(args: &WatchArgs) -> ExitCode {
+    if args.command.is_empty() {
+        // Without the thread, the watch ends at its next write.
+        let _ = std::thread::Builder::new().name("output".into()).spawn(exit_with_reader);
+    } else if args.command[0].as_bytes().starts_with(b"-") {
+        complain(
+            "a command follows --, and its name can't begin with -; to watch keys that begin with -, use WATCH at the prompt",
+        );
+        return Exit::Usage.into();
+    } else if args.previous && !args.server.answers.json {
+        complain("a command gets the previous value only in the object of the change; add --json");
+        return Exit::Usage.into();
+    }
+    follow(args).unwrap_or_else(|error| failed(&error, format(&args.server)).into())
+}
+
+/// Ends the process when the reader of its pipe has gone, as in `raftkv watch | grep -m1 ready`.
+fn exit_with_reader() {
+    let output = io::stdout();
+    let mut pipe = [PollFd::new(&output, PollFlags::empty())];
+    if rustix::io::retry_on_intr(|| poll(&mut pipe, None)).is_ok() && pipe[0].revents() == PollFlags::ERR {
+        std::process::exit(0);
+    }
+}
+
+fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
+    let mut watcher = args.server.reader(args.read).watch(args.watch().map_err(Error::Refused)?)?;
+    if io::stderr().is_terminal() {
+        announce(&watcher, args.from.map(Revision));
+    }
+    let mut left = args.limit.unwrap_or(u64::MAX);
+    while left > 0 {
+        let Some(changes) = next_despite_outage(&mut watcher)? else { continue };
+        let delivered = match args.command.is_empty() {
+            true => emit_part(&results::changes(&changes, format(&args.server))).map_break(ExitCode::from),
+            false => {
+                (1..).zip(&changes).try_for_each(|(count, change)| run_command(args, change, changes.len() - count))
+            }
+        };
+        if let ControlFlow::Break(code) = delivered {
+            return Ok(code);
+        }
+        left -= 1;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints `from` if the user gave it, because the first poll may already have moved the watcher past it.
+pub fn announce(watcher: &Watcher, from: Option<Revision>) {
+    complain(&format!("watching from revision {}; Ctrl-C ends the watch", from.unwrap_or(watcher.next_revision())));
+}
+
+/// Like [`Watcher::next_within`], but reports an outage of the cluster and waits for its end.
+pub fn next_despite_outage(watcher: &mut Watcher) -> Result<Option<Vec<Change>>, Error> {
+    match watcher.next_within(Duration::MAX) {
+        Err(error) if is_outage(&error) => {
+            complain(&format!("{}; the watch waits at revision {}", error.message(), watcher.next_revision()))
+        }
+        other => return other,
+    }
+    loop {
+        std::thread::sleep(RETRY_PAUSE);
+        match watcher.next_within(Duration::ZERO) {
+            Err(error) if is_outage(&error) => {}
+            other => return other.inspect(|_| complain("the watch goes on, without a gap")),
+        }
+    }
+}
+
+fn is_outage(error: &Error) -> bool {
+    match error {
+        Error::Refused(refusal) => refusal.code.worth_a_retry(),
+        other => matches!(other, Error::Unreachable { .. } | Error::Timeout { .. }),
+    }
+}
+
+fn run_command(args: &WatchArgs, change: &Change, following: usize) -> ControlFlow<ExitCode> {
+    let Change { revision, key, current, .. } = change;
+    let mut command = user_command::of(&args.command);
+    command.stdin(Stdio::piped()).env("RAFTKV_REVISION", revision.to_string());
+    command.env("RAFTKV_EVENT", event_of(change)).env("RAFTKV_KEY_HEX", hex::encode(key));
+    // The environment can't hold a zero byte.
+    match key.contains(&0) {
+        true => command.env_remove("RAFTKV_KEY"),
+        false => command.env("RAFTKV_KEY", OsStr::from_bytes(key)),
+    };
+    let mut input = BytesMut::new();
+    match args.server.answers.json {
+        true => results::write_change(change, following, Format::Json, &mut input),
+        false => input.extend_from_slice(current.as_ref().map_or(&[], |found| &found.value)),
+    }
+    let status = user_command::start(&mut command).and_then(|mut child| {
+        // The command need not read its input.
+        let _ = child.stdin.take().expect("it is piped").write_all(&input);
+        child
+            .wait()
+            .inspect_err(|error| complain(&format!("the command can't be awaited: {error}")))
+            .map_err(|_| Exit::Refused)
+    });
+    if status.is_ok_and(|status| status.success()) {
+        return ControlFlow::Continue(());
+    }
+    let key = raftkv_wire::sentence(&String::from_utf8_lossy(key));
+    complain(&format!(
+        "the command has failed for {key}; --from {revision} resumes with the first change of that revision"
+    ));
+    ControlFlow::Break(status.map_or_else(ExitCode::from, user_command::exit_code))
+}

@@ -1,0 +1,75 @@
+//! Describes a routine for `raftkv inspect`, one instruction a line.
+
+use raftkv_base::{Attribute, Instruction, KeyRange, NewEnd, RoutineCondition};
+use raftkv_wire::{Quotes, key_text};
+
+fn word(bytes: &[u8]) -> String {
+    key_text(bytes, Quotes::IfNeeded)
+}
+
+fn bounds(KeyRange { start, end }: &KeyRange) -> String {
+    format!("{} {}", word(start), end.as_deref().map_or("(no end)".to_string(), word))
+}
+
+fn lifetime(end: NewEnd) -> String {
+    match end {
+        NewEnd::Never => "(permanent)".to_string(),
+        NewEnd::Kept => "(same lifetime)".to_string(),
+        NewEnd::AfterMs(ms) => format!("(for {ms} ms)"),
+        NewEnd::Lease(id) => format!("(with lease {id})"),
+    }
+}
+
+pub fn describe(instruction: &Instruction) -> Vec<String> {
+    use Instruction::*;
+    vec![match instruction {
+        If { conditions, then, otherwise } => {
+            let lines = conditions.iter().map(condition).chain(then.iter().flat_map(describe));
+            let lines =
+                lines.chain((!otherwise.is_empty()).then(|| "ELSE".into())).chain(otherwise.iter().flat_map(describe));
+            return ["BRANCH".into()].into_iter().chain(lines.map(|line| format!("  {line}"))).collect();
+        }
+        Refuse(sentence) => format!("REFUSE {}", word(sentence)),
+        Get(key) | Length(key) | TimeLeft(key) => format!("READ {}", word(key)),
+        Scan { scan, .. } | Page { scan, .. } => format!("RANGE READ {}", bounds(&scan.range)),
+        CountKeys => "COUNT".into(),
+        Put { key, value, end } => format!("PUT {} {} {}", word(key), word(value), lifetime(*end)),
+        Retime { key, end } => format!("RETIME {} {}", word(key), lifetime(*end)),
+        Copy { from, to } => format!("COPY {} {}", word(from), word(to)),
+        Move { from, to } => format!("MOVE {} {}", word(from), word(to)),
+        Splice { key, offset: Some(offset), bytes } => format!("OVERWRITE {} {offset} {}", word(key), word(bytes)),
+        Splice { key, offset: None, bytes } => format!("APPEND {} {}", word(key), word(bytes)),
+        Add { key, amount } => format!("ADD {} {amount}", word(key)),
+        AddDecimal { key, amount } => format!("ADD {} {amount}", word(key)),
+        Delete(key) => format!("DELETE {}", word(key)),
+        DeleteRange(range) => format!("RANGE DELETE {}", bounds(range)),
+        Grant { id, ttl_ms } => format!("LEASE GRANT {ttl_ms}ms (as {id})"),
+        Lease { id, .. } => format!("LEASE SHOW {id}"),
+        Leases => "LEASE LIST".into(),
+        Trim(oldest) => format!("(trim the history before revision {oldest})"),
+    }]
+}
+
+fn condition(condition: &RoutineCondition) -> String {
+    match condition {
+        RoutineCondition::Exists(key) => format!("IF EXISTS {}", word(key)),
+        RoutineCondition::Absent(key) => format!("IF ABSENT {}", word(key)),
+        RoutineCondition::Life { key, how, ms } => format!(
+            "IF LIFETIME {} {} {}",
+            how.sign(),
+            ms.map_or("permanent".into(), |ms| format!("{ms}ms")),
+            word(key)
+        ),
+        RoutineCondition::Unchanged { key, since } => format!("IF UNCHANGED SINCE {since} {}", word(key)),
+        RoutineCondition::Each { range, how, attribute } => {
+            let (subject, operand) = match attribute {
+                Attribute::Value(value) => ("VALUE", word(value)),
+                Attribute::Version(number) => ("VERSION", number.to_string()),
+                Attribute::Created(number) => ("CREATED", number.to_string()),
+                Attribute::Modified(number) => ("REVISION", number.to_string()),
+                Attribute::Lease(id) => ("LEASE", id.to_string()),
+            };
+            format!("IF EACH {subject} {} {operand} {}", how.sign(), bounds(range))
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! `raftkv recover`: makes a new cluster of one surviving node, after a cluster has lost its majority for good.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, ValueHint};
+use raftkv_base::api::ErrorCode;
+use raftkv_base::limits::SEGMENT_BYTES_MIN;
+use raftkv_base::{ClusterId, Members, NodeId, counted};
+use raftkv_client::{Client, ClientSettings, Seen};
+use raftkv_clock::unix_ms;
+use raftkv_disk::{
+    DataDir, Identity, ImageHead, ImageReader, ImageSource, OpenError, ReadSoFar, ReplacedDirectory, RestoreError,
+    Restoring, WalSettings, Wanted,
+};
+use raftkv_server::node::survivor::{LostEntries, Survivor};
+
+use super::inspect::members_text;
+use crate::Exit;
+use crate::backup::restore::{finish, start_command};
+use crate::cluster::status::storage::ago;
+use crate::input::interrupt::Interrupt;
+use crate::output::progress::Progress;
+use crate::output::utc::Utc;
+use crate::output::{complain, emit, shell_word};
+
+/// How long the other members of the old cluster may take to answer.
+const OTHERS_PATIENCE: Duration = Duration::from_secs(2);
+
+const WARNING: &str = "
+This makes a new cluster of this node alone. Before you go on:
+- Writes that were acknowledged, but are not on this node, are lost.
+- If several nodes have survived, choose the one whose last entry has the highest term, and among equal terms the
+  highest number. raftkv inspect DIR shows both.
+- Never go on while a majority of the old cluster can come back. Start those nodes instead: then nothing is lost.
+- Never start the other old nodes with their old directories again. They refuse the new cluster, and a majority of
+  them would go on as the old one.
+";
+
+/// Makes a new cluster of one surviving node, after a majority was lost for good
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Stop the node first. The command shows what the node has and what may be missing, and changes nothing before you have \
+answered yes. The old files stay in a folder inside the data directory. See raftkv manual recovery.
+
+Examples:
+  raftkv recover --new-cluster --data-dir d1
+  raftkv recover --new-cluster --data-dir d1 < /dev/null     only shows what the node has
+
+Exit status: 0 the directory is that of the new cluster, 1 refused, and nothing has changed unless the message says so.")]
+pub struct RecoverArgs {
+    /// Confirms that the old cluster is given up
+    #[arg(long, required = true)]
+    new_cluster: bool,
+
+    /// The data directory of the survivor
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    data_dir: PathBuf,
+
+    /// Go on without a question
+    #[arg(long)]
+    yes: bool,
+
+    /// Go on although the log is damaged, and give up the first lost entry and all after it
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+pub fn run(args: &RecoverArgs) -> Exit {
+    recover(args).unwrap_or_else(|why| {
+        complain(&why);
+        Exit::Refused
+    })
+}
+
+/// An error is a sentence for the user.
+fn recover(args: &RecoverArgs) -> Result<Exit, String> {
+    assert!(args.new_cluster, "the option is required");
+    let directory = ReplacedDirectory::open(&args.data_dir).map_err(explain)?;
+    if directory.is_half_done() {
+        complain("an earlier recovery was interrupted while it replaced the files; this one finishes it");
+        directory.finish().map_err(|error| half_done(&error))?;
+        return say(&directory, &args.data_dir);
+    }
+    let (old, cluster) = member_of_cluster(&directory)?;
+    directory.check_movable(cluster).map_err(explain)?;
+    let survivor = load(&directory, cluster, args)?;
+    check_is_needed(&survivor, &old)?;
+    check_others_are_gone(&survivor, &old)?;
+    show(&survivor, &old);
+    if !args.yes {
+        ask()?;
+    }
+    let interrupt = Interrupt::watch().map_err(|_| "nothing has changed".to_string())?;
+    let made = make_new(&directory, survivor, &old, &interrupt);
+    if interrupt.is_set() {
+        complain("interrupted; nothing has changed");
+        drop(directory);
+        interrupt.pass_on();
+        return Ok(Exit::Refused);
+    }
+    made.map_err(|error| format!("nothing has changed: {error}"))?;
+    directory.publish().map_err(|error| half_done(&error))?;
+    say(&directory, &args.data_dir)
+}
+
+/// The way out of most damage is meant for a node that can't start.
+fn explain(error: OpenError) -> String {
+    match error {
+        OpenError::Damaged(damage) => format!(
+            "damaged data: {}; recover another node that has survived, or restore a backup; nothing has changed",
+            damage.place_and_what()
+        ),
+        other => other.to_string(),
+    }
+}
+
+/// The disk has failed while the files were replaced.
+fn half_done(error: &OpenError) -> String {
+    format!("{error}; the files are half replaced, and none is lost: run the same command again to finish")
+}
+
+fn member_of_cluster(directory: &ReplacedDirectory) -> Result<(Identity, ClusterId), String> {
+    let found = directory.identity().map_err(explain)?;
+    let member = found.and_then(|identity| identity.cluster.map(|cluster| (identity, cluster)));
+    member.ok_or_else(|| "this node has never belonged to a cluster, so it has no data to recover".to_string())
+}
+
+fn load(directory: &ReplacedDirectory, cluster: ClusterId, args: &RecoverArgs) -> Result<Survivor, String> {
+    let disk = directory.disk().map_err(explain)?;
+    let lost = if args.accept_loss { LostEntries::GiveUp } else { LostEntries::Refuse };
+    let mut progress = Progress::new("recover");
+    let report = &mut |read: ReadSoFar| progress.at(read.bytes_done, read.bytes_total);
+    Survivor::load(&disk, cluster, lost, report).map_err(explain)
+}
+
+/// A node that is a majority by itself needs no recovery.
+fn check_is_needed(survivor: &Survivor, old: &Identity) -> Result<(), String> {
+    let members = &survivor.about.members.1;
+    if members.is_joint() || members.voters.iter().any(|voter| voter.id != old.node) {
+        return Ok(());
+    }
+    Err(format!(
+        "node {} is the only voter of its cluster, so nothing is lost: start it with raftkv node as before",
+        old.node
+    ))
+}
+
+/// A majority that still runs has all the data. A second cluster beside it would take a part of its clients.
+fn check_others_are_gone(survivor: &Survivor, old: &Identity) -> Result<(), String> {
+    let members = &survivor.about.members.1;
+    let others = members.voters.iter().filter(|voter| voter.id != old.node);
+    let addresses = others.map(|voter| voter.address.to_string()).collect();
+    let settings =
+        ClientSettings { timeout: OTHERS_PATIENCE, dial_timeout: OTHERS_PATIENCE, ..ClientSettings::default() };
+    let id = members.cluster.to_string();
+    let is_there = |seen: Seen| match seen.status {
+        Ok(status) => {
+            status.cluster.ends_with(&id).then(|| (status.id, format!("its log ends with entry {}", status.last)))
+        }
+        // This node does not name its cluster, so it counts as the member with its address.
+        Err(error) if error.is(ErrorCode::TlsRequired) => members
+            .voters
+            .iter()
+            .find(|voter| *voter.address == seen.address)
+            .map(|voter| (voter.id, "it requires TLS".to_string())),
+        Err(_) => None,
+    };
+    let alive: Vec<_> = Client::new(addresses, settings).census().nodes.into_iter().filter_map(is_there).collect();
+    let named: Vec<String> = alive.iter().map(|(id, _)| id.to_string()).collect();
+    if alive.len() > members.voters.len() / 2 {
+        return Err(format!(
+            "nothing has changed: nodes {} of this cluster run, and they are a majority, so nothing is lost; if this node is \
+             of no use there, run raftkv member remove {}",
+            named.join(", "),
+            old.node
+        ));
+    }
+    if alive.is_empty() {
+        return Ok(());
+    }
+    let logs = alive.iter().map(|(id, fact)| format!("node {id} still runs, and {fact}"));
+    Err(format!(
+        "nothing has changed: {}; the log here ends with entry {}. Stop the nodes of the old cluster, and recover the directory \
+         with the longest log",
+        logs.collect::<Vec<_>>().join("; "),
+        survivor.about.last.index
+    ))
+}
+
+/// Prints what the survivor has, and what may be missing.
+fn show(survivor: &Survivor, old: &Identity) {
+    let about = &survivor.about;
+    let written = survivor.written_ms.map_or("unknown".to_string(), |ms| {
+        format!("{} ({}); a start of the node counts, too", Utc::of_unix_ms(ms), ago(ms, SystemTime::now()))
+    });
+    let facts = [
+        ("node", old.node.to_string()),
+        ("cluster", format!("{} ({})", old.cluster_name, about.members.1.cluster)),
+        ("members", members_text(&about.members.1)),
+        ("last entry", format!("{}, of term {}", about.last.index, about.last.term)),
+        ("last write", written),
+        ("data", format!("{}, revision {}", counted(about.records, "key", "keys"), about.revision)),
+        ("directory", condition(survivor)),
+    ];
+    let facts: String =
+        facts.map(|(name, value)| raftkv_wire::sentence(&format!("{name:<12} {value}")) + "\n").concat();
+    // If nobody reads this, the question fails, too.
+    let _ = io::stderr().lock().write_all(format!("{facts}{WARNING}").as_bytes());
+}
+
+fn condition(survivor: &Survivor) -> String {
+    let given_up = survivor.given_up.map(|(first, last)| format!("entries {first} to {last} are given up"));
+    let end = survivor.end_uncertain.then(|| "the log has lost its end, and nobody knows how much".to_string());
+    let details: Vec<String> = given_up.into_iter().chain(end).collect();
+    match survivor.is_damaged {
+        false => "no damage".to_string(),
+        true if details.is_empty() => "damaged, but no entry is lost".to_string(),
+        true => format!("damaged: {}", details.join("; ")),
+    }
+}
+
+/// Returns an error unless the user types yes.
+fn ask() -> Result<(), String> {
+    if !io::stdin().is_terminal() {
+        return Err("nothing has changed: standard input is no terminal, so nobody can answer; go on with --yes".into());
+    }
+    let mut answer = String::new();
+    let asked = io::stderr().lock().write_all(b"\nMake a new cluster from this node? Type yes to go on: ");
+    let answered = asked.and_then(|()| io::stdin().read_line(&mut answer));
+    match answered.is_ok() && answer.trim().eq_ignore_ascii_case("yes") {
+        true => Ok(()),
+        false => Err("nothing has changed, because the answer was not yes".to_string()),
+    }
+}
+
+/// Makes the directory of the new cluster beside the old files, with the same code as `raftkv restore`.
+fn make_new(
+    directory: &ReplacedDirectory,
+    survivor: Survivor,
+    old: &Identity,
+    interrupt: &Interrupt,
+) -> Result<(), RestoreError> {
+    let Survivor { about, records, written_ms, .. } = survivor;
+    let now_ms = unix_ms(SystemTime::now());
+    let address = address_of(&about.members.1, old.node);
+    let head = ImageHead { taken_ms: written_ms.unwrap_or(now_ms), cluster_name: old.cluster_name.clone() };
+    let image = ImageReader::open(ImageSource::new(&head, about, records))?;
+    let wanted = Wanted { node: old.node, cluster_name: old.cluster_name.clone() };
+    let data_dir = DataDir::open(&directory.unfinished(), &wanted)?;
+    // The log stays empty here. The first start gives it a segment of the size in its own options.
+    let settings = WalSettings { segment_bytes: SEGMENT_BYTES_MIN, ..WalSettings::default() };
+    let restoring = Restoring::begin(image, data_dir, &address, settings, now_ms)?;
+    finish(restoring, 0, Progress::new("recover"), interrupt).map(|_| ())
+}
+
+/// The address of the survivor in its log. A removed node is not there, and announces its address at its next start.
+fn address_of(members: &Members, node: NodeId) -> String {
+    members.get(node).map_or("127.0.0.1:5001".to_string(), |member| member.address.to_string())
+}
+
+/// Prints the result, and the commands that come next.
+fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
+    let (Identity { node, cluster_name, .. }, about) = directory.describe_new().map_err(explain)?;
+    let (cluster, keys) = (about.members.1.cluster, counted(about.records, "key", "keys"));
+    let address = address_of(&about.members.1, node);
+    let start = start_command(node, &address, data_dir, &cluster_name);
+    let join = format!("--cluster {} --join {address}", shell_word(&cluster_name));
+    let lines = [
+        format!("{keys} recovered; the new cluster {cluster_name} ({cluster}) begins with revision {}", about.revision),
+        format!("start its node: {start}"),
+        format!(
+            "add others, each with an empty directory: raftkv node --id ID --listen HOST:PORT --data-dir DIR {join}"
+        ),
+        format!("the old files are in {}/before-recovery-*; remove them when you miss nothing", data_dir.display()),
+    ];
+    Ok(emit(lines.map(|line| line + "\n").concat().as_bytes()))
+}

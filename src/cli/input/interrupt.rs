@@ -1,0 +1,94 @@
+//! Ctrl-C during a long command. The command stops at the next safe place, removes what is half done, says how far it
+//! came, and only then ends by the signal.
+//!
+//! | signal | effect |
+//! |---|---|
+//! | SIGINT (Ctrl-C), SIGTERM | sets the flag; a second one ends the process at once |
+//! | SIGHUP | sets the flag |
+//! | one that was ignored when the process started | stays ignored |
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::flag;
+use signal_hook::low_level::emulate_default_handler;
+
+use crate::Exit;
+use crate::node::signals::is_ignored;
+use crate::output::complain;
+
+/// The value that catches the signals of this process.
+static CAUGHT: OnceLock<Interrupt> = OnceLock::new();
+
+/// Whether a signal has come, for functions that get no [`Interrupt`].
+pub fn has_come() -> bool {
+    CAUGHT.get().is_some_and(Interrupt::is_set)
+}
+
+/// Whether a signal has asked this process to end.
+#[derive(Clone, Debug, Default)]
+pub struct Interrupt {
+    is_set: Arc<AtomicBool>,
+    /// The number of the last signal; 0 for none.
+    signal: Arc<AtomicUsize>,
+    /// The next SIGINT or SIGTERM ends the process.
+    was_asked: Arc<AtomicBool>,
+    /// The handlers that set `was_asked`.
+    counting: Vec<signal_hook::SigId>,
+}
+
+impl Interrupt {
+    /// Catches the signals from now on. If the system refuses that, the user gets a message, and the caller the exit status.
+    pub fn watch() -> Result<Interrupt, Exit> {
+        Interrupt::register().map_err(|error| {
+            complain(&format!("signals can't be caught: {error}"));
+            Exit::Refused
+        })
+    }
+
+    fn register() -> io::Result<Interrupt> {
+        let mut interrupt = Interrupt::default();
+        for signal in [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal)) {
+            // SIGHUP does not count as a first request, because a service manager may send it along with SIGTERM.
+            if signal != SIGHUP {
+                flag::register_conditional_default(signal, interrupt.was_asked.clone())?;
+                interrupt.counting.push(flag::register(signal, interrupt.was_asked.clone())?);
+            }
+            flag::register_usize(signal, interrupt.signal.clone(), signal.unsigned_abs() as usize)?;
+            flag::register(signal, interrupt.is_set.clone())?;
+        }
+        Ok(CAUGHT.get_or_init(|| interrupt).clone())
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Relaxed)
+    }
+
+    /// For [`ClientSettings::interrupt`](raftkv_client::ClientSettings::interrupt): ends the calls of a client, too.
+    pub fn flag(&self) -> Arc<AtomicBool> {
+        self.is_set.clone()
+    }
+
+    /// From now on, a second signal does not end the process either.
+    pub fn survive_all(&self) {
+        for handler in &self.counting {
+            signal_hook::low_level::unregister(*handler);
+        }
+        self.was_asked.store(false, Ordering::SeqCst);
+    }
+
+    /// Takes the last signal, for a caller that passes it to another process.
+    pub fn take_signal(&self) -> Option<i32> {
+        i32::try_from(self.signal.swap(0, Ordering::SeqCst)).ok().filter(|signal| *signal > 0)
+    }
+
+    /// If a signal came, ends the process by this signal. A shell then also ends the script or loop that runs the
+    /// command. Call this last, because it removes no temporary files.
+    pub fn pass_on(&self) {
+        if let Ok(signal @ 1..) = i32::try_from(self.signal.load(Ordering::SeqCst)) {
+            let _ = emulate_default_handler(signal);
+        }
+    }
+}

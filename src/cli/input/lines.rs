@@ -1,0 +1,252 @@
+//! The lines of standard input or of a file. The caller may ask whether there is another line, without waiting for it.
+//!
+//! A read from a pipe blocks, so a thread of its own reads ahead. The memory is bounded: [`CHUNKS_MAX`] chunks of
+//! [`CHUNK_BYTES`], and one line.
+
+use std::io::{self, ErrorKind, Read};
+
+use bytes::{Bytes, BytesMut};
+use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use raftkv_base::api::{Error, ErrorCode};
+use raftkv_base::limits::LINE_BYTES_MAX;
+
+use super::encoding::Decoder;
+
+/// Bytes of one read: as many as a pipe holds.
+const CHUNK_BYTES: usize = 64 * 1024;
+/// Most chunks that the thread reads ahead.
+const CHUNKS_MAX: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    ForLine,
+    No,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next {
+    /// A line without its end.
+    Line(Bytes),
+    /// No line has arrived yet.
+    Nothing,
+    /// This line can't be read. The input ends here.
+    Fault(Error),
+    End,
+}
+
+pub struct Lines {
+    chunks: Receiver<io::Result<Vec<u8>>>,
+    decoder: Decoder,
+    /// Decoded text that has not been taken yet.
+    text: BytesMut,
+    /// The text has no LF before this place.
+    scanned: usize,
+    line_bytes_max: usize,
+    /// Number of the last line that was taken. The first line has number 1.
+    number: u64,
+    /// Why the input after `text` can't be decoded.
+    fault: Option<Error>,
+    ended: bool,
+    bytes_read: u64,
+}
+
+impl Lines {
+    /// Starts to read `input`, whose lines are commands.
+    pub fn of(input: impl Read + Send + 'static) -> io::Result<Lines> {
+        Lines::up_to(LINE_BYTES_MAX, input)
+    }
+
+    /// Starts to read `input`. No line may be longer than `line_bytes_max`.
+    pub fn up_to(line_bytes_max: usize, mut input: impl Read + Send + 'static) -> io::Result<Lines> {
+        let (to_lines, chunks) = bounded(CHUNKS_MAX);
+        let read_ahead = move || {
+            let mut buffer = vec![0; CHUNK_BYTES];
+            loop {
+                let chunk = match input.read(&mut buffer) {
+                    Ok(0) => return,
+                    Ok(length) => Ok(buffer[..length].to_vec()),
+                    Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                    Err(error) => Err(error),
+                };
+                let failed = chunk.is_err();
+                if to_lines.send(chunk).is_err() || failed {
+                    return;
+                }
+            }
+        };
+        std::thread::Builder::new().name("input".to_string()).spawn(read_ahead)?;
+        Ok(Lines {
+            chunks,
+            decoder: Decoder::new(),
+            text: BytesMut::new(),
+            scanned: 0,
+            line_bytes_max,
+            number: 0,
+            fault: None,
+            ended: false,
+            bytes_read: 0,
+        })
+    }
+
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// How much of the input was read for the lines so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.bytes_read
+    }
+
+    pub fn next(&mut self, wait: Wait) -> io::Result<Next> {
+        loop {
+            if let Some(at) = self.text[self.scanned..].iter().position(|byte| *byte == b'\n') {
+                let end = self.scanned + at;
+                let mut line = self.text.split_to(end + 1);
+                line.truncate(end);
+                return Ok(self.take(line));
+            }
+            self.scanned = self.text.len();
+            if self.scanned > self.line_bytes_max + 1 {
+                let line = self.text.split();
+                return Ok(self.take(line));
+            }
+            if let Some(error) = self.fault.take() {
+                self.number += 1;
+                return Ok(self.end_with(error));
+            }
+            if self.ended {
+                if self.text.is_empty() {
+                    return Ok(Next::End);
+                }
+                let line = self.text.split();
+                return Ok(self.take_last(line));
+            }
+            let chunk = match wait {
+                Wait::ForLine => self.chunks.recv().map_err(|_| TryRecvError::Disconnected),
+                Wait::No => self.chunks.try_recv(),
+            };
+            match chunk {
+                Ok(Ok(bytes)) => {
+                    self.bytes_read += bytes.len() as u64;
+                    self.fault = self.decoder.decode(&bytes, &mut self.text).err();
+                }
+                Ok(Err(error)) => return Err(unreadable(&error)),
+                Err(TryRecvError::Empty) => return Ok(Next::Nothing),
+                Err(TryRecvError::Disconnected) => {
+                    self.ended = true;
+                    self.fault = self.decoder.finish(&mut self.text).err();
+                }
+            }
+        }
+    }
+
+    /// The last line, which has no LF.
+    fn take_last(&mut self, line: BytesMut) -> Next {
+        match raftkv_wire::check_returns(&line) {
+            Err(error) if self.number == 0 => {
+                self.number = 1;
+                self.end_with(error)
+            }
+            _ => self.take(line),
+        }
+    }
+
+    fn take(&mut self, mut line: BytesMut) -> Next {
+        self.number += 1;
+        self.scanned = 0;
+        if line.ends_with(b"\r") {
+            line.truncate(line.len() - 1);
+        }
+        if line.len() <= self.line_bytes_max {
+            return Next::Line(line.freeze());
+        }
+        let limit = self.line_bytes_max;
+        let message = format!("the line is longer than {limit} bytes, the limit; the rest of the input is not read");
+        let too_long = Error::new(ErrorCode::LineTooLong, message);
+        // A large file whose lines end in CR alone is one long line, too.
+        let returns = raftkv_wire::check_returns(&line).err().filter(|_| self.number == 1);
+        self.end_with(returns.unwrap_or(too_long))
+    }
+
+    /// After such a fault, the start of the next command is unknown.
+    fn end_with(&mut self, error: Error) -> Next {
+        (self.ended, self.fault, self.text) = (true, None, BytesMut::new());
+        self.scanned = 0;
+        Next::Fault(error)
+    }
+}
+
+/// The caller reports failed reads and failed writes alike, so the message says that this was a read.
+fn unreadable(error: &io::Error) -> io::Error {
+    let message = match error.kind() {
+        ErrorKind::IsADirectory => {
+            "standard input is a directory, not a file; use raftkv client < FILE, or raftkv import FILE".to_string()
+        }
+        _ => format!("the input can't be read: {error}"),
+    };
+    io::Error::new(error.kind(), message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    fn all(input: impl Read + Send + 'static) -> Vec<(u64, Next)> {
+        let mut lines = Lines::of(input).unwrap();
+        let mut found = Vec::new();
+        loop {
+            match lines.next(Wait::ForLine).unwrap() {
+                Next::End => return found,
+                next => found.push((lines.number(), next)),
+            }
+        }
+    }
+
+    fn line(text: &'static str) -> Next {
+        Next::Line(text.into())
+    }
+
+    #[test]
+    fn lines_come_without_their_ends_and_with_their_numbers() {
+        let found = all(&b"\xef\xbb\xbfa\r\n\nb\rc\nd"[..]);
+        assert_eq!(found, [(1, line("\u{feff}a")), (2, line("")), (3, line("b\rc")), (4, line("d"))]);
+        assert_eq!(all(&b""[..]), []);
+        assert_eq!(all(&b"\xff\xfea\0\n\0b\0"[..]), [(1, line("a")), (2, line("b"))]);
+    }
+
+    #[test]
+    fn a_fault_ends_the_input_after_the_lines_before_it() {
+        let fault = |input: &'static [u8]| {
+            let mut found = all(input);
+            let Some((number, Next::Fault(error))) = found.pop() else { panic!("{found:?}") };
+            (found.len(), number, error)
+        };
+        let (before, number, error) = fault(b"\xff\xfea\0\n\0b\0\0\xd8c\0\n\0d\0\n\0");
+        assert_eq!((before, number), (1, 2));
+        assert!(error.message.contains("no valid character at byte 8"), "{error}");
+        let (before, number, error) = fault(b"PUT a 1\rPUT b 2\r");
+        assert_eq!((before, number, error.code), (0, 1, ErrorCode::BadArguments));
+        // With an LF somewhere, a CR is data.
+        assert_eq!(all(&b"PING\nPUT a 1\rPUT b 2\r"[..]), [(1, line("PING")), (2, line("PUT a 1\rPUT b 2"))]);
+    }
+
+    #[test]
+    fn an_endless_line_is_refused_before_it_fills_the_memory() {
+        let found = all(std::io::repeat(b'x'));
+        let [(1, Next::Fault(error))] = &found[..] else { panic!("{} lines", found.len()) };
+        assert_eq!(error.code, ErrorCode::LineTooLong);
+    }
+
+    #[test]
+    fn the_caller_need_not_wait_for_the_next_line() {
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all(b"a\nb").unwrap();
+        let mut lines = Lines::of(reader).unwrap();
+        assert_eq!(lines.next(Wait::ForLine).unwrap(), line("a"));
+        assert_eq!(lines.next(Wait::No).unwrap(), Next::Nothing);
+        writer.write_all(b"c\n").unwrap();
+        assert_eq!(lines.next(Wait::ForLine).unwrap(), line("bc"));
+    }
+}

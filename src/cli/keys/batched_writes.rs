@@ -1,0 +1,70 @@
+//! Sends consecutive writes together, for scripts and imports.
+//!
+//! One list takes effect as a whole or not at all. A list that is not answered in time has an unknown outcome, so the size
+//! of the next list follows the speed of the connection.
+
+use std::time::{Duration, Instant};
+
+use raftkv_base::Operation;
+use raftkv_base::api::{Applied, ErrorCode, Outcome, Request};
+use raftkv_base::limits::{BATCH_BYTES_MAX, WRITES_BYTES_MAX};
+use raftkv_client::{Client, Error};
+
+/// On a slow connection, lists get shorter, but not shorter than this.
+const BYTES_MIN: usize = 16 * 1024;
+
+/// The size of the next list.
+#[derive(Debug)]
+pub struct Writes {
+    bytes_max: usize,
+}
+
+impl Writes {
+    pub fn new() -> Writes {
+        Writes { bytes_max: BATCH_BYTES_MAX }
+    }
+
+    /// Most bytes of the next list, as [`Operation::cost_bytes`] counts them. A single larger write is a list, too.
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Does `operations` in this order. Passes the answer to each of them to `take`, and stops if `take` fails.
+    pub fn send<E>(
+        &mut self,
+        client: &mut Client,
+        mut operations: &[Operation],
+        mut take: impl FnMut(Result<Outcome, Error>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        while operations.len() > 1 {
+            let begun = Instant::now();
+            let answer = client.write_all(operations);
+            self.adapt(begun.elapsed(), client.settings().timeout);
+            match answer {
+                Ok(outcomes) => return outcomes.into_iter().try_for_each(|outcome| take(Ok(outcome))),
+                Err(error) if error.applied() == Applied::Maybe => {
+                    return operations.iter().try_for_each(|_| take(Err(error.clone())));
+                }
+                Err(error) if may_be_split(&error) => break,
+                // The first write has used up its time. Each of the others has its own.
+                Err(error) => {
+                    take(Err(error))?;
+                    operations = &operations[1..];
+                }
+            }
+        }
+        operations.iter().try_for_each(|operation| take(client.call(&Request::Write(operation.clone()))))
+    }
+
+    /// Halves the next list if this one took more than a tenth of its timeout, and doubles it otherwise.
+    fn adapt(&mut self, took: Duration, timeout: Duration) {
+        let bytes_max = if took > timeout / 10 { self.bytes_max / 2 } else { self.bytes_max * 2 };
+        self.bytes_max = bytes_max.clamp(BYTES_MIN, WRITES_BYTES_MAX);
+    }
+}
+
+/// Whether single writes may succeed although the list was refused: a node with a full disk accepts deletes, and an
+/// older node accepts all single writes.
+fn may_be_split(error: &Error) -> bool {
+    matches!(error, Error::Refused(error) if error.code == ErrorCode::NoSpace || !error.code.worth_a_retry())
+}

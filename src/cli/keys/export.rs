@@ -1,0 +1,296 @@
+//! `raftkv export`: writes keys and values as text, as of one moment.
+//!
+//! Each line stores one key: as a `PUT` command, which `raftkv import`, `raftkv client` and every node accept, or as an
+//! object with `--json`. The records come from an image of one node, or from a backup file.
+//!
+//! If the export fails half-way, its last line on standard output is an error (`ERR ...`, or an object with `error`). No
+//! reader accepts this line, so `raftkv export | raftkv import` does not take a part of the data for all of it, unless the
+//! export is killed.
+
+use std::ffi::OsString;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+use bytes::BytesMut;
+use clap::Args;
+use raftkv_base::api::ErrorCode;
+use raftkv_base::{RecordParts, Revision, api, counted, mebibytes};
+use raftkv_client::Error;
+use raftkv_disk::records_of_chunk;
+use raftkv_wire::Quotes;
+use rustix::fs::{FileType, fstat};
+use serde_json::json;
+
+use crate::arguments::client::TransferArgs;
+use crate::backup::crypt::KeyArgs;
+use crate::backup::file::{BackupFile, Refusal};
+use crate::input::interrupt::Interrupt;
+use crate::output::new_file::{IfExists, NewFile};
+use crate::output::progress::{Progress, Waiting};
+use crate::output::{Format, complain, emit, emit_json};
+use crate::{Exit, output};
+
+/// Writes all keys and values as text, as of one moment
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Each line is a command: PUT key value. raftkv import, raftkv client and netcat read these lines. Writes that come during \
+the export are not in it.
+
+Examples:
+  raftkv export > data.txt
+  raftkv export users/ --json | jq -r .key
+  raftkv export | raftkv import --server other:5001      copies all keys to another cluster
+  raftkv export --from monday.backup --output monday.txt
+
+Exit status: 0 done, 1 refused, or the output can't be written, 3 unreachable. After an error, the last line on standard \
+output begins with ERR, and raftkv import refuses it.")]
+pub struct ExportArgs {
+    #[command(flatten)]
+    servers: TransferArgs,
+
+    /// Only keys that start with this prefix [default: all]
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: OsString,
+
+    /// Write one JSON object a line: {"key": "...", "value": "..."}. Bytes that are not UTF-8 appear as {"hex": "..."}
+    #[arg(long)]
+    json: bool,
+
+    /// Write to this new file. It gets its name when it is complete [default: standard output]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+
+    /// Replace the file if it exists
+    #[arg(long, requires = "output")]
+    force: bool,
+
+    /// Read this file of raftkv backup, and ask no cluster. `-` reads standard input
+    #[arg(long, value_name = "BACKUP")]
+    from: Option<PathBuf>,
+
+    #[command(flatten)]
+    keys: KeyArgs,
+}
+
+/// The file of `--from`.
+type Opened = Result<BackupFile, Refusal>;
+
+/// Why an export ends early.
+enum Failure {
+    /// The records can't be read.
+    Source(Error),
+    /// The text can't be written.
+    Sink(io::Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure::Source(error)
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(Refusal { message, .. }: Refusal) -> Failure {
+        Failure::Source(Error::Refused(api::Error::new(ErrorCode::BadArguments, message)))
+    }
+}
+
+pub fn run(args: ExportArgs) -> Exit {
+    if args.from.is_none() && args.keys.is_given() {
+        complain(
+            "an export is plain text; --passphrase, --passphrase-file and --key-file only decrypt the backup that --from names; \
+             raftkv backup writes encrypted files",
+        );
+        return Exit::Usage;
+    }
+    // Before the signals are caught, so that they still end a question for a passphrase.
+    let backup = args.from.as_ref().map(|path| BackupFile::open(path, &args.keys));
+    let interrupt = match Interrupt::watch() {
+        Ok(interrupt) => interrupt,
+        Err(exit) => return exit,
+    };
+    let path = args.output.clone().filter(|path| !["-", "/dev/stdout"].iter().any(|name| path == Path::new(name)));
+    let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
+    let file = match path.as_ref().map(|path| NewFile::create(path, if_exists)).transpose() {
+        Ok(file) => file,
+        Err(error) => return refused(&error),
+    };
+    let exit = match path.zip(file) {
+        None => to_standard_output(&args, backup, &interrupt),
+        Some((path, file)) => to_file(&args, backup, &interrupt, &path, file),
+    };
+    interrupt.pass_on();
+    exit
+}
+
+fn refused(error: &io::Error) -> Exit {
+    complain(&error.to_string());
+    Exit::Refused
+}
+
+fn why(error: &Error) -> String {
+    match error {
+        Error::Interrupted => "interrupted".to_string(),
+        error if output::is_from_older_node(error) => {
+            "the nodes run an older version of raftkv, which gives no exports; update them".to_string()
+        }
+        error => format!("{}: {}", error.code(), output::sentence(error)),
+    }
+}
+
+fn to_standard_output(args: &ExportArgs, backup: Option<Opened>, interrupt: &Interrupt) -> Exit {
+    if let Err(error) = output::check_stdout() {
+        return refused(&error);
+    }
+    let mut stdout = io::stdout().lock();
+    // A bar would disturb a pager, or the text itself on a terminal.
+    let is_file = fstat(io::stdout()).is_ok_and(|found| FileType::from_raw_mode(found.st_mode).is_file());
+    let mut text = Text::new(&mut stdout, args.json);
+    let exported = text.write_all(args, backup, interrupt, is_file.then(|| Progress::new("export")));
+    let keys = text.keys;
+    drop(stdout);
+    match exported {
+        Ok(_) if keys == 0 && !args.prefix.is_empty() => {
+            let prefix = raftkv_wire::key_text(args.prefix.as_bytes(), Quotes::IfNeeded);
+            complain(&format!("no key begins with {prefix}; to write to a file, use --output FILE"));
+            Exit::Done
+        }
+        Ok(_) => Exit::Done,
+        Err(Failure::Sink(error)) if error.kind() == ErrorKind::BrokenPipe => Exit::Done,
+        Err(Failure::Sink(error)) => refused(&io::Error::new(error.kind(), format!("standard output: {error}"))),
+        Err(Failure::Source(error)) => {
+            let format = if args.json { Format::Json } else { Format::Text };
+            emit(&output::failure(&error, format));
+            let written = counted(keys, "key", "keys");
+            complain(&format!("incomplete after {written}: {}", why(&error)));
+            Exit::from(&error)
+        }
+    }
+}
+
+fn to_file(args: &ExportArgs, backup: Option<Opened>, interrupt: &Interrupt, path: &Path, mut file: NewFile) -> Exit {
+    let mut text = Text::new(&mut file, args.json);
+    let exported = text.write_all(args, backup, interrupt, Some(Progress::new("export")));
+    let (keys, bytes) = (text.keys, text.bytes);
+    let exported = exported.and_then(|revision| file.publish().map(|()| revision).map_err(Failure::Sink));
+    match exported {
+        Ok(revision) => {
+            let (file, count, size) = (path.to_string_lossy(), counted(keys, "key", "keys"), mebibytes(bytes));
+            let sentence = raftkv_wire::sentence(&format!("{file}: {count} as of revision {revision}, {size}"));
+            let printed = match args.json {
+                true => emit_json(&json!({ "file": file, "keys": keys, "bytes": bytes, "revision": revision.0 })),
+                false => emit(format!("{sentence}\n").as_bytes()),
+            };
+            output::confirm(printed, &sentence)
+        }
+        Err(Failure::Sink(error)) => refused(&error),
+        Err(Failure::Source(error)) => {
+            complain(&format!("{}; no file was written", why(&error)));
+            Exit::from(&error)
+        }
+    }
+}
+
+/// Writes records as lines.
+struct Text<'a> {
+    sink: &'a mut dyn Write,
+    /// Appends a key and its value as a line.
+    write_line: fn(&[u8], &[u8], &mut BytesMut),
+    /// Lines that are not written yet.
+    lines: BytesMut,
+    keys: u64,
+    bytes: u64,
+}
+
+impl Text<'_> {
+    fn new(sink: &mut dyn Write, json: bool) -> Text<'_> {
+        let write_line = if json { output::record_line } else { raftkv_wire::write_put };
+        Text { sink, write_line, lines: BytesMut::new(), keys: 0, bytes: 0 }
+    }
+
+    /// Writes all lines, and returns the revision of the data.
+    fn write_all(
+        &mut self,
+        args: &ExportArgs,
+        backup: Option<Opened>,
+        interrupt: &Interrupt,
+        progress: Option<Progress>,
+    ) -> Result<Revision, Failure> {
+        let prefix = args.prefix.clone().into_vec();
+        match backup {
+            None => self.write_cluster(args, interrupt, prefix, progress),
+            Some(backup) => self.write_backup(backup?, interrupt, &prefix, progress),
+        }
+    }
+
+    fn write_cluster(
+        &mut self,
+        args: &ExportArgs,
+        interrupt: &Interrupt,
+        prefix: Vec<u8>,
+        mut progress: Option<Progress>,
+    ) -> Result<Revision, Failure> {
+        let is_part = !prefix.is_empty();
+        let mut client = args.servers.client(interrupt);
+        let waiting = Waiting::of(&client);
+        let mut image = client.image(prefix)?;
+        drop(waiting);
+        let (mut number, mut done) = (0, 0);
+        while let Some(chunk) = image.next_chunk()? {
+            let read = records_of_chunk(&chunk, number, |record| self.add(record));
+            read.map_err(|why| Error::BadAnswer { address: image.address().to_string(), why })?;
+            self.flush()?;
+            number += 1;
+            done += chunk.len() as u64;
+            if let Some(progress) = &mut progress {
+                progress.at(done, image.bytes());
+            }
+        }
+        let revision = image.revision();
+        // Lets the node forget the image. It would take a confirmed image of all keys for a backup.
+        if is_part {
+            let _ = image.confirm();
+        }
+        Ok(revision)
+    }
+
+    fn write_backup(
+        &mut self,
+        BackupFile { name, bytes, mut image }: BackupFile,
+        interrupt: &Interrupt,
+        prefix: &[u8],
+        mut progress: Option<Progress>,
+    ) -> Result<Revision, Failure> {
+        loop {
+            let add = |record: RecordParts<'_>| {
+                if record.key.starts_with(prefix) {
+                    self.add(record);
+                }
+            };
+            let is_more = image.next(add).map_err(|error| Refusal::new(&name, &error))?;
+            self.flush()?;
+            if interrupt.is_set() {
+                return Err(Error::Interrupted.into());
+            }
+            if let Some(progress) = &mut progress {
+                progress.at(image.bytes_read(), bytes);
+            }
+            if !is_more {
+                return Ok(image.about().revision);
+            }
+        }
+    }
+
+    fn add(&mut self, record: RecordParts<'_>) {
+        self.keys += 1;
+        (self.write_line)(record.key, record.value, &mut self.lines);
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
+        self.bytes += self.lines.len() as u64;
+        self.sink.write_all(&self.lines).map_err(Failure::Sink)?;
+        self.lines.clear();
+        Ok(())
+    }
+}

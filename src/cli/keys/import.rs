@@ -1,0 +1,288 @@
+//! `raftkv import`: stores the keys and values of a text.
+//!
+//! | line | effect |
+//! |---|---|
+//! | `PUT key value` | as in `raftkv client` |
+//! | a JSON object with `key` and `value` | stores this value; see `records` |
+//! | empty | none |
+//! | any other | ends the import |
+//!
+//! An input that can be read twice is checked to its end before the first write. So a wrong line in a file changes nothing.
+//! In the text of a pipe, the lines before the wrong one are stored.
+//!
+//! The writes take effect in the order of their lines. After an error, `--skip` goes on at the line where it happened. A
+//! write whose outcome stays unknown ends the import: a delayed copy of it could undo a later line.
+
+mod records;
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, IsTerminal, Seek, SeekFrom};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use raftkv_base::api::{Applied, ErrorCode, Outcome};
+use raftkv_base::limits::WRITES_MAX;
+use raftkv_base::{Operation, Revision, api, counted};
+use raftkv_client::{Client, Error};
+use serde_json::json;
+
+use self::records::{Next, Records, Rules};
+use super::batched_writes::Writes;
+use crate::arguments::client::TransferArgs;
+use crate::input::interrupt::Interrupt;
+use crate::output::progress::{Progress, Waiting};
+use crate::output::{complain, emit, emit_json};
+use crate::{Exit, output};
+
+/// How often a wait for input checks for Ctrl-C.
+const INTERRUPT_CHECK: Duration = Duration::from_millis(50);
+
+/// Stores the keys and values of a text: PUT commands or JSON objects, one a line
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Reads what raftkv export writes, and JSON Lines of other systems: {\"key\": \"a\", \"value\": \"1\"}. Bytes can be written as \
+{\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A file is checked before the first write, so a wrong line changes nothing.
+
+Examples:
+  raftkv import data.txt
+  raftkv export users/ | raftkv import --strip users/ --prefix people/
+  jq -c '.[]' array.json | raftkv import
+
+Exit status: 0 done, 1 a line is wrong or was refused, 3 unreachable, 4 outcome unknown. After an error, the command \
+says how many keys it has written, and how to go on.")]
+pub struct ImportArgs {
+    #[command(flatten)]
+    servers: TransferArgs,
+
+    /// The text [default: standard input]
+    file: Option<PathBuf>,
+
+    /// Leave out this many lines at the beginning, to go on after an error
+    #[arg(long, value_name = "LINES", default_value_t = 0, allow_negative_numbers = true)]
+    skip: u64,
+
+    /// Put this text before each key
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    prefix: OsString,
+
+    /// Remove this text from the beginning of each key. A key without it is an error
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    strip: OsString,
+
+    /// Print the result as one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Why an import ends early.
+struct Stop {
+    /// The line that is wrong, or was refused.
+    line: Option<u64>,
+    error: Error,
+}
+
+impl Stop {
+    fn without_line(error: Error) -> Stop {
+        Stop { line: None, error }
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Stop {
+        Stop::without_line(Error::Refused(api::Error::new(ErrorCode::BadArguments, error.to_string())))
+    }
+}
+
+pub fn run(args: ImportArgs) -> Exit {
+    let interrupt = match Interrupt::watch() {
+        Ok(interrupt) => interrupt,
+        Err(exit) => return exit,
+    };
+    let mut import = Import {
+        client: args.servers.client(&interrupt),
+        interrupt: &interrupt,
+        writes: Writes::new(),
+        group: Group::default(),
+        keys: 0,
+        last_line: args.skip,
+        revision: Revision(0),
+        uncertain: 0,
+    };
+    let ended = import.run(args.file.as_deref(), &rules(&args));
+    let exit = match (ended, args.json) {
+        (Ok(()), true) => emit_json(&json!({ "keys": import.keys, "revision": import.revision.0 })),
+        (Ok(()), false) => emit(format!("{} written\n", counted(import.keys, "key", "keys")).as_bytes()),
+        (Err(stop), true) => {
+            let mut object = output::error_json(&stop.error);
+            object["line"] = json!(stop.line);
+            object["keys"] = json!(import.keys);
+            object["skip"] = json!(import.last_line);
+            emit_json(&object).max(Exit::from(&stop.error))
+        }
+        (Err(stop), false) => {
+            complain(&import.describe(&stop));
+            Exit::from(&stop.error)
+        }
+    };
+    interrupt.pass_on();
+    exit
+}
+
+fn rules(args: &ImportArgs) -> Rules {
+    let bytes = |text: &OsString| text.clone().into_vec();
+    Rules { skip: args.skip, strip: bytes(&args.strip), prefix: bytes(&args.prefix) }
+}
+
+struct Import<'a> {
+    client: Client,
+    interrupt: &'a Interrupt,
+    writes: Writes,
+    group: Group,
+    /// How many writes have taken effect.
+    keys: u64,
+    /// All lines up to this one have taken effect.
+    last_line: u64,
+    /// Of the last write.
+    revision: Revision,
+    /// How many writes after `last_line` may have taken effect.
+    uncertain: u64,
+}
+
+/// Writes that are sent together.
+#[derive(Default)]
+struct Group {
+    operations: Vec<Operation>,
+    /// The number of each operation's line.
+    lines: Vec<u64>,
+    bytes: usize,
+}
+
+impl Import<'_> {
+    fn run(&mut self, path: Option<&Path>, rules: &Rules) -> Result<(), Stop> {
+        let mut file = open(path)?;
+        let found = file.metadata()?;
+        let mut size = 0;
+        if found.is_file() {
+            let start = file.stream_position()?;
+            size = found.len().saturating_sub(start);
+            self.check(Records::of(file.try_clone()?, rules.clone())?, size)?;
+            file.seek(SeekFrom::Start(start))?;
+        }
+        // On a terminal, a bar would overwrite the line that the user types.
+        let progress = (!file.is_terminal()).then(|| Progress::new("import"));
+        self.store(Records::of(file, rules.clone())?, size, progress)
+    }
+
+    /// Reads all lines, and writes nothing.
+    fn check(&self, mut records: Records, size: u64) -> Result<(), Stop> {
+        let mut progress = Progress::new("check");
+        loop {
+            if let Next::End = records.next(INTERRUPT_CHECK)? {
+                return Ok(());
+            }
+            self.stop_if_interrupted()?;
+            progress.at(records.bytes_read(), size);
+        }
+    }
+
+    /// Stores the records. None of them waits for more input.
+    fn store(&mut self, mut records: Records, size: u64, mut progress: Option<Progress>) -> Result<(), Stop> {
+        loop {
+            let wait = if self.group.lines.is_empty() { INTERRUPT_CHECK } else { Duration::ZERO };
+            match records.next(wait) {
+                Ok(Next::Put { line, operation }) => self.take(line, operation)?,
+                Ok(Next::Nothing) => self.send()?,
+                Ok(Next::End) => return self.send(),
+                Err(stop) => {
+                    self.send()?;
+                    return Err(stop);
+                }
+            }
+            self.stop_if_interrupted()?;
+            if let Some(progress) = &mut progress {
+                progress.at(records.bytes_read(), size);
+            }
+        }
+    }
+
+    fn stop_if_interrupted(&self) -> Result<(), Stop> {
+        if self.interrupt.is_set() { Err(Stop::without_line(Error::Interrupted)) } else { Ok(()) }
+    }
+
+    fn take(&mut self, line: u64, operation: Operation) -> Result<(), Stop> {
+        let bytes = operation.cost_bytes();
+        if self.group.bytes + bytes > self.writes.bytes_max() {
+            self.send()?;
+        }
+        self.group.operations.push(operation);
+        self.group.lines.push(line);
+        self.group.bytes += bytes;
+        if self.group.lines.len() == WRITES_MAX { self.send() } else { Ok(()) }
+    }
+
+    /// Sends the group, and waits for its answers.
+    fn send(&mut self) -> Result<(), Stop> {
+        let Group { operations, lines, .. } = std::mem::take(&mut self.group);
+        let mut answered = 0;
+        let _waiting = (self.keys == 0 && !lines.is_empty()).then(|| Waiting::of(&self.client));
+        self.writes.send(&mut self.client, &operations, |answer| {
+            let line = lines[answered];
+            match answer {
+                Ok(outcome) => {
+                    if let Outcome::Put { revision } = outcome {
+                        self.revision = revision;
+                    }
+                    answered += 1;
+                    self.keys += 1;
+                    self.last_line = line;
+                    Ok(())
+                }
+                Err(error) => {
+                    if error.applied() == Applied::Maybe {
+                        self.uncertain = (lines.len() - answered) as u64;
+                    }
+                    Err(Stop { line: Some(line), error })
+                }
+            }
+        })
+    }
+
+    /// Says why the import has ended, what is written, and how to go on.
+    fn describe(&self, Stop { line, error }: &Stop) -> String {
+        let code = error.code();
+        let why = match (line, error) {
+            (_, Error::Interrupted) => "interrupted".to_string(),
+            // The input can't be read. The message is complete.
+            (None, Error::Refused(error)) => error.message.clone(),
+            (None, error) => format!("{code}: {}", output::sentence(error)),
+            (Some(line), Error::OutcomeUnknown { address, why }) => format!("line {line}: {code}: {address}: {why}"),
+            (Some(line), error) => format!("line {line}: {code}: {}", output::sentence(error)),
+        };
+        if self.keys + self.uncertain == 0 {
+            return format!("{why}; nothing was written");
+        }
+        let written = counted(self.keys, "key was written", "keys were written");
+        let more = if self.uncertain == 0 { String::new() } else { format!(", and perhaps {} more", self.uncertain) };
+        let last = self.last_line;
+        format!("{why}; {written}, up to line {last}{more}; go on with --skip {last}")
+    }
+}
+
+fn open(path: Option<&Path>) -> io::Result<File> {
+    let Some(path) = path.filter(|path| *path != Path::new("-")) else {
+        if io::stdin().is_terminal() {
+            complain("reading from the terminal; write lines like PUT key value, and end with Ctrl-D");
+        }
+        return Ok(File::from(io::stdin().as_fd().try_clone_to_owned()?));
+    };
+    let named = |why: &dyn std::fmt::Display| io::Error::other(format!("{}: {why}", path.display()));
+    match File::open(path) {
+        Ok(file) if file.metadata()?.is_dir() => Err(named(&"this is a directory; name a file in it")),
+        Ok(file) => Ok(file),
+        Err(error) => Err(named(&error)),
+    }
+}

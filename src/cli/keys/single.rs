@@ -1,0 +1,246 @@
+//! `put`, `get`, `delete`, `add` and `session`: one request, for scripts.
+
+use std::ffi::OsString;
+use std::io::Read;
+use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use raftkv_base::api::{Action, ActionResult, ErrorCode, Lifetime, Outcome, Request};
+use raftkv_base::limits::{TTL_MAX, TTL_MIN, VALUE_BYTES_MAX};
+use raftkv_base::{LeaseId, Revision, api};
+use raftkv_client::Error;
+use raftkv_wire::LineForm;
+
+use super::write_args::{ConditionArgs, OnceArgs};
+use crate::arguments::client::{ReadArgs, ServerArgs, lease_id, time_within};
+use crate::output::{Format, complain, emit, results};
+use crate::{Exit, output};
+
+/// Stores a value under a key
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv put greeting 'hello world'
+  raftkv put --if-absent owner me             exits with status 6 if the key exists
+  raftkv put --ttl 30s code 4711              the key disappears after 30 seconds
+  raftkv put picture - < picture.png          reads the value from standard input
+  raftkv put --server a:5001,b:5001 -- -k -v  the key is -k and the value is -v: there are no options after --")]
+pub struct PutArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    once: OnceArgs,
+    /// Delete the key after this time, for example 500ms, 30s, 5m, 2h or 7d [default: never]
+    #[arg(long, value_name = "TIME", value_parser = time_within(TTL_MIN..=TTL_MAX), allow_hyphen_values = true)]
+    ttl: Option<Duration>,
+    /// Delete the key when this lease ends. raftkv lease grant prints an id [default: none]
+    #[arg(long, value_name = "ID", value_parser = lease_id, conflicts_with = "ttl")]
+    lease: Option<LeaseId>,
+    /// The key: any bytes, at most 4 KiB
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+    /// The value: any bytes, at most 1 MiB. `-` reads the value from standard input
+    #[arg(allow_negative_numbers = true)]
+    value: OsString,
+}
+
+/// Prints the value of a key, or (nil)
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv get greeting
+  raftkv get -e --raw picture > picture.png           with -e, scripts can tell an absent key from an empty value
+  value=$(raftkv get -e greeting) || echo 'no greeting'
+  raftkv get --json greeting | jq -r .value
+  raftkv get --server b:5001 --read any greeting      node b answers, even if it does not lead")]
+pub struct GetArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    read: ReadArgs,
+    /// Print the value that the key had at this revision [default: the current value]
+    #[arg(long, value_name = "REVISION", allow_negative_numbers = true)]
+    revision: Option<u64>,
+    /// Print the value's bytes and nothing else: no quotes, no line end, nothing for an absent key
+    #[arg(long, conflicts_with = "json")]
+    raw: bool,
+    /// If the key is absent, print nothing (also with --json) and exit with status 5
+    #[arg(short = 'e', long)]
+    exit_status: bool,
+    /// The key: any bytes, at most 4 KiB
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+}
+
+/// Removes a key; prints OK, or (nil) if it was absent
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  raftkv delete greeting\n  raftkv delete -e greeting || echo 'there was none'\n  raftkv delete --prefix user/"
+)]
+pub struct DeleteArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    once: OnceArgs,
+    /// Remove all keys that start with KEY, in one step, and print their number
+    #[arg(long, conflicts_with_all = ["ConditionArgs", "before"])]
+    prefix: bool,
+    /// Remove all keys from KEY up to, but without, this key, in one step, and print their number
+    #[arg(long, value_name = "END", conflicts_with = "ConditionArgs", allow_negative_numbers = true)]
+    before: Option<OsString>,
+    /// If the key was absent, print nothing (also with --json) and exit with status 5
+    #[arg(short = 'e', long)]
+    exit_status: bool,
+    /// The key: any bytes, at most 4 KiB
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+}
+
+/// Adds a number to the decimal value of a key, and prints the sum. An absent key counts as 0
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  raftkv add visits 1\n  raftkv add --if-exists stock/apples -3")]
+pub struct CounterArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    once: OnceArgs,
+    /// The key: any bytes, at most 4 KiB
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+    /// A whole number of 64 bits, with or without a sign
+    #[arg(allow_negative_numbers = true)]
+    amount: i64,
+}
+
+/// Prints the id of a new session, for writes with --once
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  id=$(raftkv session)
+  raftkv add --once $id:1 visits 1            adds 1 once, however often this command runs")]
+pub struct SessionArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+pub fn put(args: PutArgs) -> Exit {
+    let lifetime = args.ttl.map(Lifetime::Ttl).or(args.lease.map(Lifetime::Lease));
+    let request = read_value(args.value).map(|value| Action::put_for(bytes(args.key), value, lifetime));
+    let request = request.map(|put| args.once.number(put.into_request(args.conditions.expected())));
+    write(&args.server, request, LineForm::Plain, |_| false)
+}
+
+pub fn delete(args: DeleteArgs) -> Exit {
+    let key = bytes(args.key);
+    let of_range = |range| Action::DeleteRange(range).into_request(Vec::new());
+    let request = match args.before {
+        Some(end) => raftkv_wire::range_between(&key, &bytes(end)).map(of_range),
+        None if args.prefix => raftkv_wire::prefix_to_delete(&key).map(of_range),
+        None => Ok(Action::Delete { key }.into_request(args.conditions.expected())),
+    };
+    let request = request.map(|request| args.once.number(request)).map_err(Error::Refused);
+    write(&args.server, request, LineForm::Plain, |outcome| args.exit_status && has_deleted_nothing(outcome))
+}
+
+fn has_deleted_nothing(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Deleted { existed: false, .. })
+        || matches!(
+            outcome.only_result(),
+            Some(ActionResult::Deleted { existed: false } | ActionResult::DeletedRange { count: 0 })
+        )
+}
+
+pub fn add(args: CounterArgs) -> Exit {
+    let request = Action::add(bytes(args.key), args.amount).into_request(args.conditions.expected());
+    write(&args.server, Ok(args.once.number(request)), LineForm::Plain, |_| false)
+}
+
+pub fn session(args: &SessionArgs) -> Exit {
+    write(&args.server, Ok(Request::OpenSession), LineForm::Plain, |_| false)
+}
+
+/// Sends a write, and prints its answer. An answer for which `is_absent` is true only sets the exit status.
+pub fn write(
+    server: &ServerArgs,
+    request: Result<Request, Error>,
+    form: LineForm,
+    is_absent: impl Fn(&Outcome) -> bool,
+) -> Exit {
+    let format = format(server);
+    let (outcome, request) = match request.and_then(|request| Ok((server.client().call(&request)?, request))) {
+        Ok((outcome, _)) if is_absent(&outcome) => return Exit::Absent,
+        Ok(answered) => answered,
+        Err(error) => return failed(&error, format),
+    };
+    let unmet = results::why_unmet(&request, &outcome);
+    let exit = emit(&results::answer(&request, outcome, form, format));
+    match &unmet {
+        Some(why) if format != Format::Json => complain(why),
+        None if exit != Exit::Done => complain("the write has taken effect; only its answer could not be printed"),
+        _ => {}
+    }
+    if unmet.is_some() { Exit::Unmet } else { exit }
+}
+
+pub fn get(args: GetArgs) -> Exit {
+    let format = format(&args.server);
+    let request = match args.revision {
+        Some(revision) => Request::GetAt { key: bytes(args.key), revision: Revision(revision) },
+        None => Request::Get { key: bytes(args.key), revision: None },
+    };
+    match args.server.reader(args.read).call(&request) {
+        Ok(Outcome::Value { found: None, .. }) if args.exit_status => Exit::Absent,
+        Ok(Outcome::Value { found, .. }) if args.raw => {
+            emit(&found.map_or_else(Bytes::new, |found| found.value.into()))
+        }
+        Ok(outcome) => emit(&output::outcome(outcome, format)),
+        Err(error) => failed(&error, format),
+    }
+}
+
+/// Prints an error: as JSON to standard output, or as text to standard error.
+pub fn failed(error: &Error, format: Format) -> Exit {
+    match format {
+        Format::Json => {
+            emit(&output::failure(error, format));
+        }
+        Format::Text | Format::Raw => complain(&format!("{}: {}", error.code(), output::sentence(error))),
+    }
+    Exit::from(error)
+}
+
+pub fn format(server: &ServerArgs) -> Format {
+    if server.answers.json { Format::Json } else { Format::Text }
+}
+
+pub fn bytes(argument: OsString) -> Bytes {
+    argument.into_vec().into()
+}
+
+/// Returns the argument, or reads standard input if it is `-`. Reads at most one byte more than a value may have, so
+/// that a larger input does not fill the memory.
+fn read_value(argument: OsString) -> Result<Bytes, Error> {
+    if argument != "-" {
+        return Ok(bytes(argument));
+    }
+    let refused = |code, message| Error::Refused(api::Error::new(code, message));
+    let mut value = Vec::new();
+    let mut bounded = std::io::stdin().lock().take(VALUE_BYTES_MAX as u64 + 1);
+    bounded
+        .read_to_end(&mut value)
+        .map_err(|error| refused(ErrorCode::BadArguments, format!("standard input can't be read: {error}")))?;
+    if value.len() > VALUE_BYTES_MAX {
+        let message =
+            format!("standard input has more than {VALUE_BYTES_MAX} bytes, the limit of a value; store it in parts");
+        return Err(refused(ErrorCode::ValueTooLarge, message));
+    }
+    Ok(value.into())
+}

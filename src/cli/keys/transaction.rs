@@ -1,0 +1,107 @@
+//! `raftkv txn`: runs one transaction from standard input. It reads the whole input before it sends anything.
+
+use std::io::{self, IsTerminal};
+
+use clap::Args;
+use raftkv_base::api::{Error, ErrorCode};
+use raftkv_wire::{LineCommand, LineForm, LineReader};
+
+use super::single;
+use super::write_args::OnceArgs;
+use crate::Exit;
+use crate::arguments::client::ServerArgs;
+use crate::input::lines::{Lines, Next, Wait};
+use crate::output::{complain, emit, emit_json};
+
+/// Runs the transaction on standard input: conditions, operations, ELSE, other operations
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  raftkv txn <<'EOF'
+  IF VALUE \"open\" order/17
+  PUT order/17 paid
+  ADD revenue 250
+  ELSE
+  GET order/17
+  EOF
+
+Prints committed or unmet, a line for each operation, and END. The text may begin with TXN. It must then end with COMMIT, \
+so that a truncated file changes nothing. raftkv manual transactions has all conditions and operations.
+
+Exit status: 0 committed or ended by ABORT, 6 unmet, 1 refused, 3 unreachable, 4 outcome unknown.")]
+pub struct TransactionArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    once: OnceArgs,
+}
+
+pub fn run(args: &TransactionArgs) -> Exit {
+    if io::stdin().is_terminal() {
+        complain("reading from the terminal; write the lines of the transaction, and end with Ctrl-D");
+    }
+    let request = match read_input() {
+        Ok(LineCommand::Request { request, .. }) => Ok(args.once.number(request)),
+        Ok(_) if args.server.answers.json => return emit_json(&serde_json::json!({ "aborted": true })),
+        Ok(_) => return emit(b"aborted\n"),
+        Err(error) => Err(raftkv_client::Error::Refused(error)),
+    };
+    single::write(&args.server, request, LineForm::Block, |_| false)
+}
+
+fn wrong(message: impl Into<String>) -> Error {
+    Error::new(ErrorCode::BadArguments, message)
+}
+
+/// Returns the request, or [`LineCommand::Aborted`].
+fn read_input() -> Result<LineCommand, Error> {
+    let unreadable = |error: io::Error| wrong(format!("standard input can't be read: {error}"));
+    let mut lines = Lines::of(io::stdin()).map_err(unreadable)?;
+    let mut text = TransactionText::default();
+    loop {
+        let taken = match lines.next(Wait::ForLine).map_err(unreadable)? {
+            Next::Line(line) if !line.trim_ascii().is_empty() => text.take(&line),
+            Next::Line(_) | Next::Nothing => Ok(()),
+            Next::Fault(error) => return Err(error),
+            Next::End => return text.finish(),
+        };
+        let at_line =
+            |Error { code, message }| Error::new(code, format!("line {}: {message}; nothing was done", lines.number()));
+        taken.map_err(at_line)?;
+    }
+}
+
+#[derive(Default)]
+struct TransactionText {
+    reader: LineReader,
+    /// The text has no line `TXN`, so its end commits it.
+    is_bare: bool,
+    ended: Option<LineCommand>,
+}
+
+impl TransactionText {
+    fn take(&mut self, line: &[u8]) -> Result<(), Error> {
+        if self.ended.is_some() {
+            return Err(wrong("a line follows the end of the transaction; raftkv client runs several commands"));
+        }
+        let is_first = !self.reader.is_in_transaction();
+        let mut command = self.reader.read(line);
+        if is_first && !self.reader.is_in_transaction() {
+            self.is_bare = true;
+            command = self.reader.read(b"TXN").and_then(|_| self.reader.read(line));
+        }
+        match command? {
+            LineCommand::Quit => return Err(wrong("QUIT is no operation; end the transaction with COMMIT or ABORT")),
+            command => self.ended = (!self.reader.is_in_transaction()).then_some(command),
+        }
+        self.reader.new_refusal().cloned().map_or(Ok(()), Err)
+    }
+
+    fn finish(mut self) -> Result<LineCommand, Error> {
+        if self.is_bare && self.ended.is_none() {
+            return self.reader.read(b"COMMIT");
+        }
+        self.reader.finish()?;
+        self.ended.ok_or_else(|| wrong("standard input is empty; write the transaction there: raftkv txn < FILE"))
+    }
+}

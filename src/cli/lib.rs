@@ -1,0 +1,270 @@
+//! Layer 6: the command line. Parses the arguments, runs the command, and returns the exit status.
+//!
+//! | status | a client command | a node |
+//! |---|---|---|
+//! | 0 | done, also with the answers `(nil)` and `(empty)` | stopped cleanly |
+//! | 1 | refused, no leader, damage found, or the answer can't be printed | |
+//! | 2 | wrong usage | wrong usage |
+//! | 3 | no node can be reached, or no node answered in time | |
+//! | 4 | the outcome of a write is unknown | |
+//! | 5 | with `--exit-status`: there is no such key | |
+//! | 6 | a condition did not hold, or a lock was not free in time | |
+//! | 7 | `raftkv lock` has lost its lock | |
+//! | 10, 11, 12 | | configuration, damaged data, input or output |
+//!
+//! | file | content |
+//! |---|---|
+//! | `usage`, `common`, `peers` | parsing the arguments; options that several commands share; addresses |
+//! | `oneshot`, `write_args` | `raftkv put`, `get`, `delete`, `add` and `session`; their conditions |
+//! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
+//! | `lease`, `watch`, `lock` | the commands with these names, and `raftkv expiry` |
+//! | `user_command`, `watchdog` | starts the command of a watch or a lock; ends it before the lock is lost |
+//! | `results` | prints the results of transactions, scans, leases and watches |
+//! | `repl`, `interpreter` | `raftkv client`, and the commands that it runs |
+//! | `terminal`, `completion`, `hints` | the prompt of `raftkv client` |
+//! | `script`, `lines`, `encoding` | `raftkv client` without a terminal, and its input |
+//! | `status`, `storage`, `latency` | `raftkv status`: the nodes, what they store, and the time of each stage |
+//! | `safe_to_stop` | `raftkv status --safe-to-stop`: whether the cluster goes on without a node |
+//! | `member`, `transfer` | shows and changes the members of the cluster; lets another node lead |
+//! | `scrub`, `snapshot`, `support`, `manual` | the commands with these names |
+//! | `backup`, `verify`, `restore`, `recover` | the commands with these names |
+//! | `backup_file`, `crypt` | opens a backup for the commands that read it; encrypts and decrypts backups |
+//! | `export`, `import` | keys and values as text |
+//! | `writes` | sends consecutive writes together, for `client` and `import` |
+//! | `inspect` | `raftkv inspect`, which reads the data directory of a stopped node |
+//! | `node`, `node_args`, `memory_args`, `http_args`, `signals` | `raftkv node` |
+//! | `config` | a node's options from variables and a file; `raftkv config` |
+//! | `certs`, `tls_args` | `raftkv certs`; the options for certificates |
+//! | `demo`, `nodes` | `raftkv demo`, and the node processes that it starts |
+//! | `new_file`, `interrupt`, `progress` | for long commands: files that appear when complete; Ctrl-C; progress |
+//! | `output`, `table`, `utc` | the form of all answers; tables; dates |
+//! | `exit` | the exit statuses |
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::{LazyLock, OnceLock};
+
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use rustix::fs::Mode;
+use rustix::process::umask;
+
+mod arguments;
+mod backup;
+mod certs;
+mod cluster;
+mod coordination;
+mod data_dir;
+mod demo;
+mod exit;
+mod input;
+mod keys;
+mod manual;
+mod node;
+mod output;
+mod prompt;
+
+use arguments::client::{SERVERS, SERVERS_VARIABLE};
+use arguments::usage;
+use backup::{restore, verify};
+use cluster::{member, scrub, snapshot, status, support, transfer};
+use coordination::lock::watchdog;
+use coordination::{lease, lock, watch};
+use data_dir::{inspect, recover};
+pub use exit::Exit;
+use keys::{export, import, list, single, transaction};
+pub use node::{args as node_args, config};
+pub use raftkv_args::{addresses as peers, tls as tls_args};
+use raftkv_base::limits::DATA_FORMAT_VERSION;
+
+/// The commit that the program was built from. [`main()`] sets it.
+static COMMIT: OnceLock<&'static str> = OnceLock::new();
+
+/// The answer to `--version`: version, commit, and format of the data directory.
+pub static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let commit = COMMIT.get().copied().unwrap_or("unknown");
+    format!("{} (commit {commit}, data format {DATA_FORMAT_VERSION})", raftkv_base::VERSION)
+});
+
+/// A fast, linearizable key-value store, replicated with Raft.
+#[derive(Parser, Debug)]
+#[command(name = "raftkv", version = VERSION.as_str(), max_term_width = 120, after_help = "\
+Examples:
+  raftkv demo                                            three nodes on this machine, and a prompt
+  raftkv node --id 1 --listen 127.0.0.1:5001             a cluster of one node; raftkv node --help shows three nodes
+  raftkv 1 5001 2:localhost:5002 3:localhost:5003        node 1 of three, in the short form; data in ./data/node1
+  raftkv client 127.0.0.1:5001                           a prompt
+  raftkv put greeting 'hello world' && raftkv get greeting
+  printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc 127.0.0.1 5001    every node answers commands in plain text
+  redis-cli -p 5001 INCR visits                          see raftkv manual redis, and raftkv manual etcd
+
+Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e), 6 unmet,
+7 lock lost.
+Exit status of a node: 0 stopped cleanly, 10 configuration, 11 damaged data, 12 input or output failed.")]
+struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    Node(Box<node_args::NodeArgs>),
+    Client(prompt::ClientArgs),
+    Put(single::PutArgs),
+    Get(single::GetArgs),
+    Delete(single::DeleteArgs),
+    List(list::ListArgs),
+    Add(single::CounterArgs),
+    Txn(transaction::TransactionArgs),
+    Session(single::SessionArgs),
+    Expiry(lease::ExpiryArgs),
+    Lease(lease::LeaseArgs),
+    Watch(watch::WatchArgs),
+    Lock(lock::LockArgs),
+    Status(status::StatusArgs),
+    #[command(alias = "members")]
+    Member(member::MemberArgs),
+    Transfer(transfer::HandoverArgs),
+    Scrub(scrub::ScrubArgs),
+    Snapshot(snapshot::SnapshotArgs),
+    Support(support::SupportArgs),
+    Backup(Box<backup::BackupArgs>),
+    Export(export::ExportArgs),
+    Import(import::ImportArgs),
+    Verify(verify::VerifyArgs),
+    Restore(restore::RestoreArgs),
+    Recover(recover::RecoverArgs),
+    Inspect(inspect::InspectArgs),
+    Certs(certs::CertsArgs),
+    Config(Box<config::ConfigArgs>),
+    Demo(demo::DemoArgs),
+    Manual(manual::ManualArgs),
+    /// Prints the completion script of a shell
+    #[command(after_help = "Example:\n  raftkv completions bash > ~/.local/share/bash-completion/completions/raftkv")]
+    Completions {
+        shell: clap_complete::Shell,
+    },
+    /// Writes a man page for each command
+    #[command(after_help = "Example:\n  raftkv man-pages ~/.local/share/man/man1")]
+    ManPages {
+        /// The folder for the pages
+        dir: PathBuf,
+    },
+}
+
+/// The arguments that the program accepts. An empty `RAFTKV_SERVERS` counts as unset, but clap would report it as an
+/// invalid address.
+fn arguments_of(servers: Option<OsString>) -> clap::Command {
+    let command = Arguments::command();
+    let is_empty = servers.is_some_and(|servers| servers.is_empty());
+    if is_empty { without_variable(command) } else { command }
+}
+
+fn without_variable(command: clap::Command) -> clap::Command {
+    command.mut_subcommands(|sub| {
+        let asks = sub.get_arguments().any(|argument| argument.get_id() == SERVERS);
+        without_variable(if asks { sub.mut_arg(SERVERS, |argument| argument.env(None::<&'static str>)) } else { sub })
+    })
+}
+
+/// A umask such as 0177 also takes rights from the owner. Then this program could not use the directories and files that it
+/// makes. The rights of all others stay as the user wants them.
+fn keep_own_rights() {
+    let mask = umask(Mode::RWXG | Mode::RWXO);
+    umask(mask.difference(Mode::RWXU));
+}
+
+/// Runs the program. `arguments` begin with the program's name, and `commit` is the commit that it was built from.
+/// Usage errors, `--help` and `--version` end the process at once.
+pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
+    COMMIT.get_or_init(|| commit);
+    keep_own_rights();
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    if arguments.get(1).is_some_and(|first| first == watchdog::ARGUMENT) {
+        return watchdog::run().into();
+    }
+    let (matches, sources) = usage::parse(arguments_of(std::env::var_os(SERVERS_VARIABLE)), arguments);
+    let parsed = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    match parsed.command {
+        Command::Node(args) => node::run_node(*args, &sources),
+        Command::Config(args) => config::run(&args, &sources).into(),
+        Command::Client(mut args) => {
+            let given = matches.subcommand().and_then(|(_, client)| client.value_source(SERVERS));
+            args.servers_given = given == Some(ValueSource::CommandLine);
+            prompt::run(args).into()
+        }
+        Command::Put(args) => single::put(args).into(),
+        Command::Get(args) => single::get(args).into(),
+        Command::Delete(args) => single::delete(args).into(),
+        Command::List(args) => list::run(args).into(),
+        Command::Add(args) => single::add(args).into(),
+        Command::Txn(args) => transaction::run(&args).into(),
+        Command::Session(args) => single::session(&args).into(),
+        Command::Expiry(args) => lease::expiry(args).into(),
+        Command::Lease(args) => lease::run(args).into(),
+        Command::Watch(args) => watch::run(&args),
+        Command::Lock(args) => lock::run(&args),
+        Command::Status(args) => status::run(args).into(),
+        Command::Member(args) => member::run(args).into(),
+        Command::Transfer(args) => transfer::run(args).into(),
+        Command::Scrub(args) => scrub::run(args).into(),
+        Command::Snapshot(args) => snapshot::run(args).into(),
+        Command::Support(args) => support::run(args).into(),
+        Command::Backup(args) => backup::run(*args).into(),
+        Command::Export(args) => export::run(args).into(),
+        Command::Import(args) => import::run(args).into(),
+        Command::Verify(args) => verify::run(args).into(),
+        Command::Restore(args) => restore::run(args).into(),
+        Command::Recover(args) => recover::run(&args).into(),
+        Command::Inspect(args) => inspect::run(&args).into(),
+        Command::Certs(args) => certs::run(args).into(),
+        Command::Demo(args) => demo::run(args).into(),
+        Command::Manual(args) => manual::run(&args).into(),
+        Command::Completions { shell } => completions(shell).into(),
+        Command::ManPages { dir } => man_pages(&dir).into(),
+    }
+}
+
+fn man_pages(folder: &Path) -> Exit {
+    match std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Arguments::command(), folder)) {
+        Ok(()) => Exit::Done,
+        Err(error) => {
+            output::complain(&format!("{}: {error}", folder.display()));
+            Exit::Refused
+        }
+    }
+}
+
+fn completions(shell: clap_complete::Shell) -> Exit {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "raftkv", &mut script);
+    output::emit(&script)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_arguments_are_consistent() {
+        Arguments::command().debug_assert();
+    }
+
+    /// The help of a number must also name its unit.
+    #[test]
+    fn every_option_says_what_it_does() {
+        let mut command = Arguments::command();
+        command.build();
+        for sub in command.get_subcommands() {
+            for argument in sub.get_arguments().filter(|argument| !argument.is_hide_set()) {
+                let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+                let (sub, name) = (sub.get_name(), argument.get_id());
+                assert!(sub == "help" || sub == "completions" || !help.is_empty(), "{sub} {name} has no help");
+                let unit = if name.as_str().ends_with("_ms") { "milliseconds" } else { "" };
+                let unit = if name.as_str().ends_with("_mib") { "MiB" } else { unit };
+                assert!(help.contains(unit), "{sub} {name} does not name its unit: {help}");
+            }
+        }
+    }
+}

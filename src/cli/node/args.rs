@@ -1,0 +1,542 @@
+//! The options of `raftkv node`. [`NodeArgs::settings`] checks whether they fit together, before the node opens a file
+//! or a socket.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use raftkv_args::addresses::{Address, Peer, parse_id};
+use raftkv_args::tls::NodeTlsArgs;
+use raftkv_base::{NodeId, limits};
+use raftkv_server::net::NetLimits;
+use raftkv_server::node::settings::checks::Audience;
+use raftkv_server::node::settings::{Leases, MoreSettings, Settings, Tuning, checks};
+use raftkv_server::node::start::listen::resolves_to_this_machine;
+
+use super::http_args::HttpArgs;
+use super::memory_args;
+
+const MIB: u64 = 1024 * 1024;
+
+// The range of each option. Some options also limit each other: see the checks below.
+const TIMEOUT_MS: RangeInclusive<u64> = 1..=checks::TIMEOUT_OPTION_MAX.as_millis() as u64;
+const HEARTBEAT_MS: RangeInclusive<u64> = 1..=30_000;
+const LEASE_PROMISE_MS: RangeInclusive<u64> = 1..=limits::PROMISE_MAX.as_millis() as u64;
+const LEASE_DRIFT_PERCENT: RangeInclusive<u64> = 0..=90;
+const REQUEST_TIMEOUT_MS: RangeInclusive<u64> = 1..=600_000;
+const SPIN_US: RangeInclusive<u64> = 0..=100_000;
+const SCRUB_HOURS: RangeInclusive<u64> = 0..=24 * 365;
+const SNAPSHOT_LOG_MIB: RangeInclusive<u64> = 0..=1024 * 1024;
+const DATA_MIB: RangeInclusive<u64> = 1..=64 * 1024 * 1024;
+const HISTORY_MIB: RangeInclusive<u64> = 0..=16 * 1024;
+const HISTORY_SECONDS: RangeInclusive<u64> = 0..=10 * 365 * 24 * 3600;
+const MEMORY_MIB: RangeInclusive<u64> = 64..=64 * 1024 * 1024;
+const SEGMENT_MIB: RangeInclusive<u64> = limits::SEGMENT_BYTES_MIN / MIB..=1024;
+const LOG_MEMORY_MIB: RangeInclusive<u64> = 1..=1024 * 1024;
+const CONNECTIONS: RangeInclusive<u64> = 1..=1_000_000;
+const REQUESTS: RangeInclusive<u64> = 1..=10_000_000;
+/// The minimum has room for one connection with the largest frame and its answer.
+const BUFFERED_MIB: RangeInclusive<u64> = limits::CONNECTION_BUFFERED_BYTES_MAX as u64 * 2 / MIB..=1024 * 1024;
+
+/// Runs one node of a cluster until a signal stops it.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv node --id 1 --listen 127.0.0.1:5001 --peer 2=localhost:5002 --peer 3=localhost:5003
+  raftkv 1 5001 2:localhost:5002 3:localhost:5003      the same, in the short form
+  raftkv node --id 1 --listen 0.0.0.0:5001 --advertise 10.0.0.1:5001 --peer 2=10.0.0.2:5001 --peer 3=10.0.0.3:5001
+  raftkv node --id 4 --listen 127.0.0.1:5004 --join localhost:5001     a new node of a running cluster
+  raftkv 4 5004 --join localhost:5001                  the same, in the short form
+
+SIGTERM and SIGINT stop the node cleanly; a second signal stops it at once. SIGHUP stops it cleanly, except under nohup.
+Exit status: 0 after a clean stop, 10 configuration, 11 damaged data, 12 input or output failed.")]
+pub struct NodeArgs {
+    /// A file in TOML with these options. The command line counts first, then RAFTKV_NODE_* variables, then the file [default: none]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+
+    /// This node's id, unique in the cluster: 1 to 4294967295
+    #[arg(long, value_parser = parse_id)]
+    pub id: NodeId,
+
+    /// The address on which this node accepts clients and peers
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5001")]
+    pub listen: Address,
+
+    /// Another member of a new cluster; repeat this option for each, and name the same members on all of them. Once the
+    /// cluster has formed, the members in its log count, and this is only an address to try
+    #[arg(long = "peer", value_name = "ID=HOST:PORT")]
+    pub peers: Vec<Peer>,
+
+    /// Nodes of a running cluster that this new node asks to take it in, separated by commas. The node gets the data, and
+    /// votes when it keeps up. Has no effect once the node belongs to a cluster
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    pub join: Vec<Address>,
+
+    /// The directory for the log, the term and the vote [default: ./data/nodeID]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+
+    /// The address at which clients and peers reach this node [default: the address of --listen]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub advertise: Option<Address>,
+
+    /// The cluster's name. Nodes of clusters with different names refuse each other
+    #[arg(long, value_name = "NAME", default_value = "raftkv")]
+    pub cluster: String,
+
+    #[command(flatten)]
+    pub tls: NodeTlsArgs,
+
+    #[command(flatten)]
+    pub http: HttpArgs,
+
+    /// Shortest election timeout, in milliseconds
+    #[arg(long, value_name = "MS", value_parser = number::<u64>(TIMEOUT_MS))]
+    #[arg(default_value_t = milliseconds(limits::ELECTION_TIMEOUT_MIN))]
+    pub election_timeout_min_ms: u64,
+
+    /// Longest election timeout, in milliseconds
+    #[arg(long, value_name = "MS", value_parser = number::<u64>(TIMEOUT_MS))]
+    #[arg(default_value_t = milliseconds(limits::ELECTION_TIMEOUT_MAX))]
+    pub election_timeout_max_ms: u64,
+
+    /// Time between a leader's heartbeats, in milliseconds; at most half of the shortest election timeout
+    #[arg(long, value_name = "MS", value_parser = number::<u64>(HEARTBEAT_MS))]
+    #[arg(default_value_t = milliseconds(limits::HEARTBEAT_INTERVAL))]
+    pub heartbeat_ms: u64,
+
+    /// Whether the leader may answer reads without asking the other nodes. It does so while a majority has promised to
+    /// elect no other leader. Turn this off if clock rates may differ by more than --lease-drift-percent
+    #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "on", action = clap::ArgAction::Set)]
+    pub lease_reads: bool,
+
+    /// Duration of a node's promise to elect no other leader, in milliseconds. It must be less than the shortest
+    /// election timeout [default: 80 % of the shortest election timeout, at most 500]
+    #[arg(long, value_name = "MS", value_parser = number::<u64>(LEASE_PROMISE_MS))]
+    pub lease_promise_ms: Option<u64>,
+
+    /// The largest difference between the clock rates of any two nodes, in percent
+    #[arg(long, value_name = "PERCENT", value_parser = number::<u32>(LEASE_DRIFT_PERCENT))]
+    #[arg(default_value_t = limits::LEASE_DRIFT_PERCENT)]
+    pub lease_drift_percent: u32,
+
+    /// Time limit for a request, in milliseconds. After it, the answer is `timeout` or `outcome_unknown`
+    #[arg(long, value_name = "MS", value_parser = number::<u64>(REQUEST_TIMEOUT_MS))]
+    #[arg(default_value_t = milliseconds(limits::REQUEST_TIMEOUT))]
+    pub request_timeout_ms: u64,
+
+    /// Time in which the node checks its log and snapshots for damage once, in hours. 0: only when raftkv scrub asks
+    #[arg(long, value_name = "HOURS", value_parser = number::<u64>(SCRUB_HOURS))]
+    #[arg(default_value_t = limits::SCRUB_INTERVAL.as_secs() / 3600)]
+    pub scrub_hours: u64,
+
+    /// Time for which a thread polls for its next event before it sleeps, in microseconds. 0: it sleeps at once
+    /// [default: measured at start. 0 if waking a thread is fast, else a few times as long as that takes, at most 200]
+    #[arg(long, value_name = "US", value_parser = number::<u64>(SPIN_US))]
+    pub spin_us: Option<u64>,
+
+    /// Size of a new log segment, in MiB: 4 to 1024
+    #[arg(long, value_name = "MIB", value_parser = number::<u64>(SEGMENT_MIB))]
+    #[arg(default_value_t = limits::SEGMENT_BYTES / MIB)]
+    pub segment_mib: u64,
+
+    /// When the log after a snapshot is larger than this, in MiB, and larger than the snapshot, the node takes another
+    /// one, and removes the log before the last one. 0: the node does this only when raftkv snapshot asks. Until then,
+    /// the log grows with every write
+    #[arg(long, value_name = "MIB", value_parser = number::<u64>(SNAPSHOT_LOG_MIB))]
+    #[arg(default_value_t = limits::SNAPSHOT_LOG_BYTES / MIB)]
+    pub snapshot_log_mib: u64,
+
+    /// Most memory for the keys and values, in MiB. The smallest number of all members limits the data of the cluster. At
+    /// the limit, writes that add data get `no_space` [default: 40 % of the memory]
+    #[arg(long, value_name = "MIB", value_parser = number::<u64>(DATA_MIB))]
+    pub data_mib: Option<u64>,
+
+    /// Most memory for past versions of keys, in MiB, and at most 15 % of --data-mib. The leader's setting counts
+    #[arg(long, value_name = "MIB", default_value_t = limits::HISTORY_BYTES / MIB, value_parser = number::<u64>(HISTORY_MIB))]
+    pub history_mib: u64,
+
+    /// How long a replaced or deleted version stays readable, in seconds. The leader's setting counts
+    #[arg(long, value_name = "SECONDS", default_value_t = limits::HISTORY_AGE.as_secs(), value_parser = number::<u64>(HISTORY_SECONDS))]
+    pub history_seconds: u64,
+
+    /// Memory that the node may use, in MiB. Name a part of the machine's memory if several nodes share the machine
+    /// [default: the memory of the machine, or the limit of the control group]
+    #[arg(long, value_name = "MIB", value_parser = number::<u64>(MEMORY_MIB))]
+    pub memory_mib: Option<u64>,
+
+    /// Memory for the latest log entries, in MiB. For slow followers, the node reads older entries from the segments
+    #[arg(long, value_name = "MIB", value_parser = number::<u64>(LOG_MEMORY_MIB))]
+    #[arg(default_value_t = limits::LOG_MEMORY_BYTES_MAX as u64 / MIB)]
+    pub log_memory_mib: u64,
+
+    /// Most client connections. Further clients get `busy` and are disconnected, or wait to be accepted
+    #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
+    #[arg(default_value_t = limits::CONNECTIONS_MAX)]
+    pub connections_max: usize,
+
+    /// Most unanswered requests of all connections together. Further requests get `busy`
+    #[arg(long, value_name = "COUNT", value_parser = number::<usize>(REQUESTS))]
+    #[arg(default_value_t = limits::REQUESTS_MAX)]
+    pub requests_max: usize,
+
+    /// Most unanswered requests of one connection. At the limit, the node stops reading from it
+    #[arg(long, value_name = "COUNT", value_parser = number::<usize>(REQUESTS))]
+    #[arg(default_value_t = limits::CONNECTION_REQUESTS_MAX)]
+    pub connection_requests_max: usize,
+
+    /// Memory for the buffers of all connections together, in MiB. At the limit, the node stops reading from clients
+    #[arg(long, value_name = "MIB", value_parser = number::<u64>(BUFFERED_MIB))]
+    #[arg(default_value_t = limits::BUFFERED_BYTES_MAX as u64 / MIB)]
+    pub buffered_mib: u64,
+
+    /// The log level: off, error, warn, info, debug or trace. RUST_LOG overrides it, and can set levels for single
+    /// modules [default: info]
+    #[arg(long, value_name = "LEVEL", value_parser = log_level)]
+    pub log_level: Option<log::LevelFilter>,
+
+    /// Don't measure the stages of requests. A comparison with and without this option shows the cost of measuring
+    #[arg(long, hide = true)]
+    pub no_stages: bool,
+
+    /// Stop cleanly when standard input ends. The nodes of `raftkv demo` have this option, and so end with the demo
+    #[arg(long, hide = true)]
+    pub exit_on_stdin_close: bool,
+}
+
+fn log_level(text: &str) -> Result<log::LevelFilter, String> {
+    text.parse().map_err(|_| "a level is error, warn, info, debug, trace or off".to_string())
+}
+
+fn on_or_off(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "on" | "true" => Ok(true),
+        "off" | "false" => Ok(false),
+        _ => Err("use on or off".to_string()),
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).expect("a default is a few seconds")
+}
+
+/// Checks the name of a cluster, which `--cluster` gives.
+pub fn check_cluster_name(name: &str) -> Result<(), String> {
+    if name.is_empty() || name.len() > 64 || !name.chars().all(|c| c.is_ascii_graphic()) {
+        return Err(format!(
+            "--cluster {name:?} is not a valid name; use 1 to 64 ASCII letters, digits or punctuation marks"
+        ));
+    }
+    Ok(())
+}
+
+impl NodeArgs {
+    /// Returns the settings of the node, with warnings for the log. Refuses options that can't work or are clearly a
+    /// mistake. The error names the option and the way out.
+    pub fn settings(&self) -> Result<Settings, String> {
+        let settings = self.unchecked();
+        checks::members(&settings, Audience::Operator)?;
+        check_cluster_name(&self.cluster)?;
+        self.check_addresses()?;
+        // The options of leases must make sense even while leases are off.
+        let leases = Some(self.lease_options());
+        checks::timings(&Tuning { leases, ..settings.tuning.clone() }, Audience::Operator)?;
+        self.check_ranges()?;
+        let mut warnings = self.warnings();
+        warnings.extend(self.http.warning().into_iter().chain(self.tls.warning()));
+        warnings.extend(memory_args::check(&self.more_settings()?)?);
+        Ok(Settings { warnings, ..settings })
+    }
+
+    /// Converts the options. Numbers that are out of range may be too large for the conversion, so it saturates.
+    fn unchecked(&self) -> Settings {
+        let mib = |mib: u64| usize::try_from(mib.saturating_mul(MIB)).unwrap_or(usize::MAX);
+        let scrub_interval = Duration::from_secs(self.scrub_hours.saturating_mul(3600));
+        Settings {
+            id: self.id,
+            listen: self.listen.to_string(),
+            advertise: self.advertised().to_string(),
+            peers: self.peers.iter().map(|peer| (peer.id, peer.address.to_string())).collect(),
+            cluster_name: self.cluster.clone(),
+            data_dir: self.data_dir(),
+            tuning: Tuning {
+                election_timeout_min: Duration::from_millis(self.election_timeout_min_ms),
+                election_timeout_max: Duration::from_millis(self.election_timeout_max_ms),
+                heartbeat: Duration::from_millis(self.heartbeat_ms),
+                leases: self.leases(),
+                request_timeout: Duration::from_millis(self.request_timeout_ms),
+                spin: self.spin_us.map(Duration::from_micros),
+                scrub_interval: Some(scrub_interval).filter(|interval| !interval.is_zero()),
+                segment_bytes: self.segment_mib.saturating_mul(MIB),
+                log_memory_bytes_max: mib(self.log_memory_mib),
+                measure_stages: !self.no_stages,
+                ..Tuning::default()
+            },
+            net: NetLimits {
+                connections_max: self.connections_max,
+                requests_max: self.requests_max,
+                connection_requests_max: self.connection_requests_max,
+                buffered_bytes_max: mib(self.buffered_mib),
+                ..NetLimits::default()
+            },
+            warnings: Vec::new(),
+        }
+    }
+
+    /// The address at which clients and peers reach this node.
+    pub fn advertised(&self) -> &Address {
+        self.advertise.as_ref().unwrap_or(&self.listen)
+    }
+
+    /// This node and its peers, ordered by id.
+    pub fn members(&self) -> Vec<(NodeId, Arc<str>)> {
+        let own = (self.id, self.advertised());
+        let peers = self.peers.iter().map(|peer| (peer.id, &peer.address));
+        let mut members: Vec<(NodeId, Arc<str>)> =
+            std::iter::once(own).chain(peers).map(|(id, address)| (id, address.to_string().into())).collect();
+        members.sort();
+        members
+    }
+
+    pub fn leases(&self) -> Option<Leases> {
+        self.lease_reads.then(|| self.lease_options())
+    }
+
+    fn lease_options(&self) -> Leases {
+        let promise = self.lease_promise_ms.map(Duration::from_millis);
+        Leases { promise, drift_percent: self.lease_drift_percent }
+    }
+
+    pub fn data_dir(&self) -> PathBuf {
+        self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("./data/node{}", self.id)))
+    }
+
+    fn check_addresses(&self) -> Result<(), String> {
+        if self.http.http.as_ref() == Some(&self.listen) {
+            return Err(format!("--http and --listen both name {}; HTTP needs a port of its own", self.listen));
+        }
+        let peers = self.peers.iter().map(|peer| (format!("--peer {peer}"), &peer.address));
+        let others: Vec<(String, &Address)> =
+            peers.chain(self.join.iter().map(|address| (format!("--join {address}"), address))).collect();
+        if let Some((option, _)) = others.iter().find(|(_, address)| address.is_unspecified()) {
+            return Err(format!(
+                "{option} stands for every interface, so nobody can dial it; name the host of that node"
+            ));
+        }
+        let is_elsewhere = |(_, address): &&(String, &Address)| {
+            !address.is_loopback() && !resolves_to_this_machine(&address.to_string())
+        };
+        if self.listen.is_loopback()
+            && let Some((option, _)) = others.iter().find(is_elsewhere)
+        {
+            return Err(format!(
+                "{option} is on another machine, but --listen {} can only be reached from this one; listen on an address \
+                 that the other nodes can reach, as in --listen 0.0.0.0:{} with --advertise HOST:{}",
+                self.listen,
+                self.listen.port(),
+                self.listen.port(),
+            ));
+        }
+        if self.advertised().is_unspecified() && !others.is_empty() {
+            return Err(format!(
+                "peers and clients can't dial {}; name this node's address with --advertise HOST:{}",
+                self.advertised(),
+                self.advertised().port(),
+            ));
+        }
+        Ok(())
+    }
+
+    pub fn more_settings(&self) -> Result<MoreSettings, String> {
+        let bytes = |mib: u64| mib.saturating_mul(MIB);
+        let mut more = MoreSettings::default();
+        more.tls = self.tls.files()?;
+        more.tls_mode = self.tls.tls_mode.unwrap_or_default();
+        more.snapshot_log_bytes_min = Some(bytes(self.snapshot_log_mib)).filter(|bytes| *bytes > 0);
+        more.data_bytes_max = self.data_mib.map(bytes);
+        more.memory_bytes_max = self.memory_mib.map(bytes);
+        more.history.bytes_max = bytes(self.history_mib);
+        more.history.age_max = Duration::from_secs(self.history_seconds);
+        more.join = self.join.iter().map(Address::to_string).collect();
+        Ok(more)
+    }
+
+    fn check_ranges(&self) -> Result<(), String> {
+        within("--scrub-hours", self.scrub_hours, SCRUB_HOURS)?;
+        within("--spin-us", self.spin_us.unwrap_or(0), SPIN_US)?;
+        within("--request-timeout-ms", self.request_timeout_ms, REQUEST_TIMEOUT_MS)?;
+        within("--segment-mib", self.segment_mib, SEGMENT_MIB)?;
+        within("--snapshot-log-mib", self.snapshot_log_mib, SNAPSHOT_LOG_MIB)?;
+        within("--data-mib", self.data_mib.unwrap_or(1), DATA_MIB)?;
+        within("--history-mib", self.history_mib, HISTORY_MIB)?;
+        within("--history-seconds", self.history_seconds, HISTORY_SECONDS)?;
+        within("--memory-mib", self.memory_mib.unwrap_or(64), MEMORY_MIB)?;
+        within("--log-memory-mib", self.log_memory_mib, LOG_MEMORY_MIB)?;
+        within("--connections-max", self.connections_max as u64, CONNECTIONS)?;
+        within("--requests-max", self.requests_max as u64, REQUESTS)?;
+        within("--connection-requests-max", self.connection_requests_max as u64, 1..=self.requests_max as u64)?;
+        within("--buffered-mib", self.buffered_mib, BUFFERED_MIB)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let lease = self.leases().map(|leases| {
+            let promise = leases.promise(Duration::from_millis(self.election_timeout_min_ms));
+            promise * (100 - leases.drift_percent) / 100
+        });
+        if let Some(lease) = lease.filter(|lease| lease.as_millis() <= u128::from(self.heartbeat_ms)) {
+            warnings.push(format!(
+                "a lease of {} ms runs out before the next heartbeat (--heartbeat-ms {}), so most reads ask a majority",
+                lease.as_millis(),
+                self.heartbeat_ms
+            ));
+        }
+        let count = self.peers.len() + 1;
+        if count.is_multiple_of(2) {
+            let fewer = raftkv_base::counted(count as u64 - 1, "member", "members");
+            warnings.push(format!("{count} members tolerate no more failures than {fewer}"));
+        }
+        warnings
+    }
+}
+
+/// Parses any whole number. The error for other text names the range. [`NodeArgs::settings`] refuses numbers outside
+/// the range, because they are errors of the configuration (exit status 10), not of usage.
+pub fn number<T: TryFrom<u64>>(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| {
+        let number = text.parse::<u64>().ok().and_then(|number| T::try_from(number).ok());
+        number.ok_or_else(|| format!("use a whole number from {} to {}", range.start(), range.end()))
+    }
+}
+
+fn within(option: &str, value: u64, range: RangeInclusive<u64>) -> Result<(), String> {
+    if range.contains(&value) {
+        return Ok(());
+    }
+    Err(format!("{option} {value} is out of range; use {} to {}", range.start(), range.end()))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Wrapped {
+        #[command(flatten)]
+        node: NodeArgs,
+    }
+
+    fn parse(options: &str) -> NodeArgs {
+        Wrapped::try_parse_from(std::iter::once("node").chain(options.split_whitespace())).unwrap().node
+    }
+
+    fn refusal(options: &str) -> String {
+        parse(options).settings().expect_err("it should be refused")
+    }
+
+    fn warnings(node: &NodeArgs) -> Vec<String> {
+        node.settings().unwrap().warnings
+    }
+
+    #[test]
+    fn the_defaults_pass_their_own_check() {
+        assert_eq!(warnings(&parse("--id 1")), [""; 0]);
+        let node = parse("--id 2 --peer 3=localhost:5003 --peer 1=localhost:5001 --listen 127.0.0.1:5002");
+        assert_eq!(warnings(&node), [""; 0]);
+        let members: Vec<String> = node.members().iter().map(|(id, address)| format!("{id}={address}")).collect();
+        assert_eq!(members, ["1=localhost:5001", "2=127.0.0.1:5002", "3=localhost:5003"]);
+        assert_eq!(node.data_dir(), PathBuf::from("./data/node2"));
+    }
+
+    #[test]
+    fn members_must_be_distinct_and_few() {
+        assert!(refusal("--id 1 --peer 1=localhost:5002").contains("own id"));
+        assert!(refusal("--id 1 --peer 2=127.0.0.1:5001").contains("own address"));
+        assert!(refusal("--id 1 --peer 2=localhost:5001").contains("own address"));
+        assert!(refusal("--id 1 --peer 2=localhost:2 --peer 2=localhost:3").contains("same id"));
+        assert!(refusal("--id 1 --peer 2=localhost:2 --peer 3=localhost:2").contains("same address"));
+        let seven: String = (2..=8).map(|id| format!(" --peer {id}=localhost:{id}")).collect();
+        assert!(refusal(&format!("--id 1 {seven}")).contains("8 members, the limit is 7"));
+        assert!(refusal("--id 1 --cluster=").contains("--cluster"));
+    }
+
+    #[test]
+    fn a_loopback_listen_with_peers_elsewhere_is_refused_by_the_options_name() {
+        let refused = refusal("--id 1 --peer 2=10.0.0.2:5001");
+        assert!(refused.contains("--listen 127.0.0.1:5001") && refused.contains("--advertise"), "{refused}");
+        assert!(refusal("--id 1 --listen 0.0.0.0:5001 --peer 2=10.0.0.2:5001").contains("--advertise HOST:5001"));
+        let elsewhere = parse("--id 1 --listen 0.0.0.0:1 --advertise a:1 --peer 2=b:1 --peer 3=c:1");
+        assert_eq!(warnings(&elsewhere), [""; 0]);
+    }
+
+    #[test]
+    fn a_node_that_joins_must_be_reachable_like_one_with_peers() {
+        let refused = refusal("--id 4 --join 10.0.0.1:5001");
+        assert!(refused.contains("--join 10.0.0.1:5001 is on another machine"), "{refused}");
+        assert!(refusal("--id 4 --listen 0.0.0.0:5001 --join 10.0.0.1:5001").contains("--advertise HOST:5001"));
+        assert!(refusal("--id 4 --join 0.0.0.0:5002").contains("nobody can dial it"));
+        let node = parse("--id 4 --join localhost:5002,localhost:5003 --join localhost:5001");
+        assert_eq!(warnings(&node), [""; 0]);
+        assert_eq!(node.more_settings().unwrap().join, ["localhost:5002", "localhost:5003", "localhost:5001"]);
+    }
+
+    #[test]
+    fn a_peer_whose_name_stands_for_this_machine_is_not_elsewhere() {
+        assert_eq!(warnings(&parse("--id 1 --peer 2=127.1:5002 --peer 3=127.2:5002")), [""; 0]);
+    }
+
+    #[test]
+    fn timings_and_sizes_must_fit_together() {
+        assert!(refusal("--id 1 --election-timeout-min-ms 300").contains("must be less than"));
+        assert!(refusal("--id 1 --heartbeat-ms 76").contains("1 to 75"));
+        assert!(refusal("--id 1 --heartbeat-ms 0").contains("--heartbeat-ms 0"));
+        assert!(refusal("--id 1 --lease-promise-ms 150").contains("less than --election-timeout-min-ms 150"));
+        assert!(refusal("--id 1 --lease-promise-ms 50").contains("more than --heartbeat-ms 50"));
+        assert!(refusal("--id 1 --lease-promise-ms 501").contains("use 1 to 500"));
+        assert!(refusal("--id 1 --lease-drift-percent 91").contains("use 0 to 90"));
+        assert!(refusal("--id 1 --lease-reads off --lease-drift-percent 91").contains("use 0 to 90"));
+        let huge = u64::MAX;
+        assert!(refusal(&format!("--id 1 --segment-mib {huge}")).contains(&format!("--segment-mib {huge} is out")));
+        assert!(refusal(&format!("--id 1 --scrub-hours {huge}")).contains(&format!("--scrub-hours {huge} is out")));
+        assert!(refusal("--id 1 --segment-mib 3").contains("use 4 to"));
+        assert!(refusal("--id 1 --buffered-mib 47").contains("use 48 to"));
+        assert!(refusal("--id 1 --data-mib 0").contains("--data-mib 0 is out of range; use 1 to"));
+        assert!(refusal("--id 1 --memory-mib 63").contains("use 64 to"));
+        assert!(refusal("--id 1 --memory-mib 64 --data-mib 65").contains("more than the memory of this node, 64 MiB"));
+        assert!(refusal("--id 1 --requests-max 10").contains("--connection-requests-max 1024"));
+    }
+
+    #[test]
+    fn leases_follow_the_election_timeout_and_can_be_turned_off() {
+        let promise = |options: &str| {
+            let node = parse(options);
+            let min = Duration::from_millis(node.election_timeout_min_ms);
+            node.leases().map(|leases| leases.promise(min).as_millis())
+        };
+        assert_eq!(promise("--id 1"), Some(120));
+        let slow = "--id 1 --election-timeout-max-ms 9000 --election-timeout-min-ms";
+        assert_eq!(promise(&format!("{slow} 600")), Some(480));
+        assert_eq!(promise(&format!("{slow} 3000")), Some(500));
+        assert_eq!(promise("--id 1 --lease-promise-ms 90"), Some(90));
+        assert_eq!(promise("--id 1 --lease-reads off"), None);
+        let rare = warnings(&parse(&format!("{slow} 3000 --heartbeat-ms 1000")));
+        assert!(rare.iter().any(|warning| warning.contains("a lease of 450 ms runs out")), "{rare:?}");
+    }
+
+    #[test]
+    fn what_is_no_number_is_told_the_range() {
+        let numbers = ["segment-mib", "heartbeat-ms", "connections-max", "scrub-hours", "buffered-mib"];
+        for (option, range) in numbers.iter().zip(["4 to 1024", "1 to 30000", "1 to 1000000", "0 to 8760", "48 to "]) {
+            for wrong in ["x", "1.5", "99999999999999999999", ""] {
+                let arguments = ["node", "--id", "1", &format!("--{option}={wrong}")];
+                let error = Wrapped::try_parse_from(arguments).map(|_| ()).unwrap_err().to_string();
+                assert!(error.contains(option) && error.contains(&format!("from {range}")), "{error}");
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads a node's configuration file. Errors name a line and never quote it, because the file may be a key by mistake.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use bytes::BytesMut;
+use clap::Arg;
+use clap::error::ContextKind;
+use toml::{Spanned, Value};
+
+use super::{Sourced, Sources, is_list, options, partial};
+use crate::input::encoding::Decoder;
+
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+pub fn read(path: &Path) -> Result<Sources, String> {
+    let mut content = Vec::new();
+    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)) {
+        Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => parse_file(&content, path),
+        Ok(_) => Err(format!("{}: a configuration has at most 1 MiB", path.display())),
+        Err(error) => Err(format!("the configuration {} can't be read: {error}", path.display())),
+    }
+}
+
+/// Relative paths in `content` start at the folder of `path`.
+pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
+    let (mut decoder, mut decoded) = (Decoder::new(), BytesMut::new());
+    let is_decoded = decoder.decode(content, &mut decoded).and_then(|()| decoder.finish(&mut decoded)).is_ok();
+    let text = str::from_utf8(&decoded).ok().filter(|text| is_decoded && !text.contains('\0'));
+    let text = text.ok_or_else(|| format!("{}: its encoding is unknown; save it as UTF-8", path.display()))?;
+    let place = |offset: usize| {
+        format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
+    };
+    let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text).map_err(|error| {
+        format!("{}: this is not TOML: {}", place(error.span().map_or(0, |span| span.start)), error.message())
+    })?;
+    let (command, mut sources) = (partial(), Sources::default());
+    for (key, value) in table {
+        let (source, name) = (place(key.span().start), key.get_ref().to_lowercase().replace('_', "-"));
+        let option = options(&command).find(|(known, _)| *known == name && name != "config");
+        let (_, option) = option
+            .ok_or_else(|| format!("{source}: {name:.40} is no option of this file; {}", advice(&name, &value)))?;
+        if value.as_str().is_some_and(|text| text.starts_with("~/")) {
+            return Err(format!("{source}: only a shell knows ~; write the whole path"));
+        }
+        let kind = if is_list(option) { "a list of strings" } else { "one string or whole number" };
+        let values = values(option, value, path.parent().unwrap_or(path))
+            .ok_or_else(|| format!("{source}: {name} needs {kind}"))?;
+        if let Some(other) = sources.0.insert(name.clone(), Sourced { values, source }) {
+            return Err(format!("{}: {name} stands in the file twice", other.source));
+        }
+    }
+    Ok(sources)
+}
+
+fn advice(name: &str, value: &Value) -> String {
+    let error = partial().try_get_matches_from([format!("--{name:.40}")]).err();
+    match error.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
+        _ if value.is_table() => "the file has no sections".to_string(),
+        Some(similar) if similar.to_string() != "--json" => {
+            format!("a similar one is {}", similar.to_string().trim_start_matches('-'))
+        }
+        _ => "raftkv help node lists the options".to_string(),
+    }
+}
+
+fn values(option: &Arg, value: Value, folder: &Path) -> Option<Vec<OsString>> {
+    let is_path = option.get_value_names().is_some_and(|names| names[0] == "FILE" || names[0] == "DIR");
+    let one = |value: Value| match value {
+        Value::String(text) if is_path && !text.is_empty() => Some(folder.join(text).into()),
+        Value::String(text) => Some(text.into()),
+        Value::Integer(number) if !is_path => Some(number.to_string().into()),
+        Value::Boolean(flag) if !is_path => Some(flag.to_string().into()),
+        _ => None,
+    };
+    match value {
+        Value::Array(items) if is_list(option) => items.into_iter().map(one).collect(),
+        value => one(value).map(|value| vec![value]),
+    }
+}

@@ -1,0 +1,85 @@
+//! The options of a node's HTTP port.
+
+use clap::Args;
+use raftkv_args::addresses::{Address, Servers};
+use raftkv_base::limits::HTTP_CONNECTIONS_MAX;
+use raftkv_http::{HttpServer, HttpSettings};
+use raftkv_server::node::host::descriptors::effective_connections;
+use raftkv_server::node::settings::{MoreSettings, Settings};
+use raftkv_server::node::start::{Node, NodeError, listen};
+use raftkv_tls::TlsMode;
+
+/// An HTTP connection has its own socket, and a pair of sockets to the node.
+const DESCRIPTORS_EACH: usize = 3;
+
+#[derive(Args, Clone, Debug)]
+pub struct HttpArgs {
+    /// Serve the page, the metrics, the keys and etcd's JSON gateway at this address, such as 127.0.0.1:8001 [default: no port]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub http: Option<Address>,
+
+    /// Further host names of the HTTP port, such as that of a proxy [default: only the node's own names]
+    #[arg(long, value_name = "NAME,...")]
+    http_host: Vec<Servers>,
+
+    /// The address of the HTTP port that etcd's clients learn from each node [default: --http, or the host of --advertise]
+    #[arg(long, value_name = "HOST:PORT")]
+    http_advertise: Option<Address>,
+}
+
+impl HttpArgs {
+    /// The address at which clients reach the port.
+    fn advertised(&self, settings: &Settings) -> Option<String> {
+        let address = self.http_advertise.as_ref().unwrap_or(self.http.as_ref()?);
+        let own_host = settings.advertise.rsplit_once(':').filter(|_| address.is_unspecified());
+        Some(own_host.map_or(address.to_string(), |(host, _)| format!("{host}:{}", address.port())))
+    }
+
+    /// `more`, with the URL that the node tells its peers.
+    pub fn announced_in(&self, settings: &Settings, more: &MoreSettings) -> MoreSettings {
+        // While TLS is optional, some clients have no certificate yet.
+        let scheme = if more.tls.is_some() && more.tls_mode == TlsMode::Required { "https" } else { "http" };
+        let http_url = self.advertised(settings).map_or(String::new(), |address| format!("{scheme}://{address}"));
+        let mut more = more.clone();
+        more.http_url = http_url;
+        more
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        (self.http.is_none() && self.http_advertise.is_some())
+            .then(|| "--http-advertise has no effect without --http".into())
+    }
+
+    /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
+    pub fn bind(&self, settings: &mut Settings) -> Result<Option<HttpSettings>, NodeError> {
+        let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
+        let descriptors = effective_connections(usize::MAX, &mut Vec::new())?;
+        let connections_max = (descriptors / 2 / DESCRIPTORS_EACH).clamp(1, HTTP_CONNECTIONS_MAX);
+        let left = descriptors.saturating_sub(connections_max * DESCRIPTORS_EACH);
+        if left < settings.net.connections_max {
+            settings.warnings.push(format!(
+                "with --http, the limit on open files leaves {left} connections for other clients; raise it (ulimit -n)"
+            ));
+        }
+        settings.net.connections_max = left.clamp(1, settings.net.connections_max);
+        let listener = listen::bind("--http", &address)?;
+        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let names = [
+            vec![address, settings.advertise.clone(), machine],
+            Vec::from_iter(self.advertised(settings)),
+            Servers::addresses(&self.http_host),
+        ]
+        .concat();
+        Ok(Some(HttpSettings { listener, names, connections_max, request_timeout: settings.tuning.request_timeout }))
+    }
+}
+
+pub fn serve(settings: HttpSettings, node: &Node) -> Result<HttpServer, NodeError> {
+    let failed = |source| NodeError::Io { what: "the HTTP thread can't be started".to_string(), source };
+    let (bound, tls) = (settings.listener.local_addr().map_err(failed)?, node.access.tls.as_ref());
+    if let Some(warning) = listen::about_open_port("--http", &bound.to_string(), bound, tls) {
+        log::warn!("{warning}");
+    }
+    log::info!("the page is at {}://{bound}/", if tls.is_some() { "https" } else { "http" });
+    HttpServer::start(settings, node.access.clone()).map_err(failed)
+}

@@ -1,0 +1,86 @@
+//! Compares the options about memory with the memory that there is.
+
+use raftkv_base::limits::DATA_MEMORY_PERCENT;
+use raftkv_base::mebibytes;
+use raftkv_server::node::host::memory;
+use raftkv_server::node::settings::MoreSettings;
+
+const MIB: u64 = 1024 * 1024;
+/// A limit on the memory above this share of the present memory is a mistake, in percent.
+const MEMORY_EXCESS_PERCENT: u64 = 110;
+
+/// Refuses options that ask for more memory than there is. Returns warnings about doubtful ones.
+pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
+    compare(settings, memory::limit())
+}
+
+/// `present`: the memory that this process can get at most.
+fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>, String> {
+    let MoreSettings { memory_bytes_max, data_bytes_max, .. } = settings;
+    let mut warnings = Vec::new();
+    if let Some((wanted, present)) = memory_bytes_max.zip(present).filter(|(wanted, present)| wanted > present) {
+        let what = format!(
+            "--memory-mib {} is more than the {} that the machine or the control group has",
+            wanted / MIB,
+            mebibytes(present)
+        );
+        // After an update of its kernel, a machine may have a little less memory than before.
+        if wanted > present / 100 * MEMORY_EXCESS_PERCENT {
+            return Err(format!("{what}; name at most that, or leave the option out"));
+        }
+        warnings.push(what);
+    }
+    let Some((data, memory)) = data_bytes_max.zip(memory_bytes_max.or(present)) else { return Ok(warnings) };
+    let what = format!("--data-mib {} is more than", data / MIB);
+    let room =
+        format!("{} ({DATA_MEMORY_PERCENT} %) leave room for snapshots", mebibytes(memory / 100 * DATA_MEMORY_PERCENT));
+    if data > memory {
+        return Err(format!("{what} the memory of this node, {}; {room}", mebibytes(memory)));
+    }
+    if data > memory / 2 {
+        warnings.push(format!(
+            "{what} half of this node's memory, {}: while the node writes a snapshot, it may refuse all puts; {room}",
+            mebibytes(memory)
+        ));
+    }
+    Ok(warnings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_above_the_present_memory_are_refused_and_doubtful_ones_get_a_warning() {
+        let compared = |memory: Option<u64>, data: Option<u64>, present: Option<u64>| {
+            let [memory_bytes_max, data_bytes_max, present] =
+                [memory, data, present].map(|mib| mib.map(|mib| mib * MIB));
+            compare(
+                &{
+                    let mut more = MoreSettings::default();
+                    more.memory_bytes_max = memory_bytes_max;
+                    more.data_bytes_max = data_bytes_max;
+                    more
+                },
+                present,
+            )
+        };
+        for (memory, data, refused) in [
+            (Some(1200), None, "--memory-mib 1200 is more than the 1000 MiB that the machine or the control group has"),
+            (Some(500), Some(501), "--data-mib 501 is more than the memory of this node, 500 MiB; 200 MiB (40 %)"),
+            (None, Some(1001), "--data-mib 1001 is more than the memory of this node, 1000 MiB"),
+        ] {
+            let why = compared(memory, data, Some(1000)).unwrap_err();
+            assert!(why.starts_with(refused), "{why}");
+        }
+        for (memory, data, warned) in [
+            (Some(1001), None, "--memory-mib 1001 is more than the 1000 MiB"),
+            (Some(800), Some(401), "--data-mib 401 is more than half of this node's memory, 800 MiB"),
+        ] {
+            let warnings = compared(memory, data, Some(1000)).unwrap();
+            assert!(warnings.len() == 1 && warnings[0].starts_with(warned), "{warnings:?}");
+        }
+        assert_eq!(compared(Some(1000), Some(500), Some(1000)), Ok(Vec::new()));
+        assert_eq!(compared(Some(1 << 20), Some(500), None), Ok(Vec::new()), "this system does not say what it has");
+    }
+}

@@ -1,0 +1,187 @@
+//! `raftkv client`: its options, and the prompt. [`script`] handles input that is not a terminal.
+
+pub(crate) mod completion;
+pub(crate) mod hints;
+pub(crate) mod interpreter;
+pub(crate) mod script;
+pub(crate) mod terminal;
+
+use std::io::{self, BufWriter, ErrorKind, IsTerminal};
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use clap::Args;
+use interpreter::{Command, Flow, Interpreter};
+use raftkv_args::addresses::Servers;
+use raftkv_base::api;
+use raftkv_base::api::ReadBy;
+use raftkv_client::{Client, ClientSettings};
+use script::OnError;
+use terminal::{Ask, Terminal};
+
+use super::Exit;
+use super::arguments::client::{AnswerArgs, ReadArgs, ServerArgs};
+use super::input::lines::Lines;
+use super::output::{Format, complain};
+
+const PROMPT: &str = "raftkv> ";
+const TRANSACTION_PROMPT: &str = "   txn> ";
+
+/// Opens a prompt. If standard input is a file or a pipe, runs the commands in it, one a line
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv client                                       asks the nodes in RAFTKV_SERVERS, else 127.0.0.1:5001
+  raftkv client 127.0.0.1:5001 127.0.0.1:5002
+  printf 'PUT a 1\\nGET a\\n' | raftkv client 127.0.0.1:5001
+  raftkv client --stop-on-error < commands.txt
+
+History is kept in $XDG_STATE_HOME/raftkv/history, else ~/.local/state/raftkv/history.
+Exit status: 0 done, 1 refused, 3 unreachable, 4 outcome unknown. The highest status of all commands counts. \
+A prompt exits with 0 whatever its commands did.")]
+pub struct ClientArgs {
+    /// Nodes to ask, before those of --server. They replace RAFTKV_SERVERS
+    #[arg(value_name = "HOST:PORT", value_parser = servers_or_advice)]
+    addresses: Vec<Servers>,
+
+    #[command(flatten)]
+    server: ServerArgs,
+
+    #[command(flatten)]
+    read: ReadArgs,
+
+    /// Whether `--server` was on the command line. Otherwise its value may come from `RAFTKV_SERVERS`, which may name
+    /// another cluster.
+    #[arg(skip)]
+    pub servers_given: bool,
+
+    /// Print the bytes of values and keys without quotes, even to a terminal
+    #[arg(long, conflicts_with = "json")]
+    raw: bool,
+
+    /// Stop after the first error, before a later line takes effect. Each line then waits for the answer to the line
+    /// before, so 10,000 writes take many seconds instead of less than one. Has no effect at a terminal
+    #[arg(long)]
+    stop_on_error: bool,
+}
+
+/// Parses the addresses. If `text` is no address but the path of a file, the error says how to run that file.
+fn servers_or_advice(text: &str) -> Result<Servers, String> {
+    text.parse().map_err(|why| match Path::new(text).is_file() {
+        true => format!("this is a file; to run its commands, use raftkv client < {text}"),
+        false => why,
+    })
+}
+
+/// Warns about `raftkv client commands.txt`. The name of a file can also be the name of a host, so it is no error.
+fn warn_about_files(servers: &[Servers]) {
+    for host in servers.iter().flat_map(Servers::hosts) {
+        if host.parse::<IpAddr>().is_err() && Path::new(host).is_file() {
+            complain(&format!(
+                "{host} is taken as the name of a node; to run the commands in this file, use raftkv client < {host}"
+            ));
+        }
+    }
+}
+
+pub fn run(args: ClientArgs) -> Exit {
+    warn_about_files(&args.addresses);
+    let mut list = args.server.list;
+    let further = std::mem::replace(&mut list.servers, args.addresses);
+    if list.servers.is_empty() || args.servers_given {
+        list.servers.extend(further);
+    }
+    let on_error = if args.stop_on_error { OnError::Stop } else { OnError::GoOn };
+    converse_until(on_error, |settings| list.client(settings), &args.server.answers, args.read.read_by, args.raw)
+}
+
+/// Runs commands from standard input until it ends, and returns their highest exit status. At a terminal, the user has
+/// seen the errors, so only a failure of the session itself counts.
+pub fn converse(servers: Vec<String>, answers: &AnswerArgs, read_by: ReadBy, raw: bool) -> Exit {
+    converse_until(OnError::GoOn, |settings| Client::new(servers, settings), answers, read_by, raw)
+}
+
+fn converse_until(
+    on_error: OnError,
+    connect: impl FnOnce(ClientSettings) -> Client,
+    answers: &AnswerArgs,
+    read_by: ReadBy,
+    raw: bool,
+) -> Exit {
+    let format = match (answers.json, raw) {
+        (true, _) => Format::Json,
+        (false, true) => Format::Raw,
+        (false, false) => Format::Text,
+    };
+    let interrupt = Arc::new(AtomicBool::new(false));
+    let mut settings = ClientSettings { read_by, ..answers.settings() };
+    let at_terminal = io::stdin().is_terminal();
+    if at_terminal {
+        settings.interrupt = Some(interrupt.clone());
+    }
+    let mut interpreter = Interpreter::new(connect(settings), format);
+    let ended = match at_terminal {
+        true => at_prompt(&mut interpreter, &interrupt),
+        false => {
+            let mut out = BufWriter::new(io::stdout());
+            Lines::of(io::stdin()).and_then(|lines| script::run(&mut interpreter, lines, &mut out, on_error))
+        }
+    };
+    let worst = interpreter.printer.worst;
+    match ended {
+        Ok(()) if at_terminal => Exit::Done,
+        Ok(()) => worst,
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => worst,
+        Err(error) => {
+            complain(&error.to_string());
+            worst.max(Exit::Refused)
+        }
+    }
+}
+
+fn at_prompt(interpreter: &mut Interpreter, interrupt: &Arc<AtomicBool>) -> io::Result<()> {
+    let registered = signal_hook::flag::register(signal_hook::consts::SIGINT, interrupt.clone())?;
+    interpreter.greet();
+    let mut terminal = Terminal::open(&interpreter.client)?;
+    loop {
+        match terminal.ask(if interpreter.reader.is_in_transaction() { TRANSACTION_PROMPT } else { PROMPT })? {
+            Ask::Line(lines) => {
+                interrupt.store(false, Ordering::Relaxed);
+                if run_lines(interpreter, &lines, interrupt)? == Flow::Leave {
+                    break;
+                }
+            }
+            // The transaction would lack the discarded line. It stays open, so that its later lines don't run alone.
+            Ask::Cleared => tell_refusal(interpreter.reader.discard_line()),
+            Ask::End => break,
+        }
+    }
+    interpreter.end_input(&mut io::stdout())?;
+    signal_hook::low_level::unregister(registered);
+    Ok(())
+}
+
+/// Tells the user at once that a line has spoiled the open transaction.
+fn tell_refusal(refusal: Option<&api::Error>) {
+    if let Some(error) = refusal {
+        complain(&format!("{}; this transaction will not run: end it with ABORT", error.message));
+    }
+}
+
+/// Runs each line that was typed or pasted. Ctrl-C skips the lines that are left.
+fn run_lines(interpreter: &mut Interpreter, lines: &str, interrupt: &AtomicBool) -> io::Result<Flow> {
+    for line in lines.lines() {
+        let command = Command::read(line.as_bytes(), &mut interpreter.reader);
+        tell_refusal(interpreter.reader.new_refusal());
+        if interpreter.run(command, &mut io::stdout())? == Flow::Leave {
+            return Ok(Flow::Leave);
+        }
+        if interrupt.load(Ordering::Relaxed) {
+            tell_refusal(interpreter.reader.discard_line());
+            break;
+        }
+    }
+    Ok(Flow::GoOn)
+}

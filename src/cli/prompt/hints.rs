@@ -1,0 +1,79 @@
+//! Hints for likely mistakes at the prompt, for example single quotes around a key. The command still runs exactly as
+//! it was typed. Hints appear on standard error, and only at a terminal.
+
+use raftkv_wire::LineCommand;
+
+/// Quotation marks that are ordinary characters in a command: a shell's single quote, and the curly quotes that word
+/// processors insert.
+const OTHER_QUOTES: [&str; 5] = ["'", "\u{2018}", "\u{2019}", "\u{201c}", "\u{201d}"];
+
+pub fn hint(line: &str) -> Option<String> {
+    // A line that can't be parsed gets an error, which names the way out.
+    let command = raftkv_wire::parse_line(line.as_bytes()).ok()?;
+    let mut rest = line.trim_start_matches(' ').as_bytes();
+    let mut next_word = || raftkv_wire::take_word(&mut rest).ok().flatten();
+    let verb = next_word()?;
+    let verb = if verb.bytes.eq_ignore_ascii_case(b"ANY") { next_word()? } else { verb };
+    let key = next_word().filter(|word| !word.quoted)?;
+    let key = str::from_utf8(&key.bytes).ok()?;
+    let value = str::from_utf8(rest.get(1..).unwrap_or_default()).ok()?;
+    let is_put = verb.bytes.eq_ignore_ascii_case(b"PUT");
+    if let Some(quote) = OTHER_QUOTES.iter().find(|quote| key.starts_with(**quote)) {
+        return Some(format!(
+            "the key begins with {quote}, which becomes part of the key; to quote it, use double quotes: \"a key\""
+        ));
+    }
+    if key.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic)) {
+        return Some(format!(
+            "{key} is a key here, and no option; HELP shows the words for a line, as in TTL 30s PUT key value"
+        ));
+    }
+    let ends = OTHER_QUOTES.iter().any(|quote| value.len() > quote.len() && value.ends_with(quote));
+    if let Some(quote) = OTHER_QUOTES.iter().find(|quote| is_put && ends && value.starts_with(**quote)) {
+        return Some(format!("the value keeps its quotes ({quote}); leave them out, or use double quotes"));
+    }
+    match (command, key.strip_suffix('*')) {
+        (LineCommand::ListAll { .. }, Some("")) => {
+            Some("* is part of a key here; LIST alone lists all keys".to_string())
+        }
+        (LineCommand::ListAll { .. }, Some(prefix)) => {
+            Some(format!("* is part of a key here; LIST {prefix} lists all keys that begin with {prefix}"))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_likely_mistake_gets_a_hint_and_nothing_else_does() {
+        for (line, says) in [
+            ("PUT 'a b' c", "the key begins with '"),
+            ("get 'a'", "double quotes"),
+            ("any get 'a'", "double quotes"),
+            ("PUT a 'hello world'", "the value keeps its quotes"),
+            ("PUT a \u{201c}hello\u{201d}", "the value keeps its quotes"),
+            ("put --ttl 30s a b", "--ttl is a key here"),
+            ("LIST *", "LIST alone"),
+            ("LIST user:*", "LIST user: lists"),
+        ] {
+            assert!(hint(line).is_some_and(|hint| hint.contains(says)), "{line}: {:?}", hint(line));
+        }
+        for line in [
+            "",
+            "PUT a it's",
+            "PUT a 'tis",
+            "PUT a '",
+            "GET a*",
+            "LIST \"*\"",
+            "PUT a \"'b'\"",
+            "GET 'a b'",
+            "LIST",
+            "PING",
+        ] {
+            assert_eq!(hint(line), None, "{line}");
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The prompt: line editing, and a history file that only the user can read.
+
+use std::fs::{DirBuilder, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::termios::{QueueSelector, tcflush};
+use rustyline::error::ReadlineError;
+use rustyline::history::FileHistory;
+use rustyline::{CompletionType, Config, Editor};
+
+use super::completion::Completion;
+use super::hints::hint;
+use crate::output::complain;
+
+/// Lines of history that are kept.
+const HISTORY_LINES_MAX: usize = 1000;
+
+/// The result of [`Terminal::ask`].
+pub enum Ask {
+    Line(String),
+    /// Ctrl-C, or bytes that are not UTF-8. The line is discarded, and the session continues.
+    Cleared,
+    /// Ctrl-D on an empty line.
+    End,
+}
+
+pub struct Terminal {
+    editor: Editor<Completion, FileHistory>,
+    history: Option<PathBuf>,
+}
+
+impl Terminal {
+    /// Tab asks the nodes for keys. If the history file can't be read or written, the prompt reports this once, and
+    /// works without history.
+    pub fn open(client: &raftkv_client::Client) -> io::Result<Terminal> {
+        let config = Config::builder()
+            .completion_type(CompletionType::List)
+            .max_history_size(HISTORY_LINES_MAX)
+            .and_then(|config| config.history_ignore_dups(true))
+            .map_err(io::Error::other)?
+            .history_ignore_space(true)
+            .build();
+        let mut editor = Editor::with_config(config).map_err(io::Error::other)?;
+        editor.set_helper(Some(Completion::new(client)));
+        let history = history_path(|name| std::env::var_os(name).map(PathBuf::from)).filter(|path| {
+            let opened = prepare(path).and_then(|()| editor.load_history(path).map_err(io::Error::other));
+            opened.map_err(|error| complain(&format!("history is not kept, {}: {error}", path.display()))).is_ok()
+        });
+        Ok(Terminal { editor, history })
+    }
+
+    pub fn ask(&mut self, prompt: &str) -> io::Result<Ask> {
+        match self.editor.readline(prompt) {
+            Ok(line) => {
+                self.remember(&line);
+                if let Some(hint) = line.lines().find_map(hint) {
+                    complain(&hint);
+                }
+                Ok(Ask::Line(line))
+            }
+            Err(ReadlineError::Interrupted) => Ok(Ask::Cleared),
+            Err(ReadlineError::Eof) => Ok(Ask::End),
+            Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                // Discards the rest of the line, which would run as a command of its own. This also discards lines that
+                // were pasted after it.
+                let _ = tcflush(io::stdin(), QueueSelector::IFlush);
+                complain("the line is not UTF-8 and was not run; write other bytes as \\xHH in double quotes");
+                Ok(Ask::Cleared)
+            }
+            Err(ReadlineError::Io(error)) => Err(error),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+
+    /// Writes the line to the history file at once, so that it survives if the session is killed.
+    fn remember(&mut self, line: &str) {
+        let added = self.editor.add_history_entry(line).unwrap_or(false);
+        let Some(path) = self.history.as_ref().filter(|_| added) else { return };
+        if let Err(error) = self.editor.append_history(path) {
+            complain(&format!("history is not kept, {}: {error}", path.display()));
+            self.history = None;
+        }
+    }
+}
+
+/// `$XDG_STATE_HOME/raftkv/history`, else `~/.local/state/raftkv/history`; a relative XDG_STATE_HOME counts as
+/// unset (XDG base directory specification).
+fn history_path(variable: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
+    let state = variable("XDG_STATE_HOME").filter(|path| path.is_absolute());
+    let state =
+        state.or_else(|| variable("HOME").filter(|home| home.is_absolute()).map(|home| home.join(".local/state")));
+    state.map(|state| state.join("raftkv/history"))
+}
+
+/// Creates the file. Sets the folder's mode to 0700 and the file's mode to 0600, even if they existed before, because
+/// the history contains the values that the user typed.
+fn prepare(history: &Path) -> io::Result<()> {
+    let folder = history.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700))?;
+    let file = OpenOptions::new().create(true).append(true).mode(0o600).open(history)?;
+    file.set_permissions(std::fs::Permissions::from_mode(0o600))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_lies_in_the_users_state_folder() {
+        let path = |state: Option<&str>, home: Option<&str>| {
+            history_path(|name| if name == "HOME" { home } else { state }.map(PathBuf::from))
+        };
+        assert_eq!(path(Some("/s"), Some("/h")), Some("/s/raftkv/history".into()));
+        assert_eq!(path(None, Some("/h")), Some("/h/.local/state/raftkv/history".into()));
+        assert_eq!(path(Some("relative"), Some("/h")), Some("/h/.local/state/raftkv/history".into()));
+        assert_eq!(path(None, None), None);
+    }
+
+    #[test]
+    fn the_history_can_be_read_by_its_owner_only() {
+        let folder = tempfile::tempdir().unwrap();
+        let history = folder.path().join("state/raftkv/history");
+        std::fs::create_dir_all(history.parent().unwrap()).unwrap();
+        std::fs::write(&history, "PUT a 1\n").unwrap();
+        prepare(&history).unwrap();
+        let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode(&history), 0o600);
+        assert_eq!(mode(history.parent().unwrap()), 0o700);
+        assert_eq!(std::fs::read(&history).unwrap(), b"PUT a 1\n");
+    }
+}

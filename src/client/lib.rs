@@ -1,0 +1,80 @@
+//! Layer 4: the client library. Each call blocks the caller's thread. [`Client::census`] and [`Client::leading`]
+//! start threads, to ask several nodes at once. Each [`HeldLease`] and each [`Lock`] has a thread for its keep-alives.
+//!
+//! A [`Client`] needs the address of one node, and learns the others from it. Each new connection begins with a
+//! greeting, which asks the node for its status. The answer shows that the node is alive and has room for this client.
+//! It also names the node's peers and its leader.
+//!
+//! Any node answers requests, because followers forward them to the leader. To save this detour, the client connects to
+//! the leader. There are two exceptions:
+//!
+//! - If the client can't reach the leader, it stays with its node.
+//! - If any node may answer its reads ([`raftkv_base::api::ReadBy`]), it stays with its node, too. So the reads of many
+//!   clients are spread over all nodes.
+//!
+//! After a failure, the client sends a request again only if the request can't take effect twice:
+//!
+//! | failure | a read | a write |
+//! |---|---|---|
+//! | no connection, or a refused or unanswered greeting | goes to another node | the same: nothing was sent |
+//! | refused for a temporary reason (`busy`, `no_leader`, ...) | is sent again after a pause | the same |
+//! | `bad_frame`: the node does not know the request | goes to each other node once | the same |
+//! | refused for another reason | [`Error::Refused`] | [`Error::Refused`] |
+//! | the connection broke before the whole request was sent | goes to another node | the same: it was not applied |
+//! | the connection broke later, or no answer came | goes to another node | the same, in a session |
+//!
+//! In the last case, the write may have been applied. The client numbers its writes in a session, so the cluster
+//! recognizes the second attempt. [`Error::OutcomeUnknown`] remains for a write without an answer at the end of its time,
+//! for an expired session, and for clusters with older members.
+//!
+//! If there are other addresses to try, the client spends at most half of the remaining time on an unreachable address.
+//! It tries all IP addresses of one host name at the same time (`race`).
+//!
+//! The client keeps only one connection, and no cache. An [`Image`] and a [`Watcher`] have their own connections.
+
+mod addresses;
+mod batch;
+mod call;
+mod census;
+mod channel;
+mod connection;
+mod election;
+#[cfg(feature = "tls")]
+mod encrypted;
+mod error;
+mod held_lease;
+mod image;
+mod leases;
+mod lock;
+#[doc(hidden)]
+pub mod loopback;
+mod operating;
+mod pages;
+mod patience;
+mod pipeline;
+mod race;
+mod session;
+mod snapshot;
+mod transactions;
+mod watcher;
+
+pub use call::{Client, ClientSettings};
+pub use census::{Census, Leading, Seen};
+pub use channel::{Channel, Dialer};
+pub use connection::Connection;
+pub use election::{Leadership, Observer};
+pub use error::{Error, Tried};
+pub use held_lease::HeldLease;
+pub use image::Image;
+#[doc(hidden)]
+pub use lock::LockQueue;
+pub use lock::{Candidate, Lock};
+pub use pages::{Page, Pages};
+pub use patience::Patience;
+pub use pipeline::Pipeline;
+pub use snapshot::TakenSnapshot;
+pub use transactions::ScanPages;
+pub use watcher::Watcher;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! Recognizes the hosts that always mean this machine.
+
+use std::net::IpAddr;
+
+/// Whether `host` always means this machine: 127.0.0.0/8, ::1, `localhost` and names below it (RFC 6761). This function
+/// resolves no names.
+pub fn is_local_host(host: &str) -> bool {
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    host.parse().map_or_else(
+        |_| {
+            let name = host.trim_end_matches('.').to_ascii_lowercase();
+            name == "localhost" || name.ends_with(".localhost")
+        },
+        is_local,
+    )
+}
+
+pub fn is_local(ip: IpAddr) -> bool {
+    ip.to_canonical().is_loopback()
+}

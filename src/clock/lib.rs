@@ -1,0 +1,27 @@
+//! The clock of nodes and lease holders. It counts suspended time and never goes back. The loops of the threads read it, and pass the
+//! time to pure code.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use raftkv_base::Moment;
+use rustix::time::{ClockId, clock_gettime};
+
+/// CLOCK_BOOTTIME on Linux; elsewhere CLOCK_MONOTONIC, which on macOS counts sleep as well.
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
+
+pub fn now() -> Moment {
+    let time = clock_gettime(CLOCK);
+    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
+    let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
+    Moment(seconds * 1_000_000_000 + nanos)
+}
+
+/// The date of an event in ms since 1970, for people and files. The system's time may go back, so no node decides anything by
+/// it. A time before 1970 counts as 0.
+pub fn unix_ms(time: SystemTime) -> u64 {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

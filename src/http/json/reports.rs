@@ -1,0 +1,93 @@
+//! The facts about a node as JSON. Pure.
+
+use std::time::Duration;
+
+use raftkv_base::NodeId;
+use raftkv_base::api::{Latency, Percentiles, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup};
+use serde_json::{Value, json};
+
+pub fn status_json(status: &Status) -> Value {
+    let peers: Vec<Value> = status
+        .peers
+        .iter()
+        .map(|peer| {
+            json!({
+                "id": peer.id.get(),
+                "address": &*peer.address,
+                "up": peer.down_because.is_empty(),
+                "down_because": peer.down_because,
+                "matched": peer.matched.map(|index| index.0),
+                "counted": peer.counted,
+            })
+        })
+        .collect();
+    json!({
+        "id": status.id.get(),
+        "cluster": status.cluster,
+        "role": status.role.as_str(),
+        "term": status.term.0,
+        "leader": status.leader.as_ref().map(|leader| json!({ "id": leader.id.get(), "address": &*leader.address })),
+        "commit": status.commit.0,
+        "applied": status.applied.0,
+        "last": status.last.0,
+        "revision": status.revision.0,
+        "keys": status.keys,
+        "digest": format!("{:016x}", status.digest),
+        "peers": peers,
+        "version": status.version,
+        "problems": status.problems,
+        "scrub": json!({
+            "passes": status.scrub.passes,
+            "bytes_done": status.scrub.bytes_done,
+            "bytes_total": status.scrub.bytes_total,
+            "damaged": status.scrub.damaged,
+        }),
+        "holds_lease": status.holds_lease,
+        "uptime_ms": u64::try_from(status.uptime.as_millis()).unwrap_or(u64::MAX),
+    })
+}
+
+pub fn stages_json(latency: &Latency) -> Value {
+    let stage = |said: &StageLatency| {
+        json!({
+            "stage": said.stage.name().replace(' ', "_"),
+            "peer": said.peer.map(NodeId::get),
+            "lately": percentiles_json(&said.lately),
+            "total": percentiles_json(&said.total),
+        })
+    };
+    latency.stages.iter().map(stage).collect()
+}
+
+fn percentiles_json(Percentiles { count, p50, p90, p99, p999, max }: &Percentiles) -> Value {
+    let nanos = |length: &Duration| u64::try_from(length.as_nanos()).unwrap_or(u64::MAX);
+    json!({
+        "count": count,
+        "p50_ns": nanos(p50),
+        "p90_ns": nanos(p90),
+        "p99_ns": nanos(p99),
+        "p999_ns": nanos(p999),
+        "max_ns": nanos(max),
+    })
+}
+
+pub fn storage_json(storage: &StoredData) -> Value {
+    let snapshot = storage.snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms, .. }| {
+        let taken_ms = Some(taken_ms).filter(|taken_ms| *taken_ms > 0);
+        json!({ "index": index.0, "revision": revision.0, "keys": keys, "bytes": bytes, "taken_ms": taken_ms })
+    });
+    json!({
+        "snapshot": snapshot,
+        "backup": storage.backup.as_ref().map(backup_json),
+        "certificate_expires_ms": storage.certificate_expires_ms,
+        "log_bytes": storage.log_bytes,
+        "disk_free": storage.disk_free,
+        "disk_total": storage.disk_total,
+        "data_bytes": storage.data_bytes,
+        "data_bytes_max": Some(storage.data_bytes_max).filter(|bytes| *bytes > 0),
+    })
+}
+
+pub fn backup_json(TakenBackup { index, revision, ended_ms, .. }: &TakenBackup) -> Value {
+    json!({ "index": index.0, "revision": revision.0, "ended_ms": ended_ms })
+}

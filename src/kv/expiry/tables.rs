@@ -1,0 +1,177 @@
+//! The tables of leases, and of keys that expire. `expiry` has the rules. Pure.
+//!
+//! Snapshots hold the two trees. The ordered sets follow from them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftkv_base::LeaseId;
+use raftkv_base::limits::EXPIRY_OVERHEAD_BYTES;
+
+use crate::annex;
+use crate::digest::Digest;
+use crate::keys::Keyed;
+use crate::tree::Tree;
+
+/// When a key expires. All deadlines sort before all leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeyEnd {
+    /// In cluster time.
+    DeadlineMs(u64),
+    Lease(LeaseId),
+}
+
+impl KeyEnd {
+    pub fn lease(self) -> Option<LeaseId> {
+        if let KeyEnd::Lease(id) = self { Some(id) } else { None }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ExpiringKey {
+    pub end: KeyEnd,
+    pub key: Box<[u8]>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseHead {
+    pub id: LeaseId,
+    pub ttl_ms: u64,
+    /// In cluster time. 0: the lease has ended, and only waits for the deletion of its last keys.
+    pub deadline_ms: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct StoredLease {
+    key: [u8; 8],
+    pub head: LeaseHead,
+    pub keys: u64,
+}
+
+impl Keyed for Arc<ExpiringKey> {
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+}
+
+impl Keyed for StoredLease {
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+}
+
+/// A clone is a frozen copy.
+#[derive(Clone, Debug, Default)]
+pub struct ExpiryTrees {
+    pub leases: Tree<StoredLease>,
+    pub keys: Tree<Arc<ExpiringKey>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Expiries {
+    trees: ExpiryTrees,
+    leases_by_deadline: BTreeSet<(u64, LeaseId)>,
+    keys_by_end: BTreeSet<Arc<ExpiringKey>>,
+    /// The length of all keys together.
+    keys_bytes: usize,
+    digest: Digest,
+}
+
+impl Expiries {
+    pub fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    pub fn freeze(&self) -> ExpiryTrees {
+        self.trees.clone()
+    }
+
+    /// An estimate of the memory of the tables.
+    pub fn bytes(&self) -> u64 {
+        ((self.lease_count() + self.trees.keys.len()) * EXPIRY_OVERHEAD_BYTES + self.keys_bytes) as u64
+    }
+
+    pub fn lease_count(&self) -> usize {
+        self.trees.leases.len()
+    }
+
+    pub fn lease(&self, id: LeaseId) -> Option<&StoredLease> {
+        self.trees.leases.get(&id.0.to_be_bytes())
+    }
+
+    /// The leases that last beyond `time_ms`, the earliest end first.
+    pub fn leases_after(&self, time_ms: u64) -> impl Iterator<Item = LeaseId> {
+        self.leases_by_deadline.range((time_ms.saturating_add(1), LeaseId(0))..).map(|(_, id)| *id)
+    }
+
+    pub fn end_of(&self, key: &[u8]) -> Option<KeyEnd> {
+        self.trees.keys.get(key).map(|expiring| expiring.end)
+    }
+
+    /// The end with the earliest deadline, and that deadline.
+    pub fn next_end(&self) -> Option<(u64, KeyEnd)> {
+        let of_key = self.keys_by_end.first().and_then(|first| match first.end {
+            KeyEnd::DeadlineMs(deadline_ms) => Some((deadline_ms, first.end)),
+            KeyEnd::Lease(_) => None,
+        });
+        let of_lease = self.leases_by_deadline.first().map(|(deadline_ms, id)| (*deadline_ms, KeyEnd::Lease(*id)));
+        of_key.into_iter().chain(of_lease).min()
+    }
+
+    /// The least key with this end.
+    pub fn first_key(&self, end: KeyEnd) -> Option<Arc<ExpiringKey>> {
+        self.keys_with(end).next().cloned()
+    }
+
+    pub fn keys_with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
+        let start = ExpiringKey { end, key: Box::default() };
+        self.keys_by_end.range(start..).take_while(move |expiring| expiring.end == end)
+    }
+
+    /// Adds a lease, or changes its times.
+    pub fn set_lease(&mut self, head: LeaseHead) {
+        let keys = self.remove_lease(head.id).map_or(0, |old| old.keys);
+        self.digest = self.digest.plus(annex::lease_digest(head));
+        self.leases_by_deadline.insert((head.deadline_ms, head.id));
+        self.trees.leases.insert(&StoredLease { key: head.id.0.to_be_bytes(), head, keys });
+    }
+
+    pub fn remove_lease(&mut self, id: LeaseId) -> Option<StoredLease> {
+        let lease = self.trees.leases.remove(&id.0.to_be_bytes())?;
+        self.digest = self.digest.minus(annex::lease_digest(lease.head));
+        self.leases_by_deadline.remove(&(lease.head.deadline_ms, id));
+        Some(lease)
+    }
+
+    /// `key` must have no end yet, and the lease in `end` must exist.
+    pub fn attach(&mut self, key: &[u8], end: KeyEnd) {
+        let expiring = Arc::new(ExpiringKey { end, key: key.into() });
+        self.digest = self.digest.plus(annex::expiring_digest(end, key));
+        self.keys_bytes += key.len();
+        self.count_key(end, 1);
+        self.trees.keys.insert(&expiring);
+        self.keys_by_end.insert(expiring);
+    }
+
+    /// Makes `key` permanent. Every write calls this.
+    #[inline]
+    pub fn detach(&mut self, key: &[u8]) {
+        if !self.keys_by_end.is_empty()
+            && let Some(expiring) = self.trees.keys.remove(key)
+        {
+            self.digest = self.digest.minus(annex::expiring_digest(expiring.end, key));
+            self.keys_bytes -= key.len();
+            self.count_key(expiring.end, -1);
+            self.keys_by_end.remove(&expiring);
+        }
+    }
+
+    fn count_key(&mut self, end: KeyEnd, change: i64) {
+        let KeyEnd::Lease(id) = end else { return };
+        self.trees.leases.upsert(&id.0.to_be_bytes(), |lease| {
+            let lease = lease.expect("a lease outlives its keys");
+            lease.keys = lease.keys.strict_add_signed(change);
+            None
+        });
+    }
+}

@@ -1,0 +1,56 @@
+//! Layer 1: the key-value state machine. [`Store::apply`] and [`Store::apply_all`] change the state, and
+//! [`Store::view`] reads it. [`Store::freeze`] gives a copy that another thread can read, and [`StoreBuilder`] makes a
+//! store from such a copy. [`Store::on_level`] and [`Store::on_time`] apply the level and the time of an entry.
+//!
+//! Only the consensus thread writes. The state machine is total and deterministic: the same commands in the same order
+//! give the same state on every node, whatever the nodes' settings. So this code must not use a clock, a file, or a
+//! collection that iterates in no fixed order. It knows nothing about log entries, clients or answer formats.
+//!
+//! A plain put or delete makes exactly one new revision, even a delete of an absent key. Clients rely on the revision that
+//! their write was given. A transaction makes one revision if it changes a key. Each change also updates a digest, by
+//! which the nodes compare their states.
+//!
+//! | file | content |
+//! |---|---|
+//! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
+//! | `view`, `ranges` | read keys and ranges |
+//! | `history`, `changes` | the past versions of keys, and the pages of watches |
+//! | `expiry`, `expiries` | leases and lifetimes: their rules, and their tables |
+//! | `sessions`, `fingerprint` | recognize a repeated write |
+//! | `frozen`, `builder`, `annex` | the way into a snapshot, and back |
+//! | `digest`, `size` | the checksum and the memory of the state |
+//! | `tree`, `keys`, `lists` | the ordered map |
+
+mod annex;
+mod builder;
+mod changes;
+mod digest;
+mod draft;
+mod expiry;
+mod fingerprint;
+mod frozen;
+mod history;
+mod keys;
+mod lists;
+mod ranges;
+mod result;
+mod routine;
+mod sessions;
+mod size;
+mod store;
+#[cfg(test)]
+mod tests;
+mod transaction;
+mod tree;
+mod view;
+
+pub use annex::AnnexCursor;
+pub use builder::{BadRecord, StoreBuilder};
+pub use digest::Digest;
+pub use frozen::Frozen;
+pub use history::History;
+pub use result::{Barred, CommandResult, TransactionError};
+pub use routine::RoutineError;
+pub use size::record_bytes;
+pub use store::Store;
+pub use view::{Page, RevisionError, View};

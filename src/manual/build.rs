@@ -1,0 +1,38 @@
+//! Copies the manual's pages for the crate's documentation.
+//!
+//! The pages link to each other as files (`limits.md`), for people who read them in the repository. In the crate's
+//! documentation each page is a module, and the same links lead to `../limits/index.html`.
+
+use std::path::Path;
+use std::{env, fs, io};
+
+fn main() -> io::Result<()> {
+    let output = env::var_os("OUT_DIR").expect("cargo sets it for build scripts");
+    write(Path::new("."), Path::new(&output))
+}
+
+fn write(pages: &Path, output: &Path) -> io::Result<()> {
+    for page in fs::read_dir(pages)? {
+        let page = page?;
+        let name = page.file_name().to_string_lossy().into_owned();
+        if name.ends_with(".md") {
+            fs::write(output.join(&name), link_modules(&fs::read_to_string(page.path())?))?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces each `](NAME.md` by `](../NAME/index.html`.
+fn link_modules(page: &str) -> String {
+    let mut parts = page.split("](");
+    let mut linked = parts.next().unwrap_or_default().to_string();
+    for part in parts {
+        let (target, text) = part.split_once(')').unwrap_or((part, ""));
+        let target = match target.split_once(".md") {
+            Some((name, anchor)) if !name.contains(['/', ':']) => format!("../{name}/index.html{anchor}"),
+            _ => target.to_string(),
+        };
+        linked.extend(["](", &target, ")", text]);
+    }
+    linked
+}

@@ -1,0 +1,493 @@
+//! Layer 1: the Raft consensus algorithm, without I/O.
+//!
+//! A [`Raft`] is the consensus state of one node. [`Raft::step`] takes one [`Input`], such as a message or a tick, and
+//! appends requests to [`Outputs`], such as messages to send or entries to write. The driver, which is the consensus
+//! thread in a real node, carries them out. `io.rs` describes this contract on one page.
+//!
+//! This layer uses no clock, thread, socket, file or global randomness. The same inputs always give the same outputs,
+//! so tests can replay every run.
+//!
+//! Comments cite two texts. "The paper" is Ongaro and Ousterhout, "In search of an understandable consensus algorithm",
+//! 2014. "The dissertation" is Ongaro, "Consensus: bridging theory and practice", 2014.
+//!
+//! # Roles
+//!
+//! | role | becomes | when |
+//! |---|---|---|
+//! | Follower | PreCandidate | it heard no leader for an election timeout, and may campaign |
+//! | Follower | Candidate | the leader tells it to take over |
+//! | PreCandidate | Candidate | a majority would vote for it |
+//! | PreCandidate | Follower | it hears a leader of its term, or a later term |
+//! | Candidate | Leader | a majority voted for it, including its own durable vote |
+//! | Candidate | PreCandidate | an election timeout passed without a majority |
+//! | Candidate | Follower | it hears the leader of its term, or a later term |
+//! | PreCandidate, Candidate | Follower | its disk is full or has lost log entries, or a snapshot replaces its state |
+//! | Leader | Follower | it hears a later term or no majority (CheckQuorum), or its state is wrong |
+//! | Leader | Follower | its disk hangs, or a majority has more space, and no successor has taken over (`transfer.rs`) |
+//! | Leader | Follower | it has no sound state, and a majority has its whole log |
+//! | Leader | Follower | a committed change of the members has taken its vote, and no successor has taken over |
+//! | Follower | Uncounted | the log assigns this node's id to another data directory, or a member says that it was removed |
+//!
+//! An *uncounted* node follows the leader and keeps the log, but neither votes nor campaigns. It becomes a follower
+//! again if the membership in the log changes back.
+//!
+//! # Files
+//!
+//! | file | topic |
+//! |---|---|
+//! | `io.rs`, `message.rs` | the contract with the driver; the messages between nodes |
+//! | `election.rs` | campaigns, votes, and who wins |
+//! | `replication.rs`, `progress.rs` | the leader's side of the log; its knowledge of each peer |
+//! | `follow.rs` | the follower's side of the log |
+//! | `commit.rs` | which entries are committed, and how they reach the state machine |
+//! | `reads.rs`, `questions.rs`, `lease.rs` | linearizable reads: on the leader, elsewhere, and without a round trip |
+//! | `repair.rs` | a node whose disk has lost part of the log |
+//! | `install.rs` | a node that gets its state from another node |
+//! | `compaction.rs` | when snapshots replace the beginning of the log |
+//! | `room.rs` | a node whose disk is full |
+//! | `transfer.rs` | how a leader hands over to its successor |
+//! | `delays.rs` | how long a silent node may still be at work |
+//! | `agreement.rs` | whether all nodes have the same state |
+//! | `log.rs`, `durability.rs` | terms and entries; which of them are on disk |
+//! | `persists.rs` | what goes to the disk, and which messages wait for it |
+//! | `membership.rs`, `quorum.rs` | the members; what a majority is |
+//! | `changes.rs` | how the members change |
+//! | `invariants.rs` | assertions after every step in debug builds |
+//!
+//! # Differences from the paper
+//!
+//! - The leader's disk counts like any other. Any majority of disks commits an entry, and the leader writes in parallel
+//!   with the followers (dissertation, section 10.2.1). A message that promises durability waits for the persist that
+//!   makes it true. The node's state may have changed by then, but the promise still holds for its disk.
+//! - PreVote (section 9.6) and CheckQuorum (section 6.2) are always on. A node that heard a leader within the shortest
+//!   election timeout ignores candidates and their terms (section 4.2.3). So a node that returns after a partition does
+//!   not depose a working leader.
+//! - A new cluster *forms* by a unanimous vote. A node with an empty log needs the votes of all bootstrap members, and
+//!   all their logs must be empty. A majority is not enough: a node that missed the first entries and a node with a
+//!   wiped directory could elect a leader that lacks committed entries. The first leader records each member's data
+//!   directory in the log. From then on only those directories count.
+//!
+//! # Limits
+//!
+//! This layer interprets only the entries that name members, and never repeats a proposal. The node above it orders
+//! each client's reads after its writes, and answers clients.
+
+mod agreement;
+mod changes;
+mod commit;
+mod compaction;
+mod delays;
+mod durability;
+mod election;
+mod follow;
+mod install;
+mod invariants;
+pub mod io;
+mod leader_lease;
+mod log;
+mod membership;
+pub mod message;
+mod persists;
+mod progress;
+mod quorum;
+mod read_index;
+mod reads;
+mod repair;
+mod replication;
+mod room;
+mod transfer;
+
+use std::sync::Arc;
+
+use agreement::Agreement;
+pub use agreement::{Check, StateDigest};
+use commit::Delivery;
+use compaction::Compaction;
+use delays::Delays;
+use durability::Durability;
+use election::Ballot;
+pub use io::{
+    Acked, Config, DiskEvent, Fetch, Input, Install, LogDamage, LogTail, MissingEntry, Outputs, Persist,
+    ProposeRefused, Proposed, RaftView, ReadId, ReadReady, Recovered, RoleChange, SnapshotPart, SnapshotRead,
+};
+pub use leader_lease::LeaderLeaseConfig;
+use log::Log;
+use membership::Membership;
+pub use message::{Body, Message};
+pub use raftkv_base::EntryId;
+use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::{HardState, InstanceId, LogIndex, Members, Moment, NodeId, Random, Role, Space, Term};
+use read_index::ReadIndexRequests;
+use repair::Repair;
+pub use repair::{Absence, Barrier, Health};
+use replication::LeaderState;
+pub use replication::PeerProgress;
+
+/// Messages with a higher term or index are refused, so that counters never overflow. At a million increments a second,
+/// a node would take 290,000 years to reach this value.
+const COUNTER_MAX: u64 = u64::MAX / 2;
+
+/// The consensus state of one node.
+pub struct Raft {
+    config: Config,
+    random: Random,
+    /// The current term, and this node's vote in it. `durability` knows whether they are durable.
+    hard_state: HardState,
+    log: Log,
+    durability: Durability,
+    membership: Membership,
+    state: RoleState,
+    /// The leader of the current term, if this node knows it.
+    leader: Option<NodeId>,
+    leader_heard_at: Moment,
+    /// The connection on which the leader sends broke, and the leader was not heard since.
+    leader_is_gone: bool,
+    delays: Delays,
+    /// The leader of this term has told this node to take over when its log has this entry.
+    told_to_lead: Option<(Term, EntryId)>,
+    /// Up to here, an append of the current term's leader has shown that this log equals the leader's.
+    verified: LogIndex,
+    election_deadline: Moment,
+    ticked_at: Moment,
+    /// The node was stalled until its election deadline was near or over, and got extra time to read the messages of
+    /// the stall.
+    has_caught_up: bool,
+    /// Until then, this node helps no other node to become leader (see `lease`).
+    promised_until: Moment,
+    commit: LogIndex,
+    delivery: Delivery,
+    questions: ReadIndexRequests,
+    repair: Repair,
+    agreement: Agreement,
+    compaction: Compaction,
+    install: install::StateNeed,
+    /// The free space on this node's disk.
+    space: Space,
+    /// See [`Raft::note_memory`].
+    memory: Space,
+    /// The time at which this node last gave up the lead because other nodes had more space.
+    handed_over_at: Option<Moment>,
+    announced: (Role, Term, Option<NodeId>),
+}
+
+/// The role of this node, with the state that only this role needs.
+enum RoleState {
+    Follower,
+    PreCandidate(Ballot),
+    Candidate(Ballot),
+    Leader(Box<LeaderState>),
+}
+
+/// The fields that every message of this node begins with: its sender, and the sender's term.
+#[derive(Clone, Copy)]
+struct MessageHeader {
+    from: NodeId,
+    instance: InstanceId,
+    term: Term,
+}
+
+impl MessageHeader {
+    fn message(self, to: NodeId, body: Body) -> Message {
+        Message { from: self.from, to, instance: self.instance, term: self.term, body }
+    }
+}
+
+impl Raft {
+    /// A node after recovery: a follower that knows no leader, and no committed entry after the applied ones.
+    pub fn new(config: Config, recovered: Recovered, now: Moment) -> Raft {
+        let lacks_state = recovered.lacks_state();
+        let log = Log::new(recovered.log);
+        let applied = recovered.applied.max(log.start().index);
+        let mut hard_state = recovered.hard_state;
+        if hard_state.term < log.last_term() {
+            hard_state = HardState { term: log.last_term(), vote: None };
+        }
+        let membership = Membership::new(&config, recovered.members);
+        let role = if membership.is_uncounted() { Role::Uncounted } else { Role::Follower };
+        let random = Random::new(config.seed ^ (u64::from(config.id.get()) << 32));
+        // Draws from a copy, so that these numbers don't change the sequence of election timeouts.
+        let mut numbers = random.clone();
+        let repair = Repair::new(recovered.damage, numbers.next());
+        let questions = ReadIndexRequests::new(numbers.next());
+        // The state of a start is that of a snapshot.
+        let newest = log.term(applied).filter(|_| applied > LogIndex::ZERO && !lacks_state);
+        let newest = newest.map(|term| EntryId { index: applied, term });
+        let install = match lacks_state {
+            true => install::StateNeed::without_state(applied),
+            false => install::StateNeed::default(),
+        };
+        let mut raft = Raft {
+            random,
+            durability: Durability::new(log.last_index(), recovered.hard_state),
+            announced: (role, hard_state.term, None),
+            config,
+            hard_state,
+            log,
+            membership,
+            state: RoleState::Follower,
+            leader: None,
+            leader_heard_at: now,
+            leader_is_gone: false,
+            delays: Delays::default(),
+            told_to_lead: None,
+            verified: applied,
+            election_deadline: now,
+            ticked_at: now,
+            has_caught_up: false,
+            promised_until: Moment::ZERO,
+            commit: applied,
+            delivery: Delivery::new(applied),
+            questions,
+            repair,
+            agreement: Agreement::default(),
+            compaction: Compaction::new(newest),
+            install,
+            space: Space::Plenty,
+            memory: Space::Plenty,
+            handed_over_at: None,
+        };
+        if !holds(Guard::RestartCommitsNothing) {
+            raft.commit = raft.log.last_index();
+        }
+        raft.remember_promise(now);
+        if !raft.membership.is_alone() {
+            raft.reset_election_deadline(now);
+        }
+        invariants::check(&raft);
+        raft
+    }
+
+    /// Handles one input at `now`, and appends the resulting requests to `out`.
+    pub fn step(&mut self, now: Moment, input: Input, out: &mut Outputs) {
+        let before = (cfg!(debug_assertions) && asserting()).then(|| invariants::Witness::of(self, &input));
+        match input {
+            Input::Tick => self.on_tick(now, out),
+            Input::Message(message) => self.on_message(now, message, out),
+            Input::Propose { kind, data } => self.on_propose(now, kind, data, out),
+            Input::ChangeMembers(wanted) => self.on_change_members(now, &wanted, out),
+            Input::Removed { at } => self.on_removed(now, at, out),
+            Input::Read { id } => self.on_read(id, out),
+            Input::ReadHere { id } => self.on_read_here(id),
+            Input::LinkDown { peer } => self.on_link_down(peer),
+            Input::Unheard { peer } => self.on_unheard(now, peer),
+            Input::Transfer { to } => self.on_transfer(now, to, None, out),
+            Input::Disk(event) => self.on_disk(now, event, out),
+        }
+        self.tend_questions(now, out);
+        if self.durability.queued_hard_state() != self.hard_state {
+            self.queue_persist(now, Vec::new(), None, out);
+        }
+        self.maybe_clear(out);
+        self.maybe_drop_log(now, out);
+        self.report_wrong_state(out);
+        self.deliver_committed(out);
+        self.log.forget(self.settled(), self.config.log_memory_bytes_max);
+        if let Some(before) = before {
+            invariants::check(self);
+            invariants::check_step(now, &before, self);
+        }
+    }
+
+    pub fn view(&self) -> RaftView {
+        RaftView {
+            role: self.role(),
+            term: self.hard_state.term,
+            leader: self.serving_leader(),
+            commit: self.commit,
+            last: self.log.last_index(),
+            durable: self.durability.durable_index(),
+            members: Arc::clone(self.membership.current()),
+        }
+    }
+
+    /// The term and the leader of [`Raft::view`], without the cost of the members.
+    pub fn term_and_leader(&self) -> (Term, Option<NodeId>) {
+        (self.hard_state.term, self.serving_leader())
+    }
+
+    /// The next time after `now` at which this node needs a tick: when its promise has ended, and it may campaign.
+    pub fn wakes_at(&self, now: Moment) -> Option<Moment> {
+        if matches!(self.state, RoleState::Leader(_)) {
+            return None;
+        }
+        Some(self.election_deadline.max(self.promised_until)).filter(|at| *at > now)
+    }
+
+    /// Why this node counts in no quorum. `None` if it counts.
+    pub fn why_uncounted(&self) -> Option<String> {
+        match self.removed_at() {
+            Some(at) => Some(self.membership.why_removed(at)),
+            None => self.membership.is_uncounted().then(|| self.membership.why_uncounted()),
+        }
+    }
+
+    /// The term of the entry at `index`; `None` after the end of the log, and before its beginning.
+    pub fn term_at(&self, index: LogIndex) -> Option<Term> {
+        self.log.term(index)
+    }
+
+    /// The last entry before the beginning of the log.
+    pub fn log_start(&self) -> EntryId {
+        self.log.start()
+    }
+
+    /// The members according to the entries up to `index`, and the index of their entry. `None`: no entry names them.
+    pub fn members_at(&self, index: LogIndex) -> Option<(LogIndex, Arc<Members>)> {
+        self.membership.named_at(index).cloned()
+    }
+
+    /// Bytes of entries in memory, and whether the node still needs all of them there.
+    pub fn log_bytes(&self) -> (usize, bool) {
+        (self.log.entries_bytes(), self.log.first_held() > self.settled())
+    }
+
+    fn role(&self) -> Role {
+        match self.state {
+            RoleState::Follower if self.membership.is_uncounted() => Role::Uncounted,
+            RoleState::Follower => Role::Follower,
+            RoleState::PreCandidate(_) => Role::PreCandidate,
+            RoleState::Candidate(_) => Role::Candidate,
+            RoleState::Leader(_) if self.lends_log() => Role::Candidate,
+            RoleState::Leader(_) => Role::Leader,
+        }
+    }
+
+    /// The leader that may serve clients, as far as this node knows.
+    fn serving_leader(&self) -> Option<NodeId> {
+        self.leader.filter(|_| !self.lends_log() && !self.is_handing_over())
+    }
+
+    /// The leader, if it is another node.
+    fn other_leader(&self) -> Option<NodeId> {
+        self.leader.filter(|leader| *leader != self.config.id)
+    }
+
+    fn header(&self) -> MessageHeader {
+        MessageHeader { from: self.config.id, instance: self.config.instance, term: self.hard_state.term }
+    }
+
+    fn on_tick(&mut self, now: Moment, out: &mut Outputs) {
+        let pause = now.since(self.ticked_at);
+        let was_stalled = pause > self.config.heartbeat;
+        self.delays.learn(now, pause.saturating_sub(self.config.heartbeat));
+        self.ticked_at = now;
+        self.delivery.retry_failed();
+        self.maybe_ask_for_repair(now, out);
+        self.maybe_replace_lost(now, out);
+        self.maybe_ask_again(now, out);
+        self.maybe_ask_for_snapshot(now, out);
+        match self.state {
+            RoleState::Leader(_) => self.on_leader_tick(now, out),
+            _ => self.maybe_campaign(now, was_stalled, out),
+        }
+    }
+
+    fn on_message(&mut self, now: Moment, message: Message, out: &mut Outputs) {
+        let Message { from, to, instance, term, body } = message;
+        if to != self.config.id || from == self.config.id || term.0 > COUNTER_MAX {
+            return;
+        }
+        let sender = (from, instance);
+        // A request for a vote changes this node's term only if the node may grant it.
+        match body {
+            Body::PreVote { proposed, last_index, last_term } => {
+                return self.on_pre_vote(now, from, instance, proposed, (last_index, last_term), out);
+            }
+            Body::Vote { last_index, last_term, transfer } => {
+                let request = election::VoteRequest { from, instance, term, last_index, last_term, transfer };
+                return self.on_vote(now, request, out);
+            }
+            // Lost entries and snapshots are requested and sent in any term.
+            Body::Refill { wanted, nonce } => return self.on_refill(from, wanted, nonce, out),
+            Body::Refilled { entries, absent, barrier } => {
+                let refilled = repair::Refilled { entries, absent, barrier };
+                return self.on_refilled(now, (from, instance, term), refilled, out);
+            }
+            Body::SnapshotWanted { at_least, last, offset } => {
+                let confirmed = self.confirmed_until();
+                return self.on_snapshot_wanted(SnapshotRead { to: from, at_least, confirmed, last, offset }, out);
+            }
+            Body::SnapshotPart(part) => return self.on_snapshot_part(sender, part, out),
+            _ => {}
+        }
+        if term > self.hard_state.term {
+            self.become_follower(now, term, None, format!("node {from} is in term {term}"), out);
+        }
+        match body {
+            Body::PreVoteReply { proposed, granted, log_is_empty, suspect, wait_ms } => {
+                // The voter's term may be earlier than this node's.
+                let reply = election::VoteResponse { granted, instance, log_is_empty, suspect };
+                self.on_pre_vote_reply(now, from, proposed, reply, wait_ms, out)
+            }
+            Body::Append { .. } | Body::Heartbeat { .. } if term < self.hard_state.term => {
+                self.answer_old_leader(from, out)
+            }
+            // `on_read_index_reply` checks the term itself.
+            Body::ReadIndexReply { token, index } => self.on_read_index_reply((from, term), (token, index), out),
+            _ if term < self.hard_state.term => {}
+            Body::ReadIndex { token } => self.on_read_index(now, from, token, out),
+            Body::VoteReply { granted, log_is_empty, suspect } => {
+                self.on_vote_reply(now, from, election::VoteResponse { granted, instance, log_is_empty, suspect }, out)
+            }
+            Body::Append { prev_index, prev_term, entries, commit, round } => {
+                let append = follow::Append { prev_index, prev_term, entries, commit, round };
+                self.on_append(now, from, append, out)
+            }
+            Body::Heartbeat { commit, round, check, promise_ms } => {
+                self.on_heartbeat(now, from, (commit, round), check, promise_ms, out)
+            }
+            Body::AppendAccepted { matched, round } => self.on_append_accepted(now, sender, matched, round, out),
+            Body::AppendRejected { prev_index, hint_index, hint_term, round, suspect } => {
+                let rejected = replication::Rejected { prev_index, hint_index, hint_term, suspect };
+                self.on_append_rejected(now, sender, rejected, round, out)
+            }
+            Body::HeartbeatReply { round, digest, space, promise_ms, memory } => {
+                let reply = replication::HeartbeatReply { round, digest, space, promise_ms, memory };
+                self.on_heartbeat_reply(now, sender, reply, out)
+            }
+            Body::LogDropped { start } => self.on_log_dropped(now, from, start, out),
+            Body::TakeOver { last } => self.on_take_over(now, from, last, out),
+            Body::PreVote { .. } | Body::Vote { .. } | Body::Refill { .. } | Body::Refilled { .. } => {}
+            Body::SnapshotWanted { .. } | Body::SnapshotPart(_) => {}
+        }
+    }
+
+    /// The later term in the reply makes the sender step down. Otherwise this node could never follow a leader.
+    fn answer_old_leader(&self, from: NodeId, out: &mut Outputs) {
+        let (space, memory) = (self.space, self.memory);
+        let body = Body::HeartbeatReply { round: 0, digest: None, space, promise_ms: 0, memory };
+        out.send.push(self.header().message(from, body));
+    }
+
+    fn on_disk(&mut self, now: Moment, event: DiskEvent, out: &mut Outputs) {
+        match event {
+            DiskEvent::Persisted { seq } => self.on_persisted(now, seq, out),
+            DiskEvent::Fetched { lo, entries } => self.on_fetched(now, lo, entries, out),
+            DiskEvent::Damaged { missing } => self.on_damaged(now, missing, out),
+            DiskEvent::Repaired { done, refused } => self.on_repaired(now, done, refused, out),
+            DiskEvent::SnapshotTaken { last, before } => self.on_snapshot_taken(now, last, before),
+            DiskEvent::SnapshotDamaged { newest } => self.compaction.on_damaged(newest),
+            DiskEvent::StateDamaged { index } => self.on_state_damaged(now, index, out),
+            DiskEvent::SnapshotRead { to, part } => self.send_snapshot_part(to, part, out),
+            DiskEvent::PartStored { transfer, stored, is_complete } => {
+                self.on_part_stored(now, transfer, (stored, is_complete), out)
+            }
+            DiskEvent::SnapshotChecked { transfer, last, members } => {
+                self.on_snapshot_checked(now, (transfer, last), members, out)
+            }
+            DiskEvent::StateLoaded { index } => self.on_state_loaded(index),
+            DiskEvent::Space(space) => self.on_space(now, space, out),
+        }
+    }
+
+    /// Reports a change of the role, the leader, or a known leader's term.
+    fn announce(&mut self, why: String, out: &mut Outputs) {
+        let current = (self.role(), self.hard_state.term, self.serving_leader());
+        let (role, term, leader) = self.announced;
+        if (role, leader) == (current.0, current.2) && (term == current.1 || leader.is_none()) {
+            return;
+        }
+        self.announced = current;
+        out.role_changes.push(RoleChange { role: current.0, term: current.1, leader: current.2, why });
+    }
+}

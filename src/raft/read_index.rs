@@ -1,0 +1,183 @@
+//! Linearizable reads on a node that does not lead (dissertation, section 6.4).
+//!
+//! The node answers such reads from its own state. It only asks its leader a *question*: up to which index must this
+//! node apply the log first? The leader answers as soon as it could answer a read of its own (see `reads`). The index
+//! covers every write that was acknowledged before the question left. So the reads are linearizable once the node has
+//! applied the log up to there.
+//!
+//! ```text
+//! waiting --no question in progress--> asked --answer--> ready, once the index in the answer is applied
+//!    ^                                 |   | no answer for a while: the same question again
+//!    +----------- new term ------------+   +-- no leader, too many attempts, or a wrong state: failed
+//! ```
+//!
+//! If this node becomes the leader while reads wait, it confirms them like its own reads.
+//!
+//! At most one question is in progress. It covers all reads that waited when it left. Later reads wait for the next
+//! question, because the leader may have answered the current one before they arrived.
+//!
+//! An answer counts only if three things match the question:
+//! - Its token. After each start, tokens begin at a random number. So an answer from before a restart matches no later
+//!   question.
+//! - Its term. In a new term, the node asks again for all waiting reads, including later ones. An answer from the old
+//!   leader may be older than these.
+//! - Its sender, which must be the leader of that term.
+//!
+//! Any node may ask, because a question changes nothing on the leader. This includes learners and nodes that count in
+//! no quorum. It also includes nodes that have lost log entries. Such a node has applied only committed entries, in
+//! order, and applies nothing after a missing entry. So its reads wait or fail, but are never wrong. Only a node whose
+//! state is wrong ([`Raft::diverged`]) must not ask.
+//!
+//! The answer also raises this node's commit index, as far as its log is known to equal the leader's. So a read just
+//! after a write need not wait for the next heartbeat. Entries that arrive later are committed on arrival.
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::READ_QUESTION_ASKS_MAX;
+use raftkv_base::{LogIndex, Moment, NodeId, Term};
+
+use super::reads::Reader;
+use super::{Body, Outputs, Raft, ReadId, ReadReady};
+
+/// The reads of a node that does not lead, oldest first.
+pub(super) struct ReadIndexRequests {
+    /// The token of the question in progress, or of the next one.
+    token: u64,
+    asked: Option<ReadIndexRequest>,
+    /// Reads that came after the question in progress had left.
+    waiting: Vec<ReadId>,
+    /// The index in the last answer, and the answer's term.
+    named: (Term, LogIndex),
+}
+
+struct ReadIndexRequest {
+    term: Term,
+    leader: NodeId,
+    reads: Vec<ReadId>,
+    asked_at: Moment,
+    /// How often the node has sent this question.
+    asks: u32,
+}
+
+impl ReadIndexRequests {
+    pub fn new(first_token: u64) -> ReadIndexRequests {
+        let token = if !holds(Guard::QuestionsNumberedOn) { 0 } else { first_token };
+        ReadIndexRequests { token, asked: None, waiting: Vec::new(), named: (Term::ZERO, LogIndex::ZERO) }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.asked.is_none() && self.waiting.is_empty()
+    }
+
+    /// The term and the receiver of the question in progress.
+    pub fn asks(&self) -> Option<(Term, NodeId)> {
+        self.asked.as_ref().map(|question| (question.term, question.leader))
+    }
+
+    /// The last index that the leader of `term` has named as committed.
+    pub fn named_in(&self, term: Term) -> LogIndex {
+        if self.named.0 == term { self.named.1 } else { LogIndex::ZERO }
+    }
+
+    /// Whether reads wait although no question is in progress.
+    pub fn waits_in_vain(&self) -> bool {
+        self.asked.is_none() && !self.waiting.is_empty()
+    }
+
+    /// The question in progress has become useless. Its reads wait again, before later ones.
+    fn take_back(&mut self) {
+        if let Some(question) = self.asked.take() {
+            self.waiting.splice(..0, question.reads);
+        }
+    }
+
+    fn close(&mut self) -> Option<ReadIndexRequest> {
+        self.token = self.token.wrapping_add(1);
+        self.asked.take()
+    }
+}
+
+impl Raft {
+    /// Whether a read waits for the leader's answer.
+    pub fn has_question(&self) -> bool {
+        !self.questions.is_idle()
+    }
+
+    /// A read that this node must answer even if it does not lead.
+    pub(super) fn on_read_here(&mut self, id: ReadId) {
+        match &mut self.questions.asked {
+            Some(question) if !holds(Guard::ReadAsksAnew) => question.reads.push(id),
+            _ => self.questions.waiting.push(id),
+        }
+    }
+
+    /// Runs after each step, because the term or the leader may have changed. Sends the next question if reads wait for
+    /// one.
+    pub(super) fn tend_questions(&mut self, now: Moment, out: &mut Outputs) {
+        if self.questions.is_idle() {
+            return;
+        }
+        let leader = self.leader.filter(|_| self.diverged().is_none());
+        let (term, questions) = (self.hard_state.term, &mut self.questions);
+        if questions.asks().is_some_and(|(asked_in, asked)| (asked_in, Some(asked)) != (term, leader)) {
+            questions.take_back();
+        }
+        if !questions.waits_in_vain() {
+            return;
+        }
+        let reads = std::mem::take(&mut questions.waiting);
+        match leader {
+            None => {
+                questions.close();
+                out.reads_failed.extend(reads);
+            }
+            Some(leader) if leader == self.config.id => {
+                questions.close();
+                self.open_round(reads.into_iter().map(Reader::Own), out);
+            }
+            Some(leader) => {
+                questions.asked = Some(ReadIndexRequest { term, leader, reads, asked_at: now, asks: 1 });
+                self.send_question(leader, out);
+            }
+        }
+    }
+
+    fn send_question(&self, leader: NodeId, out: &mut Outputs) {
+        out.send.push(self.header().message(leader, Body::ReadIndex { token: self.questions.token }));
+    }
+
+    /// Repeats the question with a tick, because the question or its answer may have been lost. The leader may answer
+    /// either copy: both left after the reads had arrived.
+    pub(super) fn maybe_ask_again(&mut self, now: Moment, out: &mut Outputs) {
+        let Some(question) = &mut self.questions.asked else { return };
+        if now.since(question.asked_at) < self.config.heartbeat {
+            return;
+        }
+        if question.asks >= READ_QUESTION_ASKS_MAX {
+            let question = self.questions.close();
+            out.reads_failed.extend(question.into_iter().flat_map(|question| question.reads));
+            return;
+        }
+        (question.asked_at, question.asks) = (now, question.asks + 1);
+        let leader = question.leader;
+        self.send_question(leader, out);
+    }
+
+    /// The leader has answered. The reads of the question are ready at `index`.
+    pub(super) fn on_read_index_reply(
+        &mut self,
+        (from, term): (NodeId, Term),
+        (token, index): (u64, LogIndex),
+        out: &mut Outputs,
+    ) {
+        let questions = &mut self.questions;
+        let is_of_now = questions.asks() == Some((term, from)) || !holds(Guard::ReadIndexOfThisTerm);
+        if token != questions.token || !is_of_now {
+            return;
+        }
+        let Some(question) = questions.close() else { return };
+        questions.named = (term, index);
+        self.commit = self.commit.max(index.min(self.verified));
+        let index = if !holds(Guard::FollowerReadsApplied) { LogIndex::ZERO } else { index };
+        out.reads_ready.extend(question.reads.into_iter().map(|id| ReadReady { id, index }));
+    }
+}

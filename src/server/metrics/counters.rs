@@ -1,0 +1,68 @@
+//! The counters of the net thread. Only this thread writes them. Any thread may read them without a lock, but the
+//! values of different counters may be from different moments.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use raftkv_base::CloseReason;
+use raftkv_base::api::{ErrorCode, Handling, Reply, Request};
+
+use super::histogram::add;
+
+/// All counters start at 0 with the node.
+#[derive(Debug, Default)]
+pub struct NetCounters {
+    /// Number of accepted connections.
+    pub accepted: AtomicU64,
+    /// Number of open connections, including the connections to peers.
+    pub open: AtomicUsize,
+    /// How often the node stopped accepting connections, because the limit was reached or no file descriptor was free.
+    pub accept_pauses: AtomicU64,
+    /// Present size of the buffers of all connections.
+    pub buffered_bytes: AtomicUsize,
+    /// Highest value of `buffered_bytes` so far.
+    pub buffered_bytes_peak: AtomicUsize,
+    /// Number of turns of the event loop.
+    pub turns: AtomicU64,
+    /// Requests of this node's own clients that read keys, and those that write.
+    pub reads: AtomicU64,
+    pub writes: AtomicU64,
+    /// Number of polls that wait for a change.
+    pub watchers: AtomicUsize,
+    errors: [AtomicU64; ErrorCode::ALL.len()],
+    closed: [AtomicU64; CloseReason::ALL.len()],
+}
+
+impl NetCounters {
+    pub(crate) fn count_request(&self, request: &Request) {
+        let description = request.describe();
+        if description.is_write() {
+            add(&self.writes, 1);
+        } else if description.handling == Handling::Read || description.demands().is_some() {
+            add(&self.reads, 1);
+        }
+    }
+
+    pub(crate) fn count_reply(&self, reply: &Reply) {
+        if let Err(error) = &reply.result {
+            add(&self.errors[error.code as usize - 1], 1);
+        }
+    }
+
+    /// How many admitted requests have got this error.
+    pub fn errors(&self, code: ErrorCode) -> u64 {
+        self.errors[code as usize - 1].load(Ordering::Relaxed)
+    }
+
+    pub fn closed(&self, reason: CloseReason) -> u64 {
+        self.closed[reason as usize].load(Ordering::Relaxed)
+    }
+
+    pub fn count_closed(&self, reason: CloseReason) {
+        self.closed[reason as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn set_buffered(&self, bytes: usize) {
+        self.buffered_bytes.store(bytes, Ordering::Relaxed);
+        self.buffered_bytes_peak.fetch_max(bytes, Ordering::Relaxed);
+    }
+}

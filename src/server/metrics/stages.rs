@@ -1,0 +1,159 @@
+//! The time that requests spend in each stage of a node.
+//!
+//! Each stage has a histogram, which one thread writes. The net thread reads all of them when a client asks. Measuring
+//! must not slow down requests. So there are no locks, and each turn of a thread reads the clock a few times at most,
+//! not once for each request. Some stages need no reading of their own: they use the start time of a turn.
+//!
+//! | stage | measured by | the clock is read |
+//! |---|---|---|
+//! | decode | net | once for every few connections that deliver requests in a turn |
+//! | inbox wait | consensus | never: the stage ends at the start of the turn that takes the request |
+//! | append to durable | consensus | never: from the start of a turn to the start of a later one |
+//! | fsync | wal | before the write of each batch, and after its fsync |
+//! | send to ack | consensus | never: from the start of a turn to the start of a later one |
+//! | commit to apply | consensus | after each turn that has applied entries |
+//! | apply to reply | net | after each turn that has written answers |
+//!
+//! While the leader holds a lease, its net thread answers reads itself. These reads pass through none of the stages and
+//! are not counted.
+//!
+//! Requests that one turn handles share a reading of the clock. So a short stage may include the time that the turn
+//! spent on other clients. "append to durable" and "send to ack" include the rest of the turn in which they begin.
+//! "send to ack" also includes the time in the net thread. "apply to reply" begins when "commit to apply" ends.
+//!
+//! With 64 clients, the rate is the same with and without these measurements.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use raftkv_base::api::{Latency, StageLatency};
+use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
+use raftkv_base::{Moment, NodeId, Stage};
+
+use super::histogram::{Buckets, Histogram};
+
+#[derive(Debug)]
+pub struct Stages {
+    clock: fn() -> Moment,
+    /// One histogram for each stage. The one of [`Stage::SendToAck`] stays empty.
+    own: [Histogram; Stage::ALL.len()],
+    /// One histogram for each follower that has acknowledged an append since the start.
+    acks: [OnceLock<(NodeId, Histogram)>; CLUSTER_MEMBERS_MAX],
+}
+
+impl Stages {
+    /// `clock` must never go back, and must show the same time to all threads.
+    pub fn new(clock: fn() -> Moment) -> Stages {
+        Stages { clock, own: Default::default(), acks: Default::default() }
+    }
+
+    pub fn now(&self) -> Moment {
+        (self.clock)()
+    }
+
+    /// The clock alone, for code that can't use this type.
+    pub fn clock(&self) -> fn() -> Moment {
+        self.clock
+    }
+
+    /// Records that `times` requests, entries or batches took this long. Only the thread that measures the stage may
+    /// call this.
+    pub fn record(&self, stage: Stage, now: Moment, took: Duration, times: u64) {
+        self.own[place(stage)].record(now, took, times);
+    }
+
+    /// Records how long `peer` took to acknowledge an append. Only the consensus thread may call this. It measures the first
+    /// [`CLUSTER_MEMBERS_MAX`] peers since the start of the process. Members that come later are ignored.
+    pub fn record_ack(&self, peer: NodeId, now: Moment, took: Duration) {
+        let mut places = self.acks.iter().map(|place| place.get_or_init(|| (peer, Histogram::default())));
+        if let Some((_, histogram)) = places.find(|(id, _)| *id == peer) {
+            histogram.record(now, took, 1);
+        }
+    }
+
+    /// The answer to a client. `id`: this node.
+    pub fn latency(&self, id: NodeId) -> Latency {
+        let now = self.now();
+        let said = |(stage, peer, histogram): (_, _, &Histogram)| StageLatency {
+            stage,
+            peer,
+            lately: histogram.lately(now),
+            total: histogram.total(),
+        };
+        Latency { id, stages: self.histograms().map(said).collect() }
+    }
+
+    pub fn buckets(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, Buckets)> {
+        self.histograms().map(|(stage, peer, histogram)| (stage, peer, histogram.buckets()))
+    }
+
+    /// In the order of the stages, and then of the followers.
+    fn histograms(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, &Histogram)> {
+        let own = Stage::ALL
+            .into_iter()
+            .filter(|stage| *stage != Stage::SendToAck)
+            .map(|stage| (stage, None, &self.own[place(stage)]));
+        let acks = self
+            .acks
+            .iter()
+            .filter_map(OnceLock::get)
+            .map(|(peer, histogram)| (Stage::SendToAck, Some(*peer), histogram));
+        let mut all: Vec<_> = own.chain(acks).collect();
+        all.sort_by_key(|(stage, peer, _)| (*stage, *peer));
+        all.into_iter()
+    }
+}
+
+fn place(stage: Stage) -> usize {
+    stage as usize - 1
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::limits::LATENCY_PERIOD;
+
+    use super::*;
+
+    fn node(id: u32) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    #[test]
+    fn each_stage_and_each_follower_has_figures_of_its_own() {
+        let now = Moment(LATENCY_PERIOD.as_nanos() as u64 * 9);
+        let stages = Stages::new(|| Moment(LATENCY_PERIOD.as_nanos() as u64 * 9));
+        for (times, stage) in (1..).zip(Stage::ALL).filter(|(_, stage)| *stage != Stage::SendToAck) {
+            stages.record(stage, now, Duration::from_micros(times), times);
+        }
+        for (peer, millis) in [(3, 30), (2, 20), (3, 31)] {
+            stages.record_ack(node(peer), now, Duration::from_millis(millis));
+        }
+        let Latency { id, stages } = stages.latency(node(1));
+        let said: Vec<_> = stages.iter().map(|said| (said.stage, said.peer, said.total.count)).collect();
+        assert_eq!(id, node(1));
+        assert_eq!(
+            said,
+            [
+                (Stage::Decode, None, 1),
+                (Stage::InboxWait, None, 2),
+                (Stage::AppendToDurable, None, 3),
+                (Stage::Fsync, None, 4),
+                (Stage::SendToAck, Some(node(2)), 1),
+                (Stage::SendToAck, Some(node(3)), 2),
+                (Stage::CommitToApply, None, 6),
+                (Stage::ApplyToReply, None, 7),
+            ]
+        );
+        assert_eq!(stages[5].total.max, Duration::from_millis(31));
+        assert!(stages.iter().all(|said| said.lately == said.total));
+    }
+
+    #[test]
+    fn followers_beyond_the_bound_are_left_out() {
+        let stages = Stages::new(|| Moment(1));
+        let most = CLUSTER_MEMBERS_MAX as u32;
+        (1..=most + 3).for_each(|peer| stages.record_ack(node(peer), Moment(1), Duration::from_millis(1)));
+        let acks = stages.latency(node(1)).stages.into_iter().filter_map(|said| said.peer);
+        assert_eq!(acks.collect::<Vec<_>>(), (1..=most).map(node).collect::<Vec<_>>());
+    }
+}

@@ -1,0 +1,48 @@
+//! The net thread's work for certificates: it closes connections that have lost their right, and reports on the own
+//! certificate. Consensus knows nothing about TLS.
+
+use raftkv_base::CloseReason;
+use raftkv_base::api::{Outcome, Reply};
+use raftkv_clock::unix_ms;
+use raftkv_tls::TlsMode;
+
+use crate::net::event_loop::Net;
+use crate::net::event_loop::connection::ConnectionRole;
+
+impl Net {
+    pub(in crate::net) fn recheck_certificates(&mut self) {
+        for id in self.gate.due_for_check(self.now, || self.connections.ids()) {
+            let Some(connection) = self.connections.get(id) else { continue };
+            let Err(error) = connection.transport.recheck() else { continue };
+            self.gate.report(connection.remote, &error);
+            match connection.role {
+                ConnectionRole::Dialed { peer, .. } => {
+                    self.lose_link(peer, CloseReason::Unauthenticated, &error.to_string())
+                }
+                _ => self.close(id, CloseReason::Unauthenticated),
+            }
+        }
+    }
+
+    /// A link falls back to plain TCP after any failure of TLS. Required TLS would then split the cluster.
+    fn about_optional_mode(&self) -> String {
+        let is_plain = |id| self.connections.get(id).is_some_and(|connection| !connection.transport.is_encrypted());
+        let plain = self.links.iter().find(|(_, link)| link.up_connection().is_some_and(is_plain));
+        let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |(peer, _)| {
+            format!("its link to node {peer} has no TLS yet, so check the certificates of both")
+        });
+        format!("TLS is optional, which keeps nobody out: {next}")
+    }
+
+    pub(in crate::net) fn add_certificate_facts(&self, reply: &mut Reply) {
+        let Some(tls) = &self.gate.tls else { return };
+        match &mut reply.result {
+            Ok(Outcome::Status(status)) if status.id == self.me.id => {
+                status.problems.extend(tls.certificates.problems());
+                status.problems.extend((tls.mode == TlsMode::Optional).then(|| self.about_optional_mode()));
+            }
+            Ok(Outcome::Storage(stored)) => stored.certificate_expires_ms = Some(unix_ms(tls.certificates.expires())),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The budgets that all connections share: requests in progress, and memory for buffers. Pure; the net thread uses it.
+
+use raftkv_base::api::Request;
+
+use crate::net::limits::Memory;
+
+/// Further places, so that an overloaded node still reports its state.
+const MONITORING_RESERVE: usize = 1024;
+
+/// A request counts from its decoding until its answer comes from consensus, even if its connection closes before.
+/// Otherwise a client could start any number of requests by connecting again and again.
+#[derive(Debug)]
+pub struct Admission {
+    requests: usize,
+    requests_max: usize,
+    memory: Memory,
+    /// The requests that are waiting polls. Each connection has one at most, so they need no place in the budget.
+    pub waiting_polls: usize,
+}
+
+impl Admission {
+    pub fn new(requests_max: usize) -> Admission {
+        Admission { requests: 0, requests_max, memory: Memory::Free, waiting_polls: 0 }
+    }
+
+    pub fn requests(&self) -> usize {
+        self.requests
+    }
+
+    pub fn requests_max(&self) -> usize {
+        self.requests_max
+    }
+
+    pub fn memory(&self) -> Memory {
+        self.memory
+    }
+
+    /// Records how full the memory budget is.
+    pub fn set_memory(&mut self, memory: Memory) {
+        self.memory = memory;
+    }
+
+    /// Counts one more request. Returns false if the limit is reached.
+    #[must_use]
+    pub fn try_take(&mut self, request: &Request) -> bool {
+        let reserve = if matches!(request, Request::Status | Request::Storage) { MONITORING_RESERVE } else { 0 };
+        let free = self.requests < self.requests_max.saturating_add(self.waiting_polls + reserve);
+        self.requests += usize::from(free);
+        free
+    }
+
+    /// Counts the request for the next part of an answer, which can't be refused halfway.
+    pub fn take(&mut self) {
+        self.requests += 1;
+    }
+
+    pub fn give_back(&mut self, requests: usize) {
+        self.requests = self.requests.checked_sub(requests).expect("no more is given back than was taken");
+    }
+}

@@ -1,0 +1,233 @@
+//! One client's conversation without its socket: bytes become requests, and answers become bytes. Pure, so the
+//! simulator runs it too.
+//!
+//! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`], which
+//! keeps the order. While all slots are taken, the input stays undecoded, and the caller stops reading
+//! ([`Conversation::wants_input`]).
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{ErrorCode, Reply};
+use raftkv_base::{CloseReason, NodeId};
+use raftkv_wire::protocol::{Detection, Next, Pacing, Protocol, RespHost};
+use raftkv_wire::{Hello, input};
+
+use crate::net::NetLimits;
+use crate::net::clients::admission::Admission;
+use crate::net::clients::request_queue::{Asked, RequestQueue};
+
+/// The kind of the other side.
+#[derive(Debug)]
+pub enum OtherSide {
+    /// A client, or a side that has not shown its kind yet.
+    Client,
+    /// A peer, which has sent this hello. The session is over. [`Conversation::take_rest`] returns the bytes after the
+    /// hello.
+    Peer(Box<Hello>),
+}
+
+#[derive(Debug)]
+pub struct Conversation {
+    limits: Arc<NetLimits>,
+    protocol: Box<dyn Protocol>,
+    input: BytesMut,
+    /// The number of complete requests so far.
+    units: u64,
+    requests: RequestQueue,
+    /// The other side has ended its output.
+    input_ended: bool,
+    /// The session takes no more input. It closes for this reason after the last answer.
+    ending: Option<CloseReason>,
+}
+
+impl Conversation {
+    /// `answering`: the id of this node. Answers in frames contain it.
+    pub fn new(answering: NodeId, limits: Arc<NetLimits>, resp_host: Arc<dyn RespHost>) -> Conversation {
+        Conversation {
+            protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host)),
+            input: BytesMut::new(),
+            units: 0,
+            requests: RequestQueue::new(Arc::clone(&limits)),
+            input_ended: false,
+            ending: None,
+            limits,
+        }
+    }
+
+    /// Takes the bytes of one read. [`Conversation::advance`] decodes them.
+    pub fn on_bytes(&mut self, bytes: &[u8]) {
+        if self.ending.is_none() {
+            let announced = self.protocol.announced_bytes(&self.input);
+            input::append(&mut self.input, bytes, announced);
+        }
+    }
+
+    /// The other side has ended its output. It still gets its answers. A last line without an LF runs, too, unless it
+    /// is a write.
+    pub fn on_end(&mut self) {
+        self.input_ended = true;
+    }
+
+    /// The answer to the `Asked` request with this `sequence`.
+    pub fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &Admission) {
+        self.requests.on_reply(sequence, reply, admission);
+    }
+
+    /// Decodes input, encodes answers, and appends requests for the node to `asked`, as far as possible. Call it after
+    /// input, and while the queue has work. After `Err`, close the connection at once.
+    pub fn advance(&mut self, admission: &mut Admission, asked: &mut Vec<Asked>) -> Result<OtherSide, CloseReason> {
+        loop {
+            if let Some(hello) = self.decode(admission)? {
+                return Ok(OtherSide::Peer(hello));
+            }
+            // Answers may free slots, and more input may wait for them.
+            let could_decode = self.may_decode();
+            self.requests.answer_and_dispatch(&mut *self.protocol, admission, asked);
+            if could_decode || !self.may_decode() {
+                break;
+            }
+        }
+        Ok(OtherSide::Client)
+    }
+
+    /// Whether the caller should read more input now.
+    pub fn wants_input(&self) -> bool {
+        let bytes_max = self.limits.connection_buffered_bytes_max;
+        // One frame may be larger than the bound. If no answer is open, waiting would never make room for it.
+        let has_room = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
+        // Otherwise both sides would wait until the other one reads.
+        let reads_ahead =
+            || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
+        !self.input_ended && self.ending.is_none() && (has_room || reads_ahead())
+    }
+
+    fn may_decode(&self) -> bool {
+        let is_overfull = self.requests.pacing == Pacing::Strict
+            && self.requests.held_bytes() > self.limits.connection_buffered_bytes_max / 2;
+        !self.requests.is_full() && !self.protocol.is_paused() && !is_overfull
+    }
+
+    /// The number of the request whose first bytes have come, if the client owes the rest.
+    pub fn unit_begun(&self) -> Option<u64> {
+        (self.wants_input() && self.may_decode() && !self.input.is_empty()).then_some(self.units)
+    }
+
+    /// Whether the incomplete frame may be a peer's hello. A hello has a shorter deadline than other frames.
+    pub fn may_be_hello(&self) -> bool {
+        self.protocol.may_be_hello(&self.input)
+    }
+
+    /// Whether the other side is known to be a client.
+    pub fn is_client(&self) -> bool {
+        self.protocol.is_client()
+    }
+
+    /// See [`Protocol::is_watching`].
+    pub fn is_watching(&self) -> bool {
+        self.protocol.is_watching()
+    }
+
+    /// See [`Protocol::cut_watch`]. Don't use the session after a result.
+    pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
+        self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
+    }
+
+    /// Whether the poll with this `sequence` may go on waiting. It must delay neither a later answer nor the end.
+    pub fn may_wait(&self, sequence: u64) -> bool {
+        self.requests.is_last(sequence) && (self.ending.is_none() || self.is_watching())
+    }
+
+    pub fn requests(&mut self) -> &mut RequestQueue {
+        &mut self.requests
+    }
+
+    pub fn has_output(&self) -> bool {
+        self.requests.has_output()
+    }
+
+    /// The memory of this connection, as the bounds count it.
+    pub fn buffered_bytes(&self) -> usize {
+        self.input.capacity() + self.protocol.held_bytes() + self.requests.buffered_bytes()
+    }
+
+    /// The reason to close, once all answers are written and no more input counts.
+    pub fn finished(&self) -> Option<CloseReason> {
+        self.ending.filter(|_| self.requests.is_drained())
+    }
+
+    /// Requests that `Admission` counts, but that consensus never got.
+    pub fn undispatched(&self) -> usize {
+        self.requests.undispatched()
+    }
+
+    /// The answer to a client that the node does not serve. Consensus must have none of its requests.
+    pub fn refuse(&mut self, code: ErrorCode, message: &str) -> BytesMut {
+        let refusal = Reply::refused(code, message, None);
+        match self.protocol.refuse(&refusal) {
+            Some(answer) => answer,
+            None => self.requests.refuse_all(&refusal, &mut *self.protocol),
+        }
+    }
+
+    pub fn input_ended(&self) -> bool {
+        self.input_ended
+    }
+
+    /// The answer to a client that did not complete its first request in time, if the input shows the cause.
+    pub fn why_too_slow(&self) -> Option<BytesMut> {
+        self.protocol.why_incomplete(&self.input)
+    }
+
+    /// The bytes after a peer's hello.
+    pub fn take_rest(&mut self) -> BytesMut {
+        std::mem::take(&mut self.input)
+    }
+
+    fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
+        while self.ending.is_none() && self.may_decode() {
+            match self.protocol.next(&mut self.input, self.input_ended) {
+                Next::Incomplete => {
+                    if self.input_ended {
+                        self.end(CloseReason::Finished);
+                    }
+                    break;
+                }
+                Next::Request { request, if_not_leading, length } => {
+                    self.units += 1;
+                    self.requests.push_request(request, if_not_leading, length, admission);
+                }
+                Next::Answer(answer) => {
+                    self.units += 1;
+                    self.push_written(answer);
+                }
+                Next::Speak(protocol) => (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol),
+                Next::Hello(hello) => return Ok(Some(hello)),
+                Next::Last { answer, reason } => {
+                    self.push_written(answer);
+                    self.end(reason);
+                }
+                Next::Close(reason) => return Err(reason),
+            }
+        }
+        Ok(None)
+    }
+
+    fn push_written(&mut self, answer: Bytes) {
+        if !answer.is_empty() {
+            self.requests.push_written(answer);
+        }
+    }
+
+    fn end(&mut self, reason: CloseReason) {
+        self.ending.get_or_insert(reason);
+        self.input = BytesMut::new();
+    }
+
+    /// Releases memory that an idle connection does not need. Call it after output was taken.
+    pub fn release_drained(&mut self) {
+        input::release_drained(&mut self.input);
+        self.protocol.release_drained();
+        self.requests.release_drained();
+    }
+}

@@ -1,0 +1,443 @@
+//! The event loop's work for clients: accepting connections, reading requests, writing answers. Net thread.
+//!
+//! This file moves bytes between sockets and sessions, within the bounds that all connections share. `session` finds
+//! the requests in the bytes, `request_queue` keeps their order, and `admission` counts them. `resp_host` has the state
+//! that the connections in Redis's protocol share.
+
+pub(in crate::net) mod admission;
+pub(in crate::net) mod conversation;
+pub(in crate::net) mod postponed_pages;
+pub(in crate::net) mod request_queue;
+pub(in crate::net) mod resp_host;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::BytesMut;
+use raftkv_base::api::{ErrorCode, Reply, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
+    COUNTED_AT_ONCE_BYTES, TURN_CLIENT_BYTES_MAX, TURN_HANDSHAKES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX,
+};
+use raftkv_base::{CloseReason, Moment, Step};
+
+use crate::net::clients::conversation::{Conversation, OtherSide};
+use crate::net::clients::request_queue::Asked;
+use crate::net::event::reply_cost_bytes;
+use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
+use crate::net::event_loop::listener::Accepted;
+use crate::net::event_loop::transport::Transport;
+use crate::net::event_loop::{Net, token_of};
+use crate::net::{ConnectionId, FromNet, Origin, Socket};
+
+impl Net {
+    // ---- accepting -----------------------------------------------------------------------------------------
+
+    /// Whether another connection may be accepted. The connections above the limit for clients are a reserve for peers,
+    /// so that clients never keep a cluster from forming. The node answers `busy` to a client in the reserve. Each peer
+    /// may need two connections: one that it has abandoned, and a newer one. A node without peers keeps a reserve too,
+    /// because only an accepted client can get this answer.
+    pub(in crate::net) fn may_take_another(&self) -> bool {
+        let reserve = 2 * self.links.len().max(1);
+        self.clients_open < self.limits.connections_max + reserve
+    }
+
+    pub(in crate::net) fn maybe_accept(&mut self) {
+        for _ in 0..self.limits.turn_accepts_max {
+            if !self.listener.may_accept(self.now, self.may_take_another()) {
+                break;
+            }
+            match self.listener.accept(self.now, self.limits.accept_retry) {
+                Accepted::Connection(stream, remote) => {
+                    if let Err(error) =
+                        self.gate.admit(stream, remote).and_then(|transport| self.on_accepted(transport, remote))
+                    {
+                        log::debug!("net: {remote} was accepted and lost: {error}");
+                    }
+                }
+                Accepted::Nothing => return,
+                Accepted::OutOfDescriptors => {
+                    self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
+                    return;
+                }
+            }
+        }
+    }
+
+    pub(in crate::net) fn on_local(&mut self, stream: mio::net::UnixStream) {
+        if let Err(error) = self.on_accepted(Transport::plain(Socket::Local(stream)), ([127, 0, 0, 1], 0).into()) {
+            log::debug!("net: a client in this process was lost: {error}");
+        }
+    }
+
+    fn on_accepted(&mut self, transport: Transport, remote: std::net::SocketAddr) -> std::io::Result<()> {
+        transport.socket.register(self.poll.registry(), token_of(self.connections.next_id()))?;
+        let conversation = Box::new(Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone()));
+        let mut connection = OpenConnection::new(transport, remote, ConnectionRole::Client(conversation));
+        self.clients_open += usize::from(connection.counts_as_client());
+        if connection.counts_as_client() && self.clients_open > self.limits.connections_max {
+            connection.must_be_peer_by = Some(self.now + self.limits.reserve_hello_deadline);
+            self.report_full();
+        }
+        let id = self.connections.insert(connection);
+        self.counters.accepted.fetch_add(1, Ordering::Relaxed);
+        self.counters.open.fetch_add(1, Ordering::Relaxed);
+        if !self.may_take_another() {
+            self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
+        }
+        // The poll would report the first bytes only in the next turn. So this saves a turn.
+        self.make_ready(id);
+        Ok(())
+    }
+
+    fn report_full(&mut self) {
+        if self.full_warnings.allows(self.now) {
+            log::warn!(
+                "net: all {} connections for clients are taken, and further clients are refused; raise \
+                 --connections-max, or find the clients that hold the connections",
+                self.limits.connections_max
+            );
+        }
+    }
+
+    // ---- reading -------------------------------------------------------------------------------------------
+
+    pub(in crate::net) fn serve_client(&mut self, id: ConnectionId) {
+        for _ in 0..self.limits.turn_reads_max {
+            let Some(connection) = self.connections.get_mut(id) else { return };
+            let ConnectionRole::Client(conversation) = &connection.role else { return };
+            if !connection.readable || !conversation.wants_input() {
+                return;
+            }
+            if self.memory.must_client_wait(id, connection, &self.limits) {
+                return;
+            }
+            if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
+                self.spent_bytes += self.limits.turn_client_bytes_max / TURN_HANDSHAKES_MAX;
+            }
+            match connection.read(&mut self.chunk) {
+                Ok(None) => return,
+                Ok(Some(length)) => self.on_input(id, length),
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                    self.gate.report(connection.remote, &error);
+                    return self.close(id, CloseReason::Unauthenticated);
+                }
+                Err(error) => {
+                    log::debug!("net: {} can't be read: {error}", connection.remote);
+                    return self.close(id, CloseReason::Broken);
+                }
+            }
+            if self.spent_bytes >= self.limits.turn_client_bytes_max {
+                return; // the next turn reads the rest
+            }
+        }
+    }
+
+    /// Handles `length` bytes in the chunk. With 0 bytes, the client has ended its output.
+    fn on_input(&mut self, id: ConnectionId, length: usize) {
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
+        self.spent_bytes += length;
+        if length == 0 {
+            connection.readable = false;
+            conversation.on_end();
+        } else {
+            Step::BytesIn.pass(format_args!("{length} bytes from {}", connection.remote));
+            conversation.on_bytes(&self.chunk[..length]);
+        }
+        // `finish_client` writes the answers of this turn.
+        self.advance(id);
+        self.account(id);
+    }
+
+    /// Lets the session decode requests, answers some reads on this thread, and passes the other requests to consensus.
+    /// Copied output counts against the budget of the turn. Returns whether an answer may have made room for more
+    /// requests.
+    fn advance(&mut self, id: ConnectionId) -> bool {
+        let Some(connection) = self.connections.get_mut(id) else { return false };
+        let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
+        let (before, held_before) = (conversation.requests().output().len(), conversation.requests().held_bytes());
+        let turn = conversation.advance(&mut self.admission, &mut self.asked);
+        // A protocol may filter a large answer, and write little of it.
+        let taken_bytes = held_before.saturating_sub(conversation.requests().held_bytes());
+        self.spent_bytes += conversation.requests().output().len().saturating_sub(before).max(taken_bytes);
+        if connection.transport.is_stranger() && (conversation.is_client() || !self.asked.is_empty()) {
+            let message = "this node requires TLS; name the folder of your own certificate with --certs DIR";
+            self.refuse(id, ErrorCode::TlsRequired, message, CloseReason::Unauthenticated);
+            return false;
+        }
+        if connection.must_be_peer_by.is_some() && conversation.is_client() {
+            if self.clients_open > self.limits.connections_max {
+                let connections = self.limits.connections_max;
+                let message =
+                    format!("all {connections} connections for clients are taken; try again later, or elsewhere");
+                self.refuse(id, ErrorCode::Busy, &message, CloseReason::TooManyConnections);
+                return false;
+            }
+            connection.must_be_peer_by = None;
+        }
+        let answered = self.answer_or_deliver(id);
+        self.maybe_end_wait(id);
+        match turn {
+            Ok(OtherSide::Client) => return answered,
+            Ok(OtherSide::Peer(hello)) => self.on_hello(id, &hello),
+            Err(reason) => self.close(id, reason),
+        }
+        false
+    }
+
+    /// Answers reads by lease, and passes all other requests to consensus. Once one request goes to consensus, the
+    /// later ones follow it, so that none overtakes it. Returns whether a request got its answer here.
+    fn answer_or_deliver(&mut self, id: ConnectionId) -> bool {
+        let Some(connection) = self.connections.get_mut(id) else { return false };
+        let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
+        let (mut answered, mut may_answer) = (false, true);
+        self.stopwatch.begin_connection();
+        for Asked { sequence, request, if_not_leading, at_once } in self.asked.drain(..) {
+            self.counters.count_request(&request);
+            if let Request::Latency = request {
+                // Latencies are no part of the state. This thread answers even if consensus hangs.
+                let reply = self.stopwatch.answer(self.me.id);
+                self.admission.give_back(1);
+                self.spent_bytes += reply_cost_bytes(&reply);
+                conversation.on_reply(sequence, reply, &self.admission);
+                answered = true;
+                continue;
+            }
+            may_answer &= at_once;
+            if may_answer && let Some(value) = self.served.look_up(&request) {
+                let now = if !holds(Guard::ClockAfterRequest) { self.clock_at_turn } else { (self.clock)() };
+                if let Some(reply) = self.served.confirm(value, now) {
+                    self.counters.count_reply(&reply);
+                    self.admission.give_back(1);
+                    self.spent_bytes += match request {
+                        _ if request.describe().scans() => {
+                            reply_cost_bytes(&reply).max(TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX)
+                        }
+                        _ => TURN_READ_COST_BYTES * request.describe().demands().map_or(1, |demands| demands.parts),
+                    };
+                    conversation.on_reply(sequence, reply, &self.admission);
+                    answered = true;
+                    continue;
+                }
+            }
+            may_answer = false;
+            let is_first_poll = matches!(request, Request::Changes(_)) && connection.waiting_poll.is_none();
+            if (is_first_poll || request.describe().wait().is_some())
+                && connection.waiting_poll.replace(sequence).is_none()
+            {
+                self.admission.waiting_polls += 1;
+            }
+            let (origin, handed_on) = (Origin { connection: id, sequence }, self.stopwatch.hand_on(self.now));
+            self.to_consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on });
+        }
+        answered
+    }
+
+    fn maybe_end_wait(&mut self, id: ConnectionId) {
+        if let Some(OpenConnection { waiting_poll: Some(sequence), role: ConnectionRole::Client(conversation), .. }) =
+            self.connections.get(id)
+            && !conversation.may_wait(*sequence)
+        {
+            self.end_wait(id);
+        }
+    }
+
+    /// Asks consensus for the answer to this connection's waiting poll, if there is one.
+    pub(in crate::net) fn end_wait(&mut self, id: ConnectionId) {
+        if self.connections.get_mut(id).and_then(|connection| connection.waiting_poll.take()).is_some() {
+            self.admission.waiting_polls -= 1;
+            self.to_consensus.deliver(FromNet::EndWait { connection: id });
+        }
+    }
+
+    /// Answers a poll after consensus has ended, so that a watcher on a line learns where to resume.
+    fn refuse_poll(&mut self, id: ConnectionId) {
+        if let Some(sequence) = self.connections.get(id).and_then(|connection| connection.waiting_poll) {
+            let why = format!("node {} is stopping; ask another one", self.me.id);
+            self.on_reply(
+                Origin { connection: id, sequence },
+                Reply::refused(ErrorCode::ShuttingDown, why, None),
+                Moment::ZERO,
+            );
+        }
+    }
+
+    /// Refuses a client, and ends its connection. Consensus has none of its requests.
+    fn refuse(&mut self, id: ConnectionId, code: ErrorCode, message: &str, reason: CloseReason) {
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
+        self.admission.give_back(self.asked.len() + conversation.undispatched());
+        self.asked.clear();
+        let output = conversation.refuse(code, message);
+        self.linger(id, output, reason);
+    }
+
+    // ---- answering -----------------------------------------------------------------------------------------
+
+    pub(in crate::net) fn on_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
+        self.add_certificate_facts(&mut reply);
+        self.counters.count_reply(&reply);
+        // Consensus has finished the request, even if the connection is closed.
+        self.admission.give_back(1);
+        let Some(connection) = self.connections.get_mut(origin.connection) else { return };
+        if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
+            self.admission.waiting_polls -= 1;
+        }
+        match reply_cost_bytes(&reply) {
+            bytes @ COUNTED_AT_ONCE_BYTES.. => self.pass_or_postpone(origin, reply, bytes, ready),
+            _ => self.pass_reply(origin, reply, ready),
+        }
+    }
+
+    fn pass_reply(&mut self, origin: Origin, reply: Reply, ready: Moment) {
+        let Some(connection) = self.connections.get_mut(origin.connection) else { return };
+        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
+        conversation.on_reply(origin.sequence, reply, &self.admission);
+        connection.unwritten.add(ready);
+        self.touch(origin.connection);
+    }
+
+    pub(in crate::net) fn finish_client(&mut self, id: ConnectionId) {
+        let Some(ConnectionRole::Client(conversation)) =
+            self.connections.get_mut(id).map(|connection| &mut connection.role)
+        else {
+            return;
+        };
+        if conversation.requests().has_work(&self.admission) {
+            while self.advance(id) && self.spent_bytes < self.limits.turn_client_bytes_max {}
+        }
+        if self.stopping.is_some() {
+            self.refuse_poll(id);
+        }
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        match connection.flush(self.limits.turn_connection_bytes_max) {
+            Ok(written) => self.spent_bytes += written,
+            Err(error) => {
+                log::debug!("net: {} can't be written: {error}", connection.remote);
+                assert!(holds(Guard::BrokenWriteCloses), "{error}");
+                return self.close(id, CloseReason::Broken);
+            }
+        }
+        if !connection.has_output() {
+            self.stopwatch.on_written(&mut connection.unwritten);
+        }
+        let may_write_more = connection.may_write_more();
+        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
+        conversation.release_drained();
+        if let Some(reason) = conversation.finished() {
+            if conversation.input_ended() {
+                return self.close(id, reason);
+            }
+            return self.linger(id, BytesMut::new(), reason);
+        }
+        // netcat may end its output and go on reading. Until the next write, that looks like a watcher that has left.
+        if conversation.input_ended()
+            && conversation.is_watching()
+            && self.clients_open > self.limits.connections_max / 2
+        {
+            return self.close(id, CloseReason::Finished);
+        }
+        if conversation.requests().unread_bytes() > 2 * self.limits.connection_buffered_bytes_max {
+            return self.close(id, CloseReason::TooMuchUnread);
+        }
+        let has_work = conversation.requests().has_work(&self.admission) || may_write_more;
+        let has_unread_input = connection.readable && conversation.wants_input() && holds(Guard::UnreadRemembered);
+        if has_work {
+            self.make_ready(id);
+        } else if has_unread_input {
+            // The memory that the client holds now decides. The last count may be older.
+            self.account(id);
+            if let Some(connection) = self.connections.get_mut(id)
+                && !self.memory.must_client_wait(id, connection, &self.limits)
+            {
+                self.make_ready(id);
+            }
+        }
+    }
+
+    // ---- lingering -----------------------------------------------------------------------------------------
+
+    /// Closes a connection after its deadline. The client first gets the cause, if its input shows one.
+    pub(in crate::net) fn end_overdue(&mut self, id: ConnectionId, reason: CloseReason) {
+        let role = self.connections.get_mut(id).map(|connection| &connection.role);
+        let why = match role {
+            Some(ConnectionRole::Client(conversation)) if reason == CloseReason::TooSlow => conversation.why_too_slow(),
+            _ => None,
+        };
+        match why {
+            Some(output) => self.linger(id, output, reason),
+            None => self.close(id, reason),
+        }
+    }
+
+    /// Frees the buffers of a client. A watcher on a line keeps the rest of its current line, and learns where to resume.
+    pub(in crate::net) fn end_for_memory(&mut self, id: ConnectionId) {
+        // TLS may have encrypted the first bytes of the output already.
+        if let Some(OpenConnection { role: ConnectionRole::Client(conversation), transport, .. }) =
+            self.connections.get_mut(id)
+            && let Some(output) = conversation.cut_watch(transport.held_bytes())
+        {
+            self.end_wait(id);
+            self.linger(id, output, CloseReason::Jam);
+            return self.account(id);
+        }
+        self.close(id, CloseReason::Jam);
+    }
+
+    /// Writes `output`, then waits until the client ends the connection too. A close with unread input would reset the
+    /// connection, and the client could lose the last answer.
+    pub(in crate::net) fn linger(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason) {
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let is_in_reserve = connection.must_be_peer_by.take().is_some();
+        let limits = &self.limits;
+        let wait = match reason {
+            _ if is_in_reserve => limits.reserve_hello_deadline,
+            CloseReason::Jam => limits.write_deadline,
+            _ => limits.linger_deadline,
+        };
+        let until = self.now + wait;
+        connection.role = ConnectionRole::Lingering { output, reason, ended_output: false, ended_input: false, until };
+        self.touch(id);
+        self.make_ready(id);
+    }
+
+    pub(in crate::net) fn serve_lingering(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        for _ in 0..self.limits.turn_reads_max {
+            if !connection.readable {
+                return;
+            }
+            match connection.read(&mut self.chunk) {
+                Ok(Some(0)) | Err(_) => {
+                    connection.readable = false;
+                    if let ConnectionRole::Lingering { ended_input, .. } = &mut connection.role {
+                        *ended_input = true;
+                    }
+                }
+                Ok(read) => self.spent_bytes += read.unwrap_or(0),
+            }
+        }
+        // More bytes may come until the deadline.
+        self.make_ready(id);
+    }
+
+    pub(in crate::net) fn finish_lingering(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let mut result = connection.flush(self.limits.turn_connection_bytes_max).map(|bytes| self.spent_bytes += bytes);
+        let may_write_more = connection.may_write_more();
+        let ConnectionRole::Lingering { output, reason, ended_output, ended_input, .. } = &mut connection.role else {
+            return;
+        };
+        let written = output.is_empty();
+        if result.is_ok() && written && !std::mem::replace(ended_output, true) {
+            result = connection.transport.end_output();
+        }
+        if result.is_err() || (written && *ended_input) {
+            let reason = *reason;
+            self.close(id, reason);
+        } else if may_write_more {
+            self.make_ready(id);
+        }
+    }
+}

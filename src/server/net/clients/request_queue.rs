@@ -1,0 +1,413 @@
+//! The requests of one connection in their order: when each may go to consensus, and how the answers leave. Pure.
+//!
+//! Each request has a slot in a queue. Requests are dispatched to consensus in the order of their slots. Writes may be
+//! in flight together, and so may reads. But a read waits until every earlier write has its answer, and a write waits
+//! for every earlier read. Reads by the leader and reads by any node don't overlap either, because the earlier read
+//! might show the later state. So the requests of one connection take effect in the order in which the client sent
+//! them, although consensus knows no connections. Answers arrive in any order, and leave in the order of the slots.
+//!
+//! ```text
+//! a slot:  Waiting --order allows--> Dispatched --answer--> Answered --oldest, and room--> written, gone
+//!                                        ^                     | the answer has another part
+//!                                        +---- room ---- NextPart
+//! ```
+//!
+//! Answers wait as values. The protocol encodes them only while the output holds little. Reads are dispatched only
+//! while their answers fit the connection's bound, if the next answers are as large as the last ones. While memory is
+//! scarce, this bound is small. A wrong guess can end the connection, so [`Pacing::Strict`] guesses nothing.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_base::Step;
+use raftkv_base::api::{ErrorCode, IfNotLeading, Reply, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
+    KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX, VALUE_BYTES_MAX,
+};
+use raftkv_wire::input;
+use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
+
+use crate::net::NetLimits;
+use crate::net::clients::admission::Admission;
+use crate::net::event::reply_cost_bytes;
+use crate::net::limits::Memory;
+
+/// A request for the node. Its answer comes back with the same sequence.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Asked {
+    pub sequence: u64,
+    pub request: Request,
+    pub if_not_leading: IfNotLeading,
+    /// Every earlier read of this connection is answered, or is dispatched in the same turn. So the net thread may
+    /// answer this read itself, unless it has passed one of the earlier reads to consensus. That read could show a
+    /// later state.
+    pub at_once: bool,
+}
+
+#[derive(Debug)]
+enum RequestState {
+    Waiting {
+        request: Request,
+        if_not_leading: IfNotLeading,
+    },
+    /// With consensus. `cost_bytes`: the memory that the request holds meanwhile. `promised_bytes`: the room for its answer.
+    /// `copied_bytes`: its share of [`RequestQueue::copying_bytes`].
+    Dispatched {
+        is_write: bool,
+        cost_bytes: usize,
+        promised_bytes: usize,
+        copied_bytes: usize,
+    },
+    Answered(Reply),
+    /// The protocol has answered without consensus.
+    Written(Bytes),
+    /// The answer goes on with this request once there is room for the next part.
+    NextPart {
+        request: Request,
+        if_not_leading: IfNotLeading,
+    },
+}
+
+#[derive(Debug)]
+struct Slot {
+    state: RequestState,
+    length: Length,
+    /// An answer in parts counts as a read in flight from its first dispatch to its last part.
+    is_in_flight: bool,
+}
+
+#[derive(Debug)]
+pub struct RequestQueue {
+    limits: Arc<NetLimits>,
+    slots: VecDeque<Slot>,
+    /// The sequence of the oldest slot.
+    first_sequence: u64,
+    /// All slots before this one are dispatched, or need no dispatch.
+    cursor: usize,
+    reads_in_flight: usize,
+    /// Whether any node may answer the last dispatched reads. Reads in flight are all of one kind.
+    reads_are_here: bool,
+    writes_in_flight: usize,
+    /// Memory of the writes in flight.
+    writing_bytes: usize,
+    /// The bytes that the writes in flight may copy. Such writes delay all later writes, also the keep-alives of other
+    /// clients. So a connection may have [`UNAPPLIED_COPIES_BYTES_MAX`] in flight.
+    copying_bytes: usize,
+    /// The sum of [`Request::answer_bytes_max`] over the requests in flight.
+    promised_bytes: usize,
+    pub pacing: Pacing,
+    /// Memory of the requests and answers in slots.
+    held_bytes: usize,
+    /// The expected size of the next answer. A large answer raises it at once; small answers lower it slowly.
+    answer_bytes: usize,
+    output: BytesMut,
+}
+
+impl RequestQueue {
+    pub fn new(limits: Arc<NetLimits>) -> RequestQueue {
+        RequestQueue {
+            limits,
+            slots: VecDeque::new(),
+            first_sequence: 0,
+            cursor: 0,
+            reads_in_flight: 0,
+            reads_are_here: false,
+            writes_in_flight: 0,
+            writing_bytes: 0,
+            copying_bytes: 0,
+            promised_bytes: 0,
+            pacing: Pacing::Eager,
+            held_bytes: 0,
+            answer_bytes: VALUE_BYTES_MAX,
+            output: BytesMut::new(),
+        }
+    }
+
+    /// No slot is free.
+    pub fn is_full(&self) -> bool {
+        self.slots.len() >= self.limits.connection_requests_max
+    }
+
+    /// Whether no request follows the one with this `sequence`.
+    pub fn is_last(&self, sequence: u64) -> bool {
+        sequence + 1 == self.first_sequence + self.slots.len() as u64
+    }
+
+    /// Everything is answered and written.
+    pub fn is_drained(&self) -> bool {
+        self.slots.is_empty() && self.output.is_empty()
+    }
+
+    pub fn has_output(&self) -> bool {
+        !self.output.is_empty()
+    }
+
+    /// Bytes for the socket. The caller removes the bytes that it has written.
+    pub fn output(&mut self) -> &mut BytesMut {
+        &mut self.output
+    }
+
+    pub fn buffered_bytes(&self) -> usize {
+        self.output.capacity() + self.held_bytes + self.slots.capacity() * size_of::<Slot>()
+    }
+
+    /// Releases memory that an idle connection does not need.
+    pub fn release_drained(&mut self) {
+        input::release_drained(&mut self.output);
+        input::release_drained_queue(&mut self.slots);
+    }
+
+    /// Memory of the requests and answers in slots.
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Answers that this process holds because the client has not read them.
+    pub fn unread_bytes(&self) -> usize {
+        let held = if self.has_output() { self.held_bytes } else { 0 };
+        self.output.len() + held
+    }
+
+    /// An answer that the protocol has written without consensus.
+    pub fn push_written(&mut self, answer: Bytes) {
+        self.held_bytes += answer.len();
+        self.push(RequestState::Written(answer), Length::Whole);
+    }
+
+    fn push(&mut self, state: RequestState, length: Length) {
+        self.slots.push_back(Slot { state, length, is_in_flight: false });
+    }
+
+    pub fn push_request(
+        &mut self,
+        request: Request,
+        if_not_leading: IfNotLeading,
+        length: Length,
+        admission: &mut Admission,
+    ) {
+        if admission.try_take(&request) {
+            Step::Decoded.pass(format_args!("{} bytes", request.describe().memory_bytes()));
+            self.held_bytes += request.describe().memory_bytes();
+            return self.push(RequestState::Waiting { request, if_not_leading }, length);
+        }
+        let requests = admission.requests_max();
+        let message = format!("this node has {requests} unanswered requests, which is the limit; try again");
+        let refusal = Reply::refused(ErrorCode::Busy, message, None);
+        self.held_bytes += reply_cost_bytes(&refusal);
+        self.push(RequestState::Answered(refusal), length);
+    }
+
+    /// The answer to the `Asked` request with this `sequence`.
+    pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &Admission) {
+        let place = sequence.checked_sub(self.first_sequence).and_then(|place| usize::try_from(place).ok());
+        let Some(slot) = place.and_then(|place| self.slots.get_mut(place)) else {
+            return log::error!("net: an answer for sequence {sequence}, which waits for none");
+        };
+        let RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes } = slot.state else {
+            return log::error!("net: a second answer for sequence {sequence}");
+        };
+        self.promised_bytes -= promised_bytes;
+        self.copying_bytes -= copied_bytes;
+        let is_in_parts = slot.length == Length::Parts;
+        let others_bytes = self.held_bytes - cost_bytes;
+        let mut reply_bytes = reply_cost_bytes(&reply);
+        if !is_write {
+            self.answer_bytes = reply_bytes.max(self.answer_bytes / 2);
+        }
+        // A write has taken effect. Answers in parts continue with small parts.
+        let may_be_refused = !is_write && !is_in_parts && admission.memory() == Memory::Short;
+        if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES {
+            let message = "unread answers take up all the memory for answers; try again";
+            reply = Reply::refused(ErrorCode::Busy, message, None);
+            reply_bytes = reply_cost_bytes(&reply);
+        }
+        self.held_bytes = others_bytes + reply_bytes;
+        slot.state = RequestState::Answered(reply);
+        // An answer in parts stays in flight until its last part, so that no write comes between its parts.
+        if is_write {
+            self.writes_in_flight -= 1;
+            self.writing_bytes -= cost_bytes;
+        } else if !is_in_parts {
+            self.reads_in_flight -= 1;
+        }
+    }
+
+    /// Whether an answer can be encoded or a request dispatched now, because the socket has taken output.
+    pub fn has_work(&self, admission: &Admission) -> bool {
+        let ready = |slot: &Slot| {
+            matches!(slot.state, RequestState::Answered(_) | RequestState::Written(_) | RequestState::NextPart { .. })
+        };
+        let answers = self.output.len() < self.limits.encoded_bytes_target && self.slots.front().is_some_and(ready);
+        let may_go = |slot: &Slot| match &slot.state {
+            RequestState::Waiting { request, if_not_leading } => {
+                self.may_dispatch(request, *if_not_leading, admission.memory())
+            }
+            _ => false,
+        };
+        answers || self.slots.get(self.cursor).is_some_and(may_go)
+    }
+
+    /// Requests that `Admission` counts, but that consensus never got.
+    pub fn undispatched(&self) -> usize {
+        self.slots.iter().filter(|slot| matches!(slot.state, RequestState::Waiting { .. })).count()
+    }
+
+    /// Answers every open request with `refusal`, and returns all remaining output. Consensus must have none of these
+    /// requests. Don't use the queue afterwards.
+    pub fn refuse_all(&mut self, refusal: &Reply, protocol: &mut dyn Protocol) -> BytesMut {
+        for slot in &mut self.slots {
+            if matches!(
+                slot.state,
+                RequestState::Waiting { .. } | RequestState::Dispatched { .. } | RequestState::NextPart { .. }
+            ) {
+                self.held_bytes += reply_cost_bytes(refusal);
+                slot.state = RequestState::Answered(refusal.clone());
+            }
+        }
+        let mut written = self.output.split();
+        while !self.slots.is_empty() {
+            self.write_answers(protocol);
+            written.unsplit(self.output.split());
+        }
+        written
+    }
+
+    /// Encodes answers and dispatches requests as far as possible. Appends the requests to `asked`, which must hold no
+    /// requests of other connections.
+    pub fn answer_and_dispatch(
+        &mut self,
+        protocol: &mut dyn Protocol,
+        admission: &mut Admission,
+        asked: &mut Vec<Asked>,
+    ) {
+        self.write_answers(protocol);
+        let at_once = self.reads_in_flight == asked.iter().filter(|asked| !asked.request.is_write()).count();
+        self.maybe_ask_next_part(admission, asked);
+        self.dispatch(at_once, admission.memory(), asked);
+    }
+
+    /// Encodes the oldest answers while the output holds little.
+    fn write_answers(&mut self, protocol: &mut dyn Protocol) {
+        while self.output.len() < self.limits.encoded_bytes_target
+            && let Some(slot) = self.slots.front_mut()
+        {
+            match &slot.state {
+                RequestState::Waiting { .. } | RequestState::Dispatched { .. } | RequestState::NextPart { .. } => break,
+                RequestState::Written(answer) => {
+                    self.held_bytes -= answer.len();
+                    self.output.extend_from_slice(answer);
+                }
+                RequestState::Answered(reply) => {
+                    self.held_bytes -= reply_cost_bytes(reply);
+                    if let Rest::Part { request, if_not_leading } = protocol.answer(reply, &mut self.output) {
+                        assert_eq!(slot.length, Length::Parts, "a protocol announces which answers have parts");
+                        self.held_bytes += request.describe().memory_bytes();
+                        slot.state = RequestState::NextPart { request, if_not_leading };
+                        break;
+                    }
+                    // A request that was refused as busy never was in flight.
+                    self.reads_in_flight -= usize::from(slot.is_in_flight);
+                }
+            }
+            self.slots.pop_front();
+            self.first_sequence += 1;
+            self.cursor = self.cursor.saturating_sub(1);
+        }
+    }
+
+    fn maybe_ask_next_part(&mut self, admission: &mut Admission, asked: &mut Vec<Asked>) {
+        if self.output.len() >= self.limits.encoded_bytes_target {
+            return;
+        }
+        let Some(Slot { state, .. }) = self.slots.front_mut() else { return };
+        let RequestState::NextPart { request, if_not_leading } = state else { return };
+        let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
+        limit_part(&mut request, admission.memory());
+        let cost_bytes = request.describe().memory_bytes();
+        *state = RequestState::Dispatched { is_write: false, cost_bytes, promised_bytes: 0, copied_bytes: 0 };
+        admission.take();
+        // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
+        // That is allowed, because a listing is not atomic.
+        asked.push(Asked { sequence: self.first_sequence, request, if_not_leading, at_once: true });
+    }
+
+    /// Dispatches requests as far as the order rule allows.
+    fn dispatch(&mut self, at_once: bool, memory: Memory, asked: &mut Vec<Asked>) {
+        while let Some(slot) = self.slots.get(self.cursor) {
+            if let RequestState::Waiting { request, if_not_leading } = &slot.state {
+                let (is_write, cost_bytes) = (request.is_write(), request.describe().memory_bytes());
+                if !self.may_dispatch(request, *if_not_leading, memory) {
+                    return;
+                }
+                let promised_bytes = request.describe().answer_bytes_max();
+                let copied_bytes = request.describe().demands().map_or(0, |demands| demands.copied_bytes);
+                self.promised_bytes += promised_bytes;
+                self.copying_bytes += copied_bytes;
+                if is_write {
+                    self.writing_bytes += cost_bytes;
+                } else {
+                    self.reads_are_here = *if_not_leading == IfNotLeading::Read;
+                }
+                let dispatched = RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes };
+                let slot = &mut self.slots[self.cursor];
+                if let RequestState::Waiting { mut request, if_not_leading } =
+                    std::mem::replace(&mut slot.state, dispatched)
+                {
+                    if slot.length == Length::Parts {
+                        slot.is_in_flight = true;
+                        limit_part(&mut request, memory);
+                    }
+                    let sequence = self.first_sequence + self.cursor as u64;
+                    asked.push(Asked { sequence, request, if_not_leading, at_once });
+                }
+                *(if is_write { &mut self.writes_in_flight } else { &mut self.reads_in_flight }) += 1;
+            }
+            self.cursor += 1;
+        }
+    }
+
+    fn may_dispatch(&self, request: &Request, if_not_leading: IfNotLeading, memory: Memory) -> bool {
+        if !holds(Guard::PipelineOrdered) {
+            return true;
+        }
+        let largest_bytes = self.promised_bytes + request.describe().answer_bytes_max();
+        if request.is_write() {
+            // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
+            return self.reads_in_flight == 0
+                && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
+                && (largest_bytes == self.promised_bytes || self.has_room_for(largest_bytes, memory))
+                && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
+        }
+        let is_here = if_not_leading == IfNotLeading::Read;
+        // A scan can be much work with a small answer, so the room for answers does not limit scans.
+        if self.reads_in_flight > 0 && (self.reads_are_here != is_here || request.describe().scans()) {
+            return false;
+        }
+        let answers_bytes = match self.pacing {
+            Pacing::Eager => (self.reads_in_flight + 1).saturating_mul(self.answer_bytes),
+            Pacing::Strict => largest_bytes,
+        };
+        self.writes_in_flight == 0 && self.has_room_for(answers_bytes, memory)
+    }
+
+    /// Whether answers of this total size fit the connection's bound.
+    fn has_room_for(&self, answers_bytes: usize, memory: Memory) -> bool {
+        let bytes_max = match memory {
+            Memory::Free => self.limits.connection_buffered_bytes_max,
+            Memory::Scarce | Memory::Short => SMALL_CLIENT_BYTES,
+        };
+        let fits = self.output.len() + self.held_bytes + answers_bytes <= bytes_max;
+        // One answer may be larger than the bound. If no other answer is open, waiting would never make room for it.
+        let alone = self.cursor == 0 && self.output.is_empty();
+        fits || alone
+    }
+}
+
+/// Makes the next part of an answer small while memory is scarce, whatever the length of its keys.
+fn limit_part(request: &mut Request, memory: Memory) {
+    if let (Request::List { limit, .. }, Memory::Scarce | Memory::Short) = (request, memory) {
+        *limit = (*limit).min(SMALL_CLIENT_BYTES / KEY_BYTES_MAX);
+    }
+}

@@ -1,0 +1,311 @@
+//! The events into the net thread and out of it. The embedded cluster uses the same events without sockets.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use raftkv_base::api::{
+    ActionResult, Change, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult,
+};
+use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term};
+use raftkv_raft::Message;
+
+use super::peers::dial::Resolved;
+use crate::threads::InboxSender;
+
+/// Identifies one connection. Each use of a slot has a new generation, so that an answer to a closed connection never
+/// reaches the next connection in the same slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ConnectionId {
+    pub slot: u32,
+    pub generation: u32,
+}
+
+/// The connection of a request, and the request's place among the requests of that connection. The answer goes there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Origin {
+    pub connection: ConnectionId,
+    pub sequence: u64,
+}
+
+/// The members of the cluster according to this node's log.
+#[derive(Clone, Debug)]
+pub struct KnownMembers {
+    pub members: Arc<Members>,
+    /// The entry that names them. 0: they are those in the operator's options. If there are none, the node waits until a
+    /// cluster takes it in.
+    pub index: LogIndex,
+    /// The last committed entry that names members.
+    pub committed: LogIndex,
+}
+
+impl Default for KnownMembers {
+    fn default() -> KnownMembers {
+        let members = Arc::new(Members::of(ClusterId(0), Vec::new()));
+        KnownMembers { members, index: LogIndex::ZERO, committed: LogIndex::ZERO }
+    }
+}
+
+/// An event for the net thread.
+#[derive(Debug)]
+pub enum ToNet {
+    /// The answer to a `FromNet::Request`. Each request gets exactly one answer. The net thread drops it if the
+    /// connection has closed. `ready`: the time at which the answer was ready, or zero in a node that does not measure.
+    Reply {
+        origin: Origin,
+        reply: Reply,
+        ready: Moment,
+    },
+    /// A message for the peer `message.to`. The net thread drops it if the link is down or its queue is full. Consensus
+    /// learns that from `FromNet::LinkDown`.
+    Send {
+        message: Message,
+    },
+    /// A client's request for the leader of `term`. The net thread sends it once at most. If it can't send the request
+    /// at all, it delivers `FromNet::Unsent`. Such a request was certainly
+    /// not applied.
+    Forward {
+        to: NodeId,
+        id: u64,
+        term: Term,
+        request: Request,
+    },
+    ForwardReply {
+        to: NodeId,
+        id: u64,
+        reply: Reply,
+    },
+    /// The members of the cluster according to this node's log. The net thread connects to the others, and ends its links to
+    /// all nodes that are no members.
+    SetMembers {
+        members: KnownMembers,
+    },
+    /// This node has learned its cluster id from the first entry of the log. Later handshakes contain the id.
+    SetClusterId {
+        cluster: ClusterId,
+    },
+    /// Stop accepting and reading, write the answers that are there, then end the loop.
+    Stop,
+}
+
+/// An item in the net thread's inbox.
+#[derive(Debug)]
+pub enum Letter {
+    Event(ToNet),
+    /// The result of looking up a peer's name.
+    Resolved(Resolved),
+    /// The connection of a client in this process. It needs no certificate.
+    Local(mio::net::UnixStream),
+}
+
+/// The sending end of the net thread's inbox. Its waker ends the thread's poll.
+pub type Mailbox = InboxSender<Letter, mio::Waker>;
+
+impl Outbox for Mailbox {
+    fn send_all(&self, events: &mut Vec<ToNet>) {
+        if events.is_empty() {
+            return;
+        }
+        for event in events.drain(..) {
+            self.put(Letter::Event(event));
+        }
+        self.ring();
+    }
+}
+
+/// The error for a `ToNet::Forward` without a link: its code and its message.
+pub fn no_link_to_leader(to: NodeId) -> (ErrorCode, String) {
+    (ErrorCode::NoLeader, format!("the link to node {to}, which leads, is down; try again"))
+}
+
+/// An event from the net thread to consensus.
+#[derive(Debug)]
+pub enum FromNet {
+    /// A client's request. It has passed `Request::check` and fits the limits. `handed_on`: the time at which the net
+    /// thread delivered it, or zero in a node that does not measure.
+    Request {
+        origin: Origin,
+        request: Request,
+        if_not_leading: IfNotLeading,
+        handed_on: Moment,
+    },
+    /// The waiting poll of this connection needs its answer now: the client has left, or has sent a further request.
+    EndWait {
+        connection: ConnectionId,
+    },
+    Raft {
+        message: Message,
+    },
+    /// A client's request that the peer `from` forwards. This node may accept it only while it leads in `term`.
+    Forwarded {
+        from: NodeId,
+        id: u64,
+        term: Term,
+        request: Request,
+    },
+    ForwardReply {
+        from: NodeId,
+        id: u64,
+        reply: Reply,
+    },
+    /// This node could not forward the request `id` to `to`, so no other node has it.
+    Unsent {
+        to: NodeId,
+        id: u64,
+        reply: Reply,
+    },
+    /// The link to `peer` is up, so that messages can be sent. `level`: the highest feature level that the peer can read.
+    /// `data_bytes_max`: the amount of data for which it has memory; 0 if it does not say. `instance`: its data directory.
+    /// `is_new`: the directory belongs to no cluster yet.
+    LinkUp {
+        peer: NodeId,
+        level: u32,
+        data_bytes_max: u64,
+        instance: InstanceId,
+        is_new: bool,
+    },
+    /// Messages to `peer` may be lost: the link broke, or its queue was full. Each failed attempt to connect causes
+    /// this event, too.
+    LinkDown {
+        peer: NodeId,
+        /// The reason, which names neither the peer nor its address. The code that logs it adds both.
+        why: String,
+    },
+    /// `peer` answers at another address than until now, because it has moved. `LinkUp` follows.
+    Moved {
+        peer: NodeId,
+        address: Arc<str>,
+        /// The peer itself names this address. Otherwise only this node's options do, perhaps as another name of the same one.
+        is_announced: bool,
+    },
+    /// A member says that this node is no member since the committed entry at `at`.
+    Removed {
+        at: LogIndex,
+    },
+    /// `peer` has connected to this node, so its messages arrive.
+    InboundUp {
+        peer: NodeId,
+    },
+    /// Two processes run as `node`, which may be this node itself. `text` describes both. Each attempt of the refused
+    /// process to connect causes this event.
+    Rivals {
+        node: NodeId,
+        text: String,
+    },
+    /// `peer` has no connection to this node, so its messages don't arrive. This node may still reach the peer.
+    InboundDown {
+        peer: NodeId,
+    },
+}
+
+impl FromNet {
+    /// The amount that the net thread took from [`PeerCredit`] for this event. Consensus must give back the same amount
+    /// after it has taken the event out of its inbox.
+    pub fn credit_bytes(&self) -> usize {
+        match self {
+            FromNet::Raft { message } => message.cost_bytes(),
+            FromNet::Forwarded { request, .. } => request.describe().memory_bytes(),
+            _ => 0,
+        }
+    }
+}
+
+/// Memory of a waiting reply, in bytes.
+pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
+    let held = match &reply.result {
+        Ok(Outcome::Value { found: Some(found), .. }) => found.value.held_bytes(),
+        Ok(Outcome::Keys { keys, .. }) => keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum(),
+        Ok(Outcome::Scanned { page, .. }) => page_held_bytes(page),
+        Ok(Outcome::Changes { page, .. }) => {
+            page.changes.iter().map(Change::cost_bytes).sum::<usize>() + size_of_val(&page.changes[..])
+        }
+        Ok(Outcome::Transaction(result)) => result_held_bytes(result),
+        Ok(Outcome::Routine(result)) => result.returned.read_bytes(),
+        Ok(Outcome::Latency(latency)) => size_of_val(&latency.stages[..]),
+        Ok(Outcome::Writes { written, .. }) => size_of_val(&written[..]),
+        Ok(Outcome::ImageChunk(chunk)) => chunk.data.len(),
+        Ok(Outcome::Report(report)) => {
+            let facts = report.facts.iter().map(|(name, value)| name.len() + value.len() + 2 * size_of::<String>());
+            let log = report.log.iter().map(|line| line.len() + size_of::<String>());
+            facts.chain(log).sum()
+        }
+        Ok(Outcome::Members(list)) => size_of_val(&list.members[..]),
+        _ => 0,
+    };
+    held + 128
+}
+
+fn page_held_bytes(page: &ScanPage) -> usize {
+    page.cost_bytes() + size_of_val(&page.pairs[..])
+}
+
+fn result_held_bytes(TransactionResult { unmet, results, .. }: &TransactionResult) -> usize {
+    let read = results.iter().map(|result| match result {
+        ActionResult::Value(Some(found)) => found.value.held_bytes(),
+        ActionResult::Scanned(page) => page_held_bytes(page),
+        _ => 0,
+    });
+    let unmet = unmet.iter().flat_map(|unmet| &unmet.found).map(|found| found.value.held_bytes());
+    read.chain(unmet).sum::<usize>() + size_of_val(&results[..])
+}
+
+/// Puts events into the inbox of consensus. The functions must not block.
+pub trait Deliver: Send {
+    fn deliver(&mut self, event: FromNet);
+    /// All events so far are delivered, and consensus may be woken. The net thread calls this once or more in each
+    /// turn.
+    fn turn_ends(&mut self) {}
+}
+
+impl<F: FnMut(FromNet) + Send> Deliver for F {
+    fn deliver(&mut self, event: FromNet) {
+        self(event);
+    }
+}
+
+/// Sends events from consensus and the wal to the net thread. One call wakes the thread once at most, and not at all
+/// while the thread is awake.
+pub trait Outbox: Send + Sync {
+    /// Takes all `events`, in their order. Never blocks.
+    fn send_all(&self, events: &mut Vec<ToNet>);
+}
+
+/// Counts the bytes of peers' messages that wait in the consensus inbox. The net thread adds each message, and
+/// consensus subtracts it again. At the limit, the net thread reads from no peer. So the inbox has a limit, although no
+/// sender ever blocks.
+#[derive(Clone, Debug, Default)]
+pub struct PeerCredit(Arc<AtomicUsize>);
+
+impl PeerCredit {
+    pub fn take(&self, bytes: usize) {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn give_back(&self, bytes: usize) {
+        let before = self.0.fetch_sub(bytes, Ordering::Relaxed);
+        debug_assert!(before >= bytes, "{bytes} bytes were given back of {before} taken");
+    }
+
+    pub fn taken_bytes(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::api::Found;
+    use raftkv_base::{RecordMaker, Revision};
+
+    use super::*;
+
+    /// Otherwise, a client that does not read its answers could exceed its limit by far, with long keys and short
+    /// values.
+    #[test]
+    fn an_answer_costs_what_it_keeps_in_memory_the_key_included() {
+        let revision = Revision(1);
+        let value = RecordMaker::default().create(&[b'k'; 4096], b"v", revision).into();
+        let found = Some(Found { value, create_revision: revision, mod_revision: revision, version: 1 });
+        let reply = Reply { result: Ok(Outcome::Value { revision, found }), leader: None };
+        assert!(reply_cost_bytes(&reply) > 4096, "{}", reply_cost_bytes(&reply));
+    }
+}

@@ -1,0 +1,393 @@
+//! The event loop of the net thread: the steps of a turn and their order.
+//!
+//! ```text
+//! one turn:  poll without sleeping for a short time, if the load is light (`spin`)
+//!            sleep in poll until an event or the next deadline; don't sleep while the lists hold work
+//!            note which sockets became readable or writable
+//!            take events from the inbox (answers, messages for peers)      bounded
+//!            peers: read and deliver; connect, check deadlines; write        bounded for each peer
+//!            check open connections against reloaded certificates            bounded
+//!            accept connections                                              bounded
+//!            clients: read and deliver                                       bounded for all clients together
+//!            wake consensus, if anything was delivered
+//!            close connections whose deadline has passed
+//!            clients: encode answers and write; deliver waiting requests     bounded for all clients together
+//!            wake consensus, if anything was delivered since
+//!            close the largest clients, if the buffers were nearly full for too long
+//!            make connections ready that waited for memory or credit, if there is enough now
+//! ```
+//!
+//! | file | content |
+//! |---|---|
+//! | `lanes` | the lists of connections with work to do, peers first |
+//! | `memory_budget` | the memory that connections share, and the steps when it runs short |
+//! | `deadlines` | the deadlines of connections |
+//! | `connection`, `slots` | one connection, and the table of all |
+//! | `socket`, `transport`, `gate` | the socket; TLS on it; the limits before a certificate, and later checks |
+//! | `listener` | accepting connections |
+//! | `warning_limit` | a limit on repeated warnings |
+//!
+//! The loop owns the poll, all sockets and the inbox. It waits only in the poll: never for a disk, a name server, a
+//! lock or another thread. Each step does a limited amount of work and leaves the rest to the next turn.
+
+pub(in crate::net) mod connection;
+mod deadlines;
+pub(in crate::net) mod gate;
+mod lanes;
+pub(in crate::net) mod listener;
+mod memory_budget;
+pub(in crate::net) mod slots;
+pub(in crate::net) mod socket;
+pub(in crate::net) mod transport;
+pub(in crate::net) mod warning_limit;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant, SystemTime};
+
+use mio::event::Event;
+use mio::{Events, Poll, Token, Waker};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
+use raftkv_base::{CloseReason, Moment, NodeId, Random};
+use raftkv_clock::unix_ms;
+use raftkv_tls::Anonymous;
+use raftkv_wire::protocol::RespHost;
+
+use crate::metrics::{NetCounters, NetMeter};
+use crate::net::clients::admission::Admission;
+use crate::net::clients::postponed_pages::PostponedPages;
+use crate::net::clients::request_queue::Asked;
+use crate::net::event::{Letter, Mailbox};
+use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
+use crate::net::event_loop::lanes::Lanes;
+use crate::net::event_loop::listener::Listener;
+use crate::net::event_loop::memory_budget::MemoryBudget;
+use crate::net::event_loop::slots::Slots;
+use crate::net::event_loop::warning_limit::WarningLimit;
+use crate::net::peers::handshake::Me;
+use crate::net::peers::links::Link;
+use crate::net::peers::rivals::Rivalry;
+use crate::net::{
+    ConnectionId, Deliver, FromNet, Gate, NetConfig, NetLimits, PeerCredit, SharedRoster, ToNet, resp_host,
+};
+use crate::reads::Served;
+use crate::threads::{Inbox, Spin, inbox_with};
+
+const LISTENER: Token = Token(usize::MAX);
+const WAKER: Token = Token(usize::MAX - 1);
+const EVENTS_AT_ONCE: usize = 1024;
+
+const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
+
+pub fn token_of(id: ConnectionId) -> Token {
+    Token((id.generation as usize) << 32 | id.slot as usize)
+}
+
+pub fn id_of(token: Token) -> ConnectionId {
+    ConnectionId { slot: token.0 as u32, generation: (token.0 >> 32) as u32 }
+}
+
+/// The whole state of the net thread. Any thread may call [`Net::new`]. [`Net::run`] is the net thread's main function.
+pub struct Net {
+    pub(in crate::net) me: Me,
+    pub(in crate::net) roster: SharedRoster,
+    pub(in crate::net) resp_host: Arc<dyn RespHost>,
+    pub(in crate::net) limits: Arc<NetLimits>,
+    pub(in crate::net) poll: Poll,
+    events: Events,
+    inbox: Inbox<Letter, Waker>,
+    /// Number of letters that the last turn took from the inbox.
+    letters_taken: usize,
+    /// Size of the messages that peers sent in the last turn.
+    pub(in crate::net) from_peers_bytes: usize,
+    spin: Spin,
+    /// The threads that look up names send their answers here.
+    pub(in crate::net) to_self: Mailbox,
+    pub(in crate::net) listener: Listener,
+    pub(in crate::net) gate: Gate,
+    pub(in crate::net) connections: Slots<OpenConnection>,
+    lanes: Lanes,
+    /// The part of [`NetLimits::turn_client_bytes_max`] that clients have used. Reading and writing each have the whole
+    /// budget.
+    pub(in crate::net) spent_bytes: usize,
+    pub(in crate::net) memory: MemoryBudget,
+    pub(in crate::net) postponed: PostponedPages,
+    deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
+    pub(in crate::net) admission: Admission,
+    /// Number of accepted connections that have not identified themselves as peers.
+    pub(in crate::net) clients_open: usize,
+    pub(in crate::net) counters: Arc<NetCounters>,
+    pub(in crate::net) stopwatch: NetMeter,
+    pub(in crate::net) to_consensus: Box<dyn Deliver>,
+    /// The buffer for one read. All connections share it.
+    pub(in crate::net) chunk: Vec<u8>,
+    pub(in crate::net) asked: Vec<Asked>,
+    pub(in crate::net) links: BTreeMap<NodeId, Link>,
+    /// The newest accepted connection of each peer.
+    pub(in crate::net) inbound: BTreeMap<NodeId, ConnectionId>,
+    /// The reasons for refused handshakes that the log has already.
+    pub(in crate::net) refusals: BTreeSet<String>,
+    /// For each peer that connected again while its older connection was open: the processes that may run under its id.
+    pub(in crate::net) rivalries: BTreeMap<NodeId, Rivalry>,
+    pub(in crate::net) rival_warnings: WarningLimit,
+    pub(in crate::net) flap_warnings: WarningLimit,
+    pub(in crate::net) full_warnings: WarningLimit,
+    pub(in crate::net) random: Random,
+    pub(in crate::net) served: Arc<Served>,
+    pub(in crate::net) clock: fn() -> Moment,
+    /// The time that `clock` showed at the start of this turn. This sample is too old to confirm a read by lease. Only
+    /// tests use it: they remove [`Guard::ClockAfterRequest`] to prove that such a mistake is noticed.
+    pub(in crate::net) clock_at_turn: Moment,
+    /// The start of this turn.
+    pub(in crate::net) now: Instant,
+    /// Set by `ToNet::Stop`: the loop ends at this time, even if some output is not written yet.
+    pub(in crate::net) stopping: Option<Instant>,
+}
+
+impl Net {
+    /// The net thread calls `to_consensus`, which must not block.
+    pub fn new(
+        config: NetConfig,
+        to_consensus: Box<dyn Deliver>,
+        peer_credit: PeerCredit,
+    ) -> io::Result<(Net, Mailbox)> {
+        let poll = Poll::new()?;
+        let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
+        let listener = Listener::new(config.listener, poll.registry(), LISTENER)?;
+        let (limits, now) = (Arc::new(config.limits), Instant::now());
+        let mut links: BTreeMap<NodeId, Link> =
+            config.me.peers().map(|peer| (peer.id, Link::new(peer.clone(), &limits, now))).collect();
+        for (id, address) in config.optional_addresses {
+            if let Some(link) = links.get_mut(&id) {
+                link.may_be_at(address);
+            }
+        }
+        let net = Net {
+            roster: SharedRoster::of(&config.me),
+            resp_host: resp_host(config.seed, || unix_ms(SystemTime::now())),
+            me: config.me,
+            poll,
+            events: Events::with_capacity(EVENTS_AT_ONCE),
+            inbox,
+            letters_taken: 0,
+            from_peers_bytes: 0,
+            spin: config.spin,
+            to_self: mailbox.clone(),
+            listener,
+            gate: Gate::new(config.tls, Anonymous::Refused, limits.connections_max),
+            connections: Slots::with_capacity(limits.connections_max),
+            lanes: Lanes::default(),
+            spent_bytes: 0,
+            postponed: PostponedPages::default(),
+            memory: MemoryBudget::new(peer_credit),
+            deadlines: BinaryHeap::new(),
+            admission: Admission::new(limits.requests_max),
+            clients_open: 0,
+            counters: Arc::default(),
+            stopwatch: NetMeter::new(config.stages),
+            to_consensus,
+            chunk: vec![0; limits.read_chunk_bytes],
+            asked: Vec::new(),
+            links,
+            inbound: BTreeMap::new(),
+            refusals: BTreeSet::new(),
+            rivalries: BTreeMap::new(),
+            rival_warnings: WarningLimit::default(),
+            flap_warnings: WarningLimit::default(),
+            full_warnings: WarningLimit::default(),
+            random: Random::new(config.seed),
+            served: config.served,
+            clock: config.clock,
+            clock_at_turn: Moment::ZERO,
+            now,
+            stopping: None,
+            limits,
+        };
+        Ok((net, mailbox))
+    }
+
+    /// Call this before [`Net::run`], which consumes the `Net`.
+    pub fn counters(&self) -> Arc<NetCounters> {
+        Arc::clone(&self.counters)
+    }
+
+    pub fn roster(&self) -> SharedRoster {
+        self.roster.clone()
+    }
+
+    /// Runs the loop. Returns after [`ToNet::Stop`], or when the system's poll fails.
+    pub fn run(mut self) -> io::Result<()> {
+        while !self.is_stopped() {
+            self.turn()?;
+        }
+        for id in self.connections.ids() {
+            self.close(id, CloseReason::Stopping);
+        }
+        Ok(())
+    }
+
+    pub(in crate::net) fn turn(&mut self) -> io::Result<()> {
+        self.sleep()?;
+        self.counters.turns.fetch_add(1, Ordering::Relaxed);
+        self.now = Instant::now();
+        if !holds(Guard::ClockAfterRequest) {
+            self.clock_at_turn = (self.clock)();
+        }
+        self.stopwatch.begin_turn();
+        self.note_events();
+        self.take_letters();
+        self.serve_peers();
+        self.tend_links();
+        self.finish_peers();
+        self.recheck_certificates();
+        self.maybe_accept();
+        self.serve_clients();
+        self.to_consensus.turn_ends();
+        self.close_overdue();
+        self.finish_clients();
+        // Some requests waited for an answer that came in this turn. `finish_clients` has delivered them just now.
+        self.to_consensus.turn_ends();
+        self.stopwatch.end_turn();
+        self.maybe_close_largest();
+        // This step comes last, so that it sees all memory that this turn freed. Otherwise, the thread could sleep
+        // although these connections have work.
+        self.resume_waiting();
+        self.resume_pages();
+        self.counters.watchers.store(self.admission.waiting_polls, Ordering::Relaxed);
+        self.counters.set_buffered(self.memory.buffered_bytes());
+        Ok(())
+    }
+
+    fn sleep(&mut self) -> io::Result<()> {
+        if self.spin()? {
+            return Ok(());
+        }
+        let idle = self.lanes.are_idle() && !self.listener.may_accept(self.now, self.may_take_another());
+        // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
+        let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };
+        let polled = self.poll.poll(&mut self.events, timeout);
+        self.inbox.awake();
+        match polled {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                self.events.clear();
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    /// Under light load, polls for the next event for a short time instead of sleeping. Returns whether an event came.
+    /// Under heavy load, the thread sleeps at once, so that events gather and one turn handles them together. It also
+    /// sleeps at once if the last turn had no events, only a deadline.
+    fn spin(&mut self) -> io::Result<bool> {
+        let is_light = self.admission.requests() <= SPIN_EVENTS_MAX + self.admission.waiting_polls
+            && self.letters_taken <= SPIN_EVENTS_MAX
+            && self.from_peers_bytes <= SPIN_PEER_BYTES_MAX;
+        let was_mere_time = self.events.is_empty() && self.letters_taken == 0;
+        if self.spin.is_off() || !is_light || was_mere_time || !self.lanes.are_idle() {
+            return Ok(false);
+        }
+        let Net { spin, inbox, poll, events, .. } = self;
+        let found = spin.wait(|| {
+            if !inbox.is_empty() {
+                return Some(Ok(()));
+            }
+            match poll.poll(events, Some(Duration::ZERO)) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => Some(Err(error)),
+                _ => (!events.is_empty()).then_some(Ok(())),
+            }
+        });
+        found.transpose().map(|found| found.is_some())
+    }
+
+    fn note_events(&mut self) {
+        let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
+        for event in &events {
+            match event.token() {
+                LISTENER => self.listener.on_ready(),
+                WAKER => {}
+                token => self.note_event(id_of(token), event),
+            }
+        }
+        self.events = events;
+    }
+
+    /// Does nothing if the connection has closed, even if another connection uses its slot.
+    fn note_event(&mut self, id: ConnectionId, event: &Event) {
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        // After the end of its input, a quiet watcher is neither read nor written. So only this event shows the error.
+        if event.is_error()
+            && matches!(&connection.role, ConnectionRole::Client(conversation) if conversation.is_watching())
+        {
+            return self.close(id, CloseReason::Broken);
+        }
+        let has_ended = event.is_read_closed() || event.is_error();
+        connection.input_ended |= has_ended;
+        connection.readable |= event.is_readable() || has_ended;
+        connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
+        self.make_ready(id);
+    }
+
+    fn take_letters(&mut self) {
+        (self.letters_taken, self.from_peers_bytes) = (0, 0);
+        for _ in 0..self.limits.turn_events_max {
+            let Some(letter) = self.inbox.drain().next() else { return };
+            self.letters_taken += 1;
+            match letter {
+                Letter::Local(stream) => self.on_local(stream),
+                Letter::Resolved(resolved) => self.on_resolved(resolved),
+                Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
+                Letter::Event(ToNet::Send { message }) => self.on_send(message),
+                Letter::Event(ToNet::Forward { to, id, term, request }) => self.on_forward(to, id, term, request),
+                Letter::Event(ToNet::ForwardReply { to, id, reply }) => self.on_forward_reply(to, id, reply),
+                Letter::Event(ToNet::SetMembers { members }) => self.on_set_members(members),
+                Letter::Event(ToNet::SetClusterId { cluster }) => self.on_set_cluster_id(cluster),
+                Letter::Event(ToNet::Stop) => self.on_stop(),
+            }
+        }
+    }
+
+    /// Closes a connection at once. To close the connection of a link, call `lose_link`, which also updates the link.
+    pub(in crate::net) fn close(&mut self, id: ConnectionId, reason: CloseReason) {
+        self.end_wait(id);
+        let Some(connection) = self.connections.remove(id) else { return };
+        log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
+        self.counters.count_closed(reason);
+        self.counters.open.fetch_sub(1, Ordering::Relaxed);
+        self.memory.release(&connection);
+        self.admission.set_memory(self.limits.memory(self.memory.buffered_bytes()));
+        if connection.counts_as_client() {
+            self.clients_open -= 1;
+        }
+        match connection.role {
+            ConnectionRole::Client(conversation) => self.admission.give_back(conversation.undispatched()),
+            ConnectionRole::Peer(peer) if self.inbound.get(&peer.from) == Some(&id) => {
+                self.inbound.remove(&peer.from);
+                self.to_consensus.deliver(FromNet::InboundDown { peer: peer.from });
+            }
+            ConnectionRole::Peer(_) | ConnectionRole::Dialed { .. } | ConnectionRole::Lingering { .. } => {}
+        }
+        // The listener may have waited for a free descriptor.
+        self.listener.retry_now();
+    }
+
+    fn on_stop(&mut self) {
+        log::debug!("net: stopping");
+        self.listener.stop(self.poll.registry());
+        self.stopping.get_or_insert(self.now + self.limits.linger_deadline);
+        for id in self.connections.ids() {
+            self.touch(id);
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        let Some(by) = self.stopping else { return false };
+        let has_output = |id: &ConnectionId| self.connections.get(*id).is_some_and(OpenConnection::has_output);
+        let writing = self.connections.ids().iter().any(has_output) || self.links.values().any(Link::has_output);
+        by <= self.now || (!writing && self.inbox.is_empty() && self.lanes.are_idle())
+    }
+}

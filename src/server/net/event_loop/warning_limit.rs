@@ -1,0 +1,20 @@
+//! Limits how often the log repeats a warning that clients or peers can trigger at will. Net thread.
+
+use std::time::Instant;
+
+use raftkv_base::limits::WARNING_PAUSE;
+
+/// The time at which one kind of warning was logged last.
+#[derive(Debug, Default)]
+pub struct WarningLimit(Option<Instant>);
+
+impl WarningLimit {
+    /// Whether the warning may be logged now. The caller must then log it, because this call notes the time.
+    pub fn allows(&mut self, now: Instant) -> bool {
+        let may = self.0.is_none_or(|last| now >= last + WARNING_PAUSE);
+        if may {
+            self.0 = Some(now);
+        }
+        may
+    }
+}

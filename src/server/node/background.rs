@@ -1,0 +1,606 @@
+//! The background thread does slow file work. It prepares segments, and reads old entries for followers and for the
+//! state after a start. It writes snapshots, and gets those of other nodes. It also records the cluster id, checks the
+//! disk for damage, restores entries that a damaged disk has lost, watches the memory of the process, and answers some
+//! requests of clients about this node.
+
+pub(crate) mod images;
+pub(crate) mod installing;
+#[doc(hidden)]
+pub mod report;
+#[doc(hidden)]
+pub mod scrubbing;
+#[doc(hidden)]
+pub mod snapshotting;
+pub(crate) mod storage;
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use images::{ImageStart, Images};
+use installing::Installing;
+use raftkv_base::api::{Outcome, StoredData};
+use raftkv_base::limits::{FETCH_BYTES_MAX, PROBLEMS_REPORT_INTERVAL, WARNING_PAUSE};
+use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Shortage, counted};
+use raftkv_disk::{DataDir, Disk, LogReader, Offered, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
+use raftkv_kv::Frozen;
+use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
+use report::Reporter;
+use scrubbing::Scrubbing;
+use snapshotting::{FrozenState, Snapshotting};
+
+use super::consensus::ConsensusEvent;
+use super::end::{End, Ender};
+use super::exits::{Channels, Exits};
+use super::host::memory::MemoryWatch;
+use super::wal::WalEvent;
+use crate::threads::Inbox;
+
+/// The time between two attempts at a write for which the full disk had no space.
+pub(super) const FULL_RETRY: Duration = Duration::from_secs(1);
+/// After the full disk has refused a write, the thread creates no new segment for this time. A quota does not show in
+/// the free space, so a new segment could take the space that the write needs.
+const SEGMENT_AFTER_FULL: Duration = Duration::from_secs(10);
+
+/// A client's request that only this thread can answer.
+#[derive(Debug)]
+pub enum NodeRequest {
+    Image(Box<ImageStart>),
+    ImageChunk {
+        image: u64,
+        chunk: u32,
+    },
+    /// With the figures that consensus knows.
+    Storage(Box<StoredData>),
+    Report,
+}
+
+/// The inbox of the background thread.
+pub enum BackgroundEvent {
+    PrepareSegment(SegmentJob),
+    Fetch(Fetch),
+    /// Record the cluster id in the data directory. The entry with this id is committed, and durable on this node.
+    RecordCluster {
+        cluster: ClusterId,
+    },
+    /// Write lost entries back to their old places.
+    Repair {
+        entries: Vec<Entry>,
+    },
+    /// From the wal: a damaged batch needs fewer lost entries than before. The other entries may be in memory already.
+    MendGivenUp,
+    /// From the wal: the full disk refused a write. The wal waits for [`WalEvent::WriteAgain`].
+    WriteInterrupted {
+        error: io::Error,
+    },
+    /// From the wal: the refused write has succeeded.
+    WriteResumed,
+    /// Remove the mark of damage, because no entry is lost any more.
+    ClearMark,
+    /// Check the log and the snapshots for damage, as fast as the disk reads.
+    Scrub,
+    /// Clients wait for a snapshot that includes the entry `at_least`.
+    SnapshotWanted {
+        at_least: LogIndex,
+    },
+    /// Write a snapshot of this state.
+    WriteSnapshot(Box<FrozenState>),
+    /// Remove the log up to `last`, and the snapshots that end before it.
+    DropLog {
+        last: EntryId,
+    },
+    /// Remove the snapshots that end after this entry.
+    StateIsWrong {
+        right_until: LogIndex,
+    },
+    /// Read a part of a snapshot for another node.
+    ReadSnapshot(SnapshotRead),
+    /// Write a part of another node's snapshot to the disk.
+    StorePart {
+        /// A new transfer replaces the one before.
+        transfer: u64,
+        part: SnapshotPart,
+    },
+    /// Remove the parts of this transfer, and the snapshot that they make.
+    ForgetParts {
+        transfer: u64,
+    },
+    /// Free this state, because a snapshot replaces it.
+    FreeState(Frozen),
+    /// From the wal: this snapshot is installed. Load its state.
+    Installed(Snapshot),
+    /// Answer a client with [`ConsensusEvent::Answered`], which repeats the `number` of the request.
+    Request {
+        number: u64,
+        request: NodeRequest,
+    },
+    Stop,
+}
+
+/// The state of the thread without its inbox and its clock.
+pub struct Background {
+    disk: Arc<dyn Disk>,
+    data_dir: DataDir,
+    reader: LogReader,
+    repairer: Repairer,
+    scrubbing: Scrubbing,
+    snapshotting: Snapshotting,
+    installing: Installing,
+    images: Images,
+    reporter: Reporter,
+    memory: MemoryWatch,
+    pace: Pace,
+    /// The next segment, and the time of the next step.
+    segment: Option<(SegmentJob, Moment)>,
+    /// Why the last attempt to create a segment failed.
+    segment_shortage: Option<Shortage>,
+    /// Why the disk refused the wal's write, and the time of the next attempt.
+    write_shortage: Option<(Shortage, Moment)>,
+    /// The last report to consensus.
+    shortage: Option<Shortage>,
+    /// The time at which an interrupted repair continues.
+    repairs_at: Option<Moment>,
+    /// Until then, this thread logs no more warnings about unreadable entries.
+    silent_until: Moment,
+    /// Until then, this thread logs no more warnings about refused writes.
+    silent_on_room_until: Moment,
+    /// See [`SEGMENT_AFTER_FULL`].
+    no_segments_until: Moment,
+    /// A cluster id that the full disk could not record, and the time of the next attempt.
+    unrecorded: Option<(ClusterId, Moment)>,
+}
+
+impl Background {
+    /// The struct holds the lock of the data directory until it is dropped.
+    pub fn new(
+        data_dir: DataDir,
+        reader: LogReader,
+        repairer: Repairer,
+        scrubbing: Scrubbing,
+        snapshotting: Snapshotting,
+        pace: Pace,
+    ) -> Background {
+        Background {
+            disk: data_dir.disk(),
+            data_dir,
+            reader,
+            repairer,
+            scrubbing,
+            snapshotting,
+            installing: Installing::default(),
+            images: Images::default(),
+            reporter: Reporter::default(),
+            memory: MemoryWatch::default(),
+            pace,
+            segment: None,
+            segment_shortage: None,
+            write_shortage: None,
+            shortage: None,
+            repairs_at: None,
+            silent_until: Moment::ZERO,
+            silent_on_room_until: Moment::ZERO,
+            no_segments_until: Moment::ZERO,
+            unrecorded: None,
+        }
+    }
+
+    /// Watches the memory of this process.
+    pub fn watching(self, memory: MemoryWatch) -> Background {
+        Background { memory, ..self }
+    }
+
+    /// `images` has a random first number, and `reporter` knows the settings.
+    pub fn answering(self, images: Images, reporter: Reporter) -> Background {
+        Background { images, reporter, ..self }
+    }
+
+    /// Returns an error if the node must end.
+    pub fn on_event(&mut self, now: Moment, event: BackgroundEvent, exits: &mut impl Exits) -> Result<(), End> {
+        match event {
+            BackgroundEvent::PrepareSegment(job) => {
+                self.segment = Some((job, now));
+                self.prepare(now, exits);
+                // The wal wants a segment each time it has begun another one. That is often enough for this question.
+                self.snapshotting.on_growth(exits);
+            }
+            BackgroundEvent::Fetch(Fetch { lo, hi }) => self.fetch(now, lo, hi, exits),
+            BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
+            BackgroundEvent::Repair { entries } => self.repair(&entries, exits)?,
+            BackgroundEvent::MendGivenUp => {
+                tell_mended(self.repairer.mend_given_up(), exits)?;
+            }
+            BackgroundEvent::WriteInterrupted { error } => self.on_write_interrupted(now, &error, exits),
+            BackgroundEvent::WriteResumed => {
+                self.write_shortage = None;
+                self.tell_shortage(exits);
+            }
+            BackgroundEvent::ClearMark => self.maybe_clear_mark()?,
+            BackgroundEvent::Scrub => self.scrubbing.begin_now(now),
+            BackgroundEvent::SnapshotWanted { at_least } => self.snapshotting.on_wanted(now, at_least, exits)?,
+            BackgroundEvent::WriteSnapshot(state) => self.snapshotting.begin(now, *state),
+            BackgroundEvent::DropLog { last } => self.snapshotting.drop_before(now, last)?,
+            BackgroundEvent::ReadSnapshot(wanted) => self.snapshotting.read(&wanted, exits),
+            BackgroundEvent::StorePart { transfer, part } => {
+                self.installing.store(now, transfer, &part, &self.snapshotting.snapshots, exits)?;
+            }
+            BackgroundEvent::ForgetParts { transfer } => self.installing.forget(transfer),
+            BackgroundEvent::FreeState(old) => self.installing.free(now, old),
+            BackgroundEvent::Installed(snapshot) => {
+                if let Some(state) = self.snapshotting.on_installed(snapshot.last(), exits) {
+                    self.installing.free(now, state);
+                }
+                self.installing.on_installed(now, snapshot, &mut self.snapshotting.snapshots)?;
+            }
+            BackgroundEvent::StateIsWrong { right_until } => {
+                if let Some(state) = self.snapshotting.on_wrong_state(right_until)? {
+                    self.installing.free(now, state);
+                }
+                self.images.on_wrong_state(right_until, exits);
+            }
+            BackgroundEvent::Request { number, request } => self.answer(now, number, request, exits)?,
+            BackgroundEvent::Stop => {}
+        }
+        self.plan_repair(now);
+        self.free_images(now);
+        Ok(())
+    }
+
+    fn answer(&mut self, now: Moment, number: u64, request: NodeRequest, exits: &mut impl Exits) -> Result<(), End> {
+        let outcome = match request {
+            NodeRequest::Image(start) => {
+                self.images.begin(now, number, *start, exits);
+                return Ok(());
+            }
+            NodeRequest::ImageChunk { image, chunk } => {
+                return match self.images.on_request(now, number, (image, chunk), exits) {
+                    Some((index, revision)) => storage::note_backup(&*self.disk, index, revision),
+                    None => Ok(()),
+                };
+            }
+            NodeRequest::Storage(known) => {
+                let StoredData { data_bytes, data_bytes_max, .. } = *known;
+                let stored = storage::describe(now, &*self.disk, &mut self.snapshotting, exits)?;
+                Outcome::Storage(Box::new(stored.with_data(data_bytes, data_bytes_max)))
+            }
+            NodeRequest::Report => Outcome::Report(Box::new(self.reporter.report(&self.data_dir, now))),
+        };
+        exits.to_consensus(ConsensusEvent::Answered { request: number, result: Ok(outcome) });
+        Ok(())
+    }
+
+    fn free_images(&mut self, now: Moment) {
+        for state in self.images.take_unneeded() {
+            self.installing.free(now, state);
+        }
+    }
+
+    /// The time for the next call of [`Background::on_time`].
+    pub fn sleeps_until(&self) -> Option<Moment> {
+        let segment = self.segment.as_ref().map(|(_, at)| *at);
+        let unrecorded = self.unrecorded.map(|(_, at)| at);
+        let write = self.write_shortage.as_ref().map(|(_, at)| *at);
+        let jobs =
+            [self.scrubbing.due_at(), self.snapshotting.due_at(), self.installing.due_at(), self.images.due_at()];
+        let others = [segment, unrecorded, write, self.repairs_at, self.memory.due_at()];
+        jobs.into_iter().chain(others).flatten().min()
+    }
+
+    /// Does all work whose time has come: repeated attempts, and the next step of each job.
+    pub fn on_time(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+        self.prepare(now, exits);
+        if let Some((cluster, _)) = self.unrecorded.take_if(|(_, at)| *at <= now) {
+            self.record_cluster(now, cluster)?;
+        }
+        if let Some((_, at)) = self.write_shortage.as_mut().filter(|(_, at)| *at <= now) {
+            *at = now + FULL_RETRY;
+            exits.to_wal(WalEvent::WriteAgain);
+        }
+        if self.repairs_at.take_if(|at| *at <= now).is_some() {
+            tell_mended(self.repairer.go_on(), exits)?;
+        }
+        if self.scrubbing.due_at().is_some_and(|at| at <= now) {
+            self.scrubbing.step(now, &self.reader, &mut self.repairer, &mut self.snapshotting, exits)?;
+        }
+        if self.snapshotting.due_at().is_some_and(|at| at <= now) {
+            self.snapshotting.step(now, exits)?;
+        }
+        if self.installing.due_at().is_some_and(|at| at <= now) {
+            self.installing.step(now, self.pace, exits)?;
+        }
+        if self.memory.due_at().is_some_and(|at| at <= now) {
+            self.memory.step(now, exits);
+            self.images.on_memory(self.memory.is_scarce(), exits);
+        }
+        if self.images.due_at().is_some_and(|at| at <= now) {
+            self.images.step(now, self.pace, self.snapshotting.snapshots.log_bytes_written(), exits);
+        }
+        self.free_images(now);
+        self.plan_repair(now);
+        Ok(())
+    }
+
+    fn plan_repair(&mut self, now: Moment) {
+        if self.repairer.has_no_room() {
+            self.repairs_at.get_or_insert(now + FULL_RETRY);
+        }
+    }
+
+    fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, exits: &mut impl Exits) {
+        let shortage = self.shortage(error);
+        if now >= self.silent_on_room_until {
+            log::warn!("the log can't be written before there is room: {}; make room", shortage.what);
+            self.silent_on_room_until = now + WARNING_PAUSE;
+        }
+        self.no_segments_until = now + SEGMENT_AFTER_FULL;
+        self.write_shortage = Some((shortage, now + FULL_RETRY));
+        self.tell_shortage(exits);
+    }
+
+    /// While the disk is full, the directory needs no cluster id, because the log has it too.
+    fn record_cluster(&mut self, now: Moment, cluster: ClusterId) -> Result<(), End> {
+        match self.data_dir.record_cluster_id(cluster) {
+            Ok(()) => {}
+            Err(OpenError::Io(error)) if is_full(&error) => self.unrecorded = Some((cluster, now + FULL_RETRY)),
+            Err(error) => return Err(End::Io(format!("the cluster's id can't be recorded: {error}"))),
+        }
+        Ok(())
+    }
+
+    fn fetch(&mut self, now: Moment, lo: LogIndex, hi: LogIndex, exits: &mut impl Exits) {
+        let entries = self.reader.read(lo, hi, FETCH_BYTES_MAX).unwrap_or_else(|error| {
+            // Consensus repeats the request with each tick.
+            if now >= self.silent_until {
+                log::warn!("entries {lo} to {hi} can't be read from the log: {error}");
+                self.silent_until = now + PROBLEMS_REPORT_INTERVAL;
+            }
+            if error.kind() == io::ErrorKind::InvalidData {
+                self.scrubbing.on_unreadable(now);
+            }
+            Vec::new()
+        });
+        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Fetched { lo, entries }));
+    }
+
+    fn repair(&mut self, entries: &[Entry], exits: &mut impl Exits) -> Result<(), End> {
+        let (mut done, mut refused) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let offered = self.repairer.offer(entry);
+            match offered.map_err(unrepaired)? {
+                // The wal has written this index again after the loss was reported.
+                Offered::NotMissing => done.push(entry.index),
+                Offered::Other => refused.push(entry.index),
+                Offered::Kept => {}
+                Offered::Repaired(repaired) => done.extend(repaired),
+            }
+        }
+        tell_repaired(done, refused, exits);
+        Ok(())
+    }
+
+    /// Consensus may not know yet about new damage. Then this thread keeps the mark, and consensus asks again later.
+    fn maybe_clear_mark(&mut self) -> Result<(), End> {
+        if !self.repairer.missing().is_empty() {
+            return Ok(());
+        }
+        self.repairer.clear_mark().map_err(|error| End::Io(format!("the mark of damage can't be removed: {error}")))
+    }
+
+    /// Makes the next step of the segment if it is due. A failure does not end the node, because the disk may be full only
+    /// for a while and the prepared segments have space. The thread repeats the attempt until it succeeds or the wal
+    /// creates the segment itself. Meanwhile, the wal reports the free space to consensus.
+    fn prepare(&mut self, now: Moment, exits: &mut impl Exits) {
+        let Some((mut job, _)) = self.segment.take_if(|(_, at)| *at <= now) else { return };
+        if now < self.no_segments_until && !job.is_begun() {
+            self.segment = Some((job, self.no_segments_until));
+            return;
+        }
+        let begun = Instant::now();
+        let prepared = match self.pace {
+            Pace::AtOnce => job.run(&*self.disk).map(Some),
+            pace => job.step(&*self.disk, pace),
+        };
+        match prepared {
+            Ok(None) => {
+                let interval = if job.is_hurried() { Duration::ZERO } else { self.pace.interval(begun, 1) };
+                self.segment = Some((job, now + interval));
+            }
+            Ok(Some(segment)) => {
+                self.segment_shortage = None;
+                self.tell_shortage(exits);
+                exits.to_wal(WalEvent::SegmentPrepared { segment });
+            }
+            Err(error) => {
+                let shortage = self.shortage(&error);
+                // The status of the node lists this problem as long as it lasts. So one line in the log is enough.
+                if self.segment_shortage.as_ref().is_none_or(|told| told.is_full != shortage.is_full) {
+                    let way_out = if shortage.is_full { "make room" } else { "fix that" };
+                    let what = &shortage.what;
+                    log::warn!(
+                        "a log segment can't be prepared, and the existing ones will be full: {what}; {way_out}"
+                    );
+                }
+                self.segment_shortage = Some(shortage);
+                self.tell_shortage(exits);
+                self.segment = Some((job, now + FULL_RETRY));
+                exits.to_wal(WalEvent::NoRoom);
+            }
+        }
+    }
+
+    /// Only a full disk needs the path, so that the operator knows where to free space. Other errors explain
+    /// themselves.
+    fn shortage(&self, error: &io::Error) -> Shortage {
+        let is_full = is_full(error);
+        let what = match self.data_dir.path().filter(|_| is_full) {
+            Some(path) => format!("data directory {}: {error}", path.display()),
+            None => error.to_string(),
+        };
+        Shortage { is_full, what }
+    }
+
+    fn tell_shortage(&mut self, exits: &mut impl Exits) {
+        let write = self.write_shortage.as_ref().map(|(shortage, _)| shortage);
+        let shortage = write.or(self.segment_shortage.as_ref()).cloned();
+        if shortage != self.shortage {
+            self.shortage.clone_from(&shortage);
+            exits.to_consensus(ConsensusEvent::Shortage(shortage));
+        }
+    }
+}
+
+fn unrepaired(error: io::Error) -> End {
+    End::Io(format!("a damaged log can't be repaired: {error}"))
+}
+
+/// Reports the result of a repair that consensus did not ask for.
+fn tell_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Exits) -> Result<(), End> {
+    let done = done.map_err(unrepaired)?;
+    if !done.is_empty() {
+        tell_repaired(done, Vec::new(), exits);
+    }
+    Ok(())
+}
+
+fn tell_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl Exits) {
+    if !done.is_empty() {
+        log::info!("restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
+    }
+    exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Repaired { done, refused }));
+}
+
+pub struct BackgroundLoop {
+    pub background: Background,
+    pub inbox: Inbox<BackgroundEvent>,
+    pub exits: Channels,
+    pub ender: Ender,
+}
+
+impl BackgroundLoop {
+    /// Runs until [`BackgroundEvent::Stop`].
+    pub fn run(mut self) {
+        while let Ok(event) = self.inbox.receive(self.background.sleeps_until()) {
+            let now = raftkv_clock::now();
+            let done = match event {
+                Some(BackgroundEvent::Stop) => return,
+                Some(event) => self.background.on_event(now, event, &mut self.exits),
+                None => Ok(()),
+            };
+            // Events must not keep the thread from the work that is due.
+            if let Err(end) = done.and_then(|()| self.background.on_time(now, &mut self.exits)) {
+                return self.ender.end(end);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::api::ErrorCode;
+    use raftkv_base::limits::SNAPSHOTS_LEVEL;
+    use raftkv_base::{InstanceId, NodeId};
+    use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
+    use raftkv_kv::Store;
+
+    use super::*;
+    use crate::net::ToNet;
+    use crate::node::replica::testing::members;
+
+    #[derive(Default)]
+    struct Told {
+        shortages: Vec<Option<Shortage>>,
+        writes_again: usize,
+        refusals: Vec<ErrorCode>,
+    }
+
+    impl Exits for Told {
+        fn to_consensus(&mut self, event: ConsensusEvent) {
+            match event {
+                ConsensusEvent::Shortage(shortage) => self.shortages.push(shortage),
+                ConsensusEvent::Answered { result: Err(error), .. } => self.refusals.push(error.code),
+                _ => {}
+            }
+        }
+        fn to_wal(&mut self, event: WalEvent) {
+            self.writes_again += usize::from(matches!(event, WalEvent::WriteAgain));
+        }
+        fn to_background(&mut self, _: BackgroundEvent) {}
+        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+    }
+
+    fn background(memory: &MemoryDisk) -> (Background, Wal) {
+        let wanted = Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".to_string() };
+        let data_dir = DataDir::on(memory.attach(), &wanted, InstanceId(1)).unwrap();
+        let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
+        let opened = Wal::open(data_dir.disk(), settings, None).unwrap();
+        let scrubbing = Scrubbing::new(None, Moment::ZERO);
+        let snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
+        (Background::new(data_dir, opened.reader, opened.repairer, scrubbing, snapshotting, Pace::AtOnce), opened.wal)
+    }
+
+    /// The reports to consensus while two attempts to create a segment fail and the third succeeds.
+    fn told(is_full: bool) -> Vec<Option<Shortage>> {
+        let memory = MemoryDisk::new();
+        let (mut background, mut wal) = background(&memory);
+        let job = wal.wants_segment().expect("none is ready");
+        let (mut told, mut now) = (Told::default(), Moment::ZERO);
+        let mut event = Some(BackgroundEvent::PrepareSegment(job));
+        for fails in [true, true, false] {
+            match is_full {
+                true => memory.set_capacity(if fails { 0 } else { u64::MAX }),
+                false if fails => memory.fail_nth(DiskOperation::Create, 1),
+                false => {}
+            }
+            match event.take() {
+                Some(event) => background.on_event(now, event, &mut told).unwrap(),
+                None => background.on_time(now, &mut told).unwrap(),
+            }
+            now = now + FULL_RETRY;
+        }
+        told.shortages
+    }
+
+    #[test]
+    fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
+        let (mut background, _) = background(&MemoryDisk::new());
+        let (mut told, mut now) = (Told::default(), Moment::ZERO);
+        for tries in 0..3 {
+            let error = io::Error::new(io::ErrorKind::StorageFull, "no space is left");
+            background.on_event(now, BackgroundEvent::WriteInterrupted { error }, &mut told).unwrap();
+            background.on_time(now, &mut told).unwrap();
+            assert_eq!(told.writes_again, tries, "it is too early");
+            now = background.sleeps_until().expect("it is to be tried again");
+            background.on_time(now, &mut told).unwrap();
+        }
+        background.on_event(now, BackgroundEvent::WriteResumed, &mut told).unwrap();
+        assert_eq!((told.writes_again, background.sleeps_until()), (3, None));
+        let [Some(shortage), None] = &told.shortages[..] else { panic!("{:?}", told.shortages) };
+        assert!(shortage.is_full && shortage.what.contains("no space is left"), "{shortage:?}");
+    }
+
+    /// An image keeps the old value of each key that changes. Only on Linux, a process knows its memory.
+    #[test]
+    fn a_process_near_its_memory_limit_gives_no_image() {
+        let refused = if cfg!(target_os = "linux") { &[ErrorCode::Busy][..] } else { &[] };
+        for (limit, refusals) in [(None, &refused[..0]), (Some(1000), refused)] {
+            let (background, _) = background(&MemoryDisk::new());
+            let (mut background, mut told) = (background.watching(MemoryWatch::new(limit)), Told::default());
+            background.on_time(Moment::ZERO, &mut told).unwrap();
+            let (records, members) = (Store::new().freeze(), (LogIndex(1), members().into()));
+            let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
+            let start = ImageStart { prefix: "".into(), state: FrozenState { about, records }, data_bytes: 0 };
+            let request = BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) };
+            background.on_event(Moment::ZERO, request, &mut told).unwrap();
+            assert_eq!(told.refusals, refusals);
+        }
+    }
+
+    #[test]
+    fn a_failed_segment_means_a_full_disk_only_if_the_disk_is_full() {
+        for is_full in [true, false] {
+            let told = told(is_full);
+            let [Some(shortage), None] = &told[..] else { panic!("{told:?}") };
+            assert_eq!(shortage.is_full, is_full, "{shortage:?}");
+            assert_eq!(shortage.what.contains("only if 16 MiB are free"), is_full, "{shortage:?}");
+        }
+    }
+}

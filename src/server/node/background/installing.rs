@@ -1,0 +1,233 @@
+//! Gets the state from another node: writes the parts of a snapshot to the disk, checks the whole, and loads the state
+//! after the wal has installed it. Runs on the background thread, in steps.
+//!
+//! The old state is freed before the new one is loaded. So a node never holds both.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use raftkv_base::limits::FREED_NODES_MAX;
+use raftkv_base::{Moment, mebibytes};
+use raftkv_disk::{Incoming, IncomingStep, Loading, LoadingStep, Pace, Snapshot, Snapshots};
+use raftkv_kv::Frozen;
+use raftkv_raft::{DiskEvent, SnapshotPart};
+
+use crate::node::consensus::ConsensusEvent;
+use crate::node::end::End;
+use crate::node::exits::Exits;
+
+/// The time between two lines about the progress.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The part of `percent` that is done.
+fn share((done, total): (u64, u64), percent: u64) -> u64 {
+    percent * done.min(total) / total.max(1)
+}
+
+#[derive(Default)]
+pub struct Installing {
+    /// With the number of the transfer.
+    incoming: Option<(u64, Incoming)>,
+    /// Sound snapshots that the wal may install. Consensus decides about each.
+    checked: Vec<(u64, Incoming)>,
+    /// States that a snapshot has replaced.
+    old: VecDeque<Frozen>,
+    loading: Option<Loading>,
+    due_at: Option<Moment>,
+    /// The last report, in percent of the whole install.
+    percent: u64,
+    /// The time of the last line in the log.
+    said: Moment,
+}
+
+impl Installing {
+    /// Tells consensus and the log how much of the install is done. To receive the data and to check it are two thirds of the
+    /// bytes, and to load it is the last third.
+    fn report(&mut self, now: Moment, exits: &mut impl Exits) {
+        let percent = match (&self.loading, &self.incoming) {
+            (Some(loading), _) => 67 + share(loading.progress(), 33),
+            (None, Some((_, incoming))) => share(incoming.progress(), 67),
+            (None, None) => return,
+        };
+        if percent != self.percent {
+            self.percent = percent;
+            exits.to_consensus(ConsensusEvent::StateProgress { percent });
+        }
+        if now >= self.said + REPORT_INTERVAL {
+            self.said = now;
+            log::info!("getting the data from another node: {percent} %");
+        }
+    }
+
+    pub fn due_at(&self) -> Option<Moment> {
+        self.due_at
+    }
+
+    pub fn store(
+        &mut self,
+        now: Moment,
+        transfer: u64,
+        part: &SnapshotPart,
+        snapshots: &Snapshots,
+        exits: &mut impl Exits,
+    ) -> Result<(), End> {
+        match self.try_store(transfer, part, snapshots) {
+            Ok(()) => {}
+            Err(error) => {
+                // Consensus asks for the part again. An error of the log's own writes ends the process.
+                log::warn!("a part of another node's snapshot can't be written: {error}");
+                return Ok(());
+            }
+        }
+        let Some((transfer, incoming)) = &self.incoming else { return Ok(()) };
+        let (transfer, stored, is_complete) = (*transfer, incoming.received(), incoming.is_complete());
+        if stored == part.data.len() as u64 {
+            self.said = now; // the first part
+        }
+        self.report(now, exits);
+        if is_complete {
+            self.due_at = Some(now);
+        }
+        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::PartStored { transfer, stored, is_complete }));
+        Ok(())
+    }
+
+    fn try_store(&mut self, transfer: u64, part: &SnapshotPart, snapshots: &Snapshots) -> std::io::Result<()> {
+        if self.incoming.as_ref().is_none_or(|(latest, _)| *latest != transfer) {
+            self.incoming = None; // this removes its file
+            self.incoming = Some((transfer, snapshots.receive(part)?));
+        }
+        self.incoming.as_mut().map_or(Ok(()), |(_, incoming)| incoming.put(part))
+    }
+
+    /// Removes the files of a transfer that is of no use.
+    pub fn forget(&mut self, transfer: u64) {
+        drop(self.incoming.take_if(|(latest, _)| *latest == transfer));
+        for (_, refused) in self.checked.extract_if(.., |(of, _)| *of == transfer) {
+            refused.discard();
+        }
+    }
+
+    /// A snapshot replaces this state.
+    pub fn free(&mut self, now: Moment, old: Frozen) {
+        self.old.push_back(old);
+        self.due_at = Some(now);
+    }
+
+    /// The wal has installed a snapshot.
+    pub fn on_installed(&mut self, now: Moment, installed: Snapshot, snapshots: &mut Snapshots) -> Result<(), End> {
+        let (last, bytes) = (installed.last(), installed.bytes());
+        log::info!("the state is that of another node's snapshot after entry {}: {}", last.index, mebibytes(bytes));
+        self.checked.retain(|(_, checked)| checked.last() != last);
+        let replaced = snapshots.replace(installed);
+        replaced.map_err(|error| End::Io(format!("the log before a snapshot can't be removed: {error}")))?;
+        let loading = snapshots.load().map_err(|error| End::Damaged(error.to_string()))?;
+        (self.loading, self.due_at) = (Some(loading), Some(now));
+        Ok(())
+    }
+
+    /// Does the next part of the work, and plans the one after it.
+    pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl Exits) -> Result<(), End> {
+        let begun = Instant::now();
+        self.report(now, exits);
+        self.due_at = self.advance(exits)?.then(|| now + pace.interval(begun, 1));
+        Ok(())
+    }
+
+    /// Returns whether there is more to do.
+    fn advance(&mut self, exits: &mut impl Exits) -> Result<bool, End> {
+        if let Some(old) = self.old.front_mut() {
+            if old.free_some(FREED_NODES_MAX) {
+                self.old.pop_front();
+            }
+        } else if let Some(loading) = self.loading.take() {
+            match loading.step().map_err(|error| End::Damaged(error.to_string()))? {
+                LoadingStep::More(more) => self.loading = Some(more),
+                LoadingStep::Done(state) => exits.to_consensus(ConsensusEvent::StateLoaded(Box::new(state))),
+            }
+        } else if let Some((transfer, mut incoming)) = self.incoming.take_if(|(_, incoming)| incoming.is_complete()) {
+            let checked = incoming.step();
+            let members = match checked.map_err(|error| End::Io(format!("a snapshot can't be checked: {error}")))? {
+                IncomingStep::More => {
+                    self.incoming = Some((transfer, incoming));
+                    return Ok(true);
+                }
+                IncomingStep::Ready(about) => Some(about.members),
+                IncomingStep::Unusable(why) => {
+                    log::warn!("a snapshot of another node is unusable: {why}");
+                    None
+                }
+            };
+            let last = incoming.last();
+            if members.is_some() {
+                incoming.keep();
+                self.checked.push((transfer, incoming));
+            }
+            exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotChecked { transfer, last, members }));
+            return Ok(false);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::limits::SNAPSHOTS_LEVEL;
+    use raftkv_base::{HardState, LogIndex, PersistSeq, Term};
+    use raftkv_disk::{MemoryDisk, OpenedLog, SnapshotAbout, SnapshotStep, Wal, WalSettings};
+    use raftkv_kv::Store;
+    use raftkv_raft::{EntryId, Persist, SnapshotRead};
+
+    use super::*;
+    use crate::node::replica::testing::{Nowhere, members, node, noop};
+
+    fn open(disk: &MemoryDisk) -> OpenedLog {
+        Wal::open(disk.attach(), WalSettings::default(), None).unwrap()
+    }
+
+    /// A whole snapshot of a state without records.
+    fn part() -> SnapshotPart {
+        let mut opened = open(&MemoryDisk::new());
+        let hard_state = Some(HardState { term: Term(1), vote: None });
+        let persist = Persist { seq: PersistSeq(1), hard_state, entries: vec![noop(1, 1)], ..Persist::default() };
+        opened.wal.persist(&[persist]).unwrap();
+        let records = Store::new().freeze();
+        let last = EntryId { index: LogIndex(1), term: Term(1) };
+        let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
+        let mut job = opened.snapshots.begin(about, records);
+        let snapshot = loop {
+            match job.step().unwrap() {
+                SnapshotStep::More => {}
+                SnapshotStep::Done(snapshot) => break snapshot,
+                step => panic!("{step:?}"),
+            }
+        };
+        opened.snapshots.add(snapshot).unwrap();
+        let wanted = SnapshotRead {
+            to: node(2),
+            at_least: LogIndex(1),
+            confirmed: LogIndex::ZERO,
+            last: EntryId::default(),
+            offset: 0,
+        };
+        opened.snapshots.read(&wanted).unwrap().expect("there is a snapshot")
+    }
+
+    #[test]
+    fn a_received_snapshot_stays_until_consensus_refuses_it() {
+        let disk = MemoryDisk::new();
+        let (opened, part) = (open(&disk), part());
+        let mut installing = Installing::default();
+        installing.store(Moment::ZERO, 1, &part, &opened.snapshots, &mut Nowhere).unwrap();
+        while let Some(due) = installing.due_at() {
+            installing.step(due, Pace::AtOnce, &mut Nowhere).unwrap();
+        }
+        let received = || disk.files().iter().filter(|name| name.starts_with("snapshot/")).count();
+        installing.forget(2);
+        assert_eq!(received(), 1);
+        installing.forget(1);
+        assert_eq!(received(), 0);
+    }
+}

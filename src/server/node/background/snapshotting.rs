@@ -1,0 +1,395 @@
+//! Takes snapshots of the state on the background thread, and drops the log that they replace.
+//!
+//! When the log has grown enough, this thread asks consensus for a frozen copy of the state. It writes the copy in small
+//! steps. Between two steps it rests, and does its other work.
+//!
+//! A client may ask for a snapshot although nothing has changed since the last one. The thread then reads the snapshots
+//! again before it answers, because the disk may have damaged them.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use raftkv_base::api::{Error, ErrorCode, Outcome};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::SCRUB_STEP_BYTES;
+use raftkv_base::{EntryId, LogIndex, Moment, brief, mebibytes};
+use raftkv_disk::{Pace, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
+use raftkv_kv::Frozen;
+use raftkv_raft::{DiskEvent, SnapshotRead};
+
+use crate::node::consensus::ConsensusEvent;
+use crate::node::end::End;
+use crate::node::exits::Exits;
+
+/// The pause before the next look at a log that is not durable far enough yet.
+const DURABLE_RETRY: Duration = Duration::from_millis(10);
+
+/// While clients write, the thread rests this many times as long as a step took. With three nodes on one disk and two
+/// cores, the 99th percentile of the writes is then 1.2 times that without a snapshot. With one rest it is 2.7 times that.
+pub(crate) const RESTS: u32 = 7;
+
+/// Like [`RESTS`], for the steps that free the dropped files.
+const FREEING_RESTS: u32 = 3;
+
+/// The pause between two attempts to replace a damaged snapshot. An attempt fails while the disk is full, or while the log
+/// has no entry after the last sound snapshot.
+const REPLACE_RETRY: Duration = Duration::from_secs(30);
+
+/// If a check takes longer than this, its result counts for the same time. A client's request may have expired during the
+/// check, and the check must not begin anew when the client asks again.
+const LONG_CHECK: Duration = Duration::from_secs(1);
+
+/// A copy of the state for a snapshot.
+#[derive(Debug)]
+pub struct FrozenState {
+    pub about: SnapshotAbout,
+    pub records: Frozen,
+}
+
+/// The answer for the clients that wait for a snapshot.
+#[derive(Debug)]
+pub struct EndedSnapshot {
+    /// The last entry that the snapshot includes.
+    pub index: LogIndex,
+    pub result: Result<Outcome, Error>,
+}
+
+impl EndedSnapshot {
+    fn of(about: &SnapshotAbout, bytes: u64) -> EndedSnapshot {
+        let SnapshotAbout { revision, records: keys, .. } = *about;
+        let index = about.last.index;
+        EndedSnapshot { index, result: Ok(Outcome::Snapshot { revision, index, bytes, keys }) }
+    }
+}
+
+struct SnapshotCheck {
+    scrub: SnapshotScrub,
+    begun: Moment,
+    /// The time of the next step.
+    due_at: Moment,
+}
+
+pub struct Snapshotting {
+    pub(crate) snapshots: Snapshots,
+    /// See [`Snapshots::is_due`]. `None`: the node takes a snapshot only for a client or another node.
+    log_bytes_min: Option<u64>,
+    pace: Pace,
+    job: Option<SnapshotJob>,
+    /// The time at which the job began.
+    begun: Moment,
+    due_at: Option<Moment>,
+    /// A check of the snapshots for the clients that wait for one.
+    check: Option<SnapshotCheck>,
+    /// The newest snapshot after the last check, if that was a long one, and the time until which it counts as sound.
+    checked: Option<(EntryId, Moment)>,
+    /// Clients wait for a snapshot that includes this entry.
+    wanted: Option<LogIndex>,
+    /// A snapshot is damaged, and this is the time of the next attempt to replace it.
+    replace_at: Option<Moment>,
+    /// The time of the next step that frees the dropped files.
+    free_at: Option<Moment>,
+}
+
+impl Snapshotting {
+    pub fn new(snapshots: Snapshots, log_bytes_min: Option<u64>, pace: Pace) -> Snapshotting {
+        let replace_at = snapshots.has_lost_one().then_some(Moment::ZERO);
+        Snapshotting {
+            snapshots,
+            log_bytes_min,
+            pace,
+            job: None,
+            begun: Moment::ZERO,
+            due_at: None,
+            check: None,
+            checked: None,
+            wanted: None,
+            replace_at,
+            free_at: None,
+        }
+    }
+
+    pub fn due_at(&self) -> Option<Moment> {
+        let job = if self.job.is_some() { self.due_at } else { self.replace_at };
+        let check = self.check.as_ref().map(|check| check.due_at);
+        [job, check, self.free_at].into_iter().flatten().min()
+    }
+
+    /// A snapshot may be damaged. If there is a sound one before it, it is removed at once, and a start uses the
+    /// sound one. A new snapshot follows.
+    pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+        if !self.snapshots.has_damaged() {
+            return Ok(());
+        }
+        let removed = self.snapshots.remove_damaged();
+        removed.map_err(|error| End::Io(format!("a damaged snapshot can't be removed: {error}")))?;
+        self.replace_at = Some(now);
+        exits.to_consensus(ConsensusEvent::SnapshotDamaged(true));
+        self.tell_newest(exits);
+        Ok(())
+    }
+
+    /// Tells consensus which snapshot could replace lost entries, after another one turned out to be damaged.
+    fn tell_newest(&self, exits: &mut impl Exits) {
+        let newest = self.snapshots.newest();
+        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotDamaged { newest }));
+    }
+
+    fn on_replaced(&mut self, exits: &mut impl Exits) {
+        if self.replace_at.take().is_some() {
+            exits.to_consensus(ConsensusEvent::SnapshotDamaged(false));
+        }
+    }
+
+    /// The wal has installed another node's snapshot, which ends with `last`. An older one that is being written is of no use.
+    /// Returns its state, for the caller to free.
+    pub fn on_installed(&mut self, last: EntryId, exits: &mut impl Exits) -> Option<Frozen> {
+        self.on_replaced(exits);
+        let outdated = self.job.take_if(|job| job.about().last <= last)?;
+        self.due_at = None;
+        outdated.give_up()
+    }
+
+    /// The state is wrong, and so may be the snapshots that end after `sound_until`. Returns the state of the one that is
+    /// being written, for the caller to free.
+    pub fn on_wrong_state(&mut self, sound_until: LogIndex) -> Result<Option<Frozen>, End> {
+        let removed = self.snapshots.remove_after(sound_until);
+        removed.map_err(|error| End::Io(format!("a snapshot of a wrong state can't be removed: {error}")))?;
+        self.due_at = None;
+        Ok(self.job.take().and_then(SnapshotJob::give_up))
+    }
+
+    /// The log has taken another segment into use.
+    pub fn on_growth(&self, exits: &mut impl Exits) {
+        let is_due = self.log_bytes_min.is_some_and(|bytes_min| self.snapshots.is_due(bytes_min));
+        if self.job.is_none() && is_due {
+            exits.to_consensus(ConsensusEvent::SnapshotDue);
+        }
+    }
+
+    /// Clients wait for a snapshot that includes the entry `at_least`, which is applied.
+    pub fn on_wanted(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl Exits) -> Result<(), End> {
+        self.wanted = self.wanted.max(Some(at_least));
+        let newest = self.snapshots.newest().filter(|newest| newest.index >= at_least);
+        let is_checked = |newest: EntryId| self.checked.is_some_and(|(last, until)| last == newest && now < until);
+        if newest.is_none_or(is_checked) {
+            return self.satisfy(now, at_least, exits);
+        }
+        self.check.get_or_insert_with(|| SnapshotCheck { scrub: self.snapshots.scrub(), begun: now, due_at: now });
+        Ok(())
+    }
+
+    /// Reads the next part of the snapshots. After the last one, answers the clients.
+    fn step_check(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+        let Some(mut check) = self.check.take_if(|check| check.due_at <= now) else { return Ok(()) };
+        let begun = Instant::now();
+        let step = check.scrub.step(&mut self.snapshots, SCRUB_STEP_BYTES);
+        let step = step.map_err(|error| End::Io(format!("a snapshot can't be checked: {error}")))?;
+        if !step.damaged.is_empty() {
+            step.damaged.iter().for_each(|damaged| log::warn!("{damaged}"));
+            self.replace_damaged(now, exits)?;
+        }
+        if !step.is_finished {
+            self.check = Some(SnapshotCheck { due_at: now + self.pace.interval(begun, 1), ..check });
+            return Ok(());
+        }
+        let is_long = now.since(check.begun) >= LONG_CHECK;
+        self.checked = self.snapshots.newest().filter(|_| is_long).map(|newest| (newest, now + LONG_CHECK));
+        self.wanted.map_or(Ok(()), |wanted| self.satisfy(now, wanted, exits))
+    }
+
+    /// Answers the clients if there is a snapshot that includes the entry `at_least`. Otherwise, asks for a new one.
+    fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl Exits) -> Result<(), End> {
+        if let Some((about, bytes)) = self.newest(now, at_least, exits)? {
+            self.tell(EndedSnapshot::of(&about, bytes), exits);
+        } else if self.job.is_none() {
+            exits.to_consensus(ConsensusEvent::SnapshotDue);
+        }
+        Ok(())
+    }
+
+    /// Reads what the newest snapshot contains, and the size of its file. `None`: no snapshot includes the entry `at_least`.
+    pub fn newest(
+        &mut self,
+        now: Moment,
+        at_least: LogIndex,
+        exits: &mut impl Exits,
+    ) -> Result<Option<(SnapshotAbout, u64)>, End> {
+        while let Some(newest) = self.snapshots.newest().filter(|newest| newest.index >= at_least) {
+            match self.snapshots.describe_newest() {
+                Ok(described) => return Ok(Some(described)),
+                Err(error) => {
+                    let damaged = self.snapshots.on_damaged(newest, error);
+                    let damaged = damaged.map_err(|error| End::Io(format!("a snapshot can't be read: {error}")))?;
+                    damaged.iter().for_each(|damaged| log::warn!("{damaged}"));
+                    self.replace_damaged(now, exits)?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Answers the clients. If some of them need a newer snapshot, it is the next one.
+    fn tell(&mut self, ended: EndedSnapshot, exits: &mut impl Exits) {
+        let Some(wanted) = self.wanted else { return };
+        let is_satisfied = ended.result.is_err() || wanted <= ended.index;
+        exits.to_consensus(ConsensusEvent::SnapshotEnded(Box::new(ended)));
+        if is_satisfied {
+            self.wanted = None;
+        } else if self.job.is_none() {
+            exits.to_consensus(ConsensusEvent::SnapshotDue);
+        }
+    }
+
+    fn fail(&mut self, code: ErrorCode, why: String, exits: &mut impl Exits) {
+        self.tell(EndedSnapshot { index: LogIndex::ZERO, result: Err(Error::new(code, why)) }, exits);
+    }
+
+    /// Begins a snapshot, unless another one is being written, or nothing has changed since the last one.
+    pub fn begin(&mut self, now: Moment, state: FrozenState) {
+        let is_new = self.snapshots.newest().is_none_or(|newest| newest.index < state.about.last.index);
+        if self.job.is_none() && is_new {
+            self.job = Some(self.snapshots.begin(state.about, state.records));
+            (self.begun, self.due_at) = (now, Some(now));
+        }
+    }
+
+    pub fn step(&mut self, now: Moment, exits: &mut impl Exits) -> Result<(), End> {
+        self.step_freeing(now)?;
+        self.step_check(now, exits)?;
+        if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
+            self.replace_at = Some(now + REPLACE_RETRY);
+            exits.to_consensus(ConsensusEvent::SnapshotDue);
+        }
+        let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
+        let begun = Instant::now();
+        let last = job.about().last;
+        let step = match job.step() {
+            Ok(step) => step,
+            Err(error) if job.is_unfinished() && holds(Guard::SnapshotGivenUp) => {
+                self.end();
+                self.give_up(&error, exits);
+                return Ok(());
+            }
+            Err(error) => return Err(End::Io(format!("a snapshot can't be written: {error}"))),
+        };
+        match step {
+            SnapshotStep::More => {
+                let rests = if job.may_hurry() { 1 } else { RESTS };
+                self.due_at = Some(now + self.pace.interval(begun, rests));
+            }
+            SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
+            SnapshotStep::Done(snapshot) => {
+                let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
+                log::info!("took a snapshot up to entry {}: {size}, in {took}", last.index);
+                let ended = EndedSnapshot::of(job.about(), snapshot.bytes());
+                let added = self.snapshots.add(snapshot);
+                let before = added.map_err(|error| End::Io(format!("an old snapshot can't be removed: {error}")))?;
+                self.on_replaced(exits);
+                exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
+                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotTaken { last, before }));
+                self.end();
+                self.tell(ended, exits);
+            }
+            SnapshotStep::StateIsDamaged => {
+                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::StateDamaged { index: last.index }));
+                self.end();
+                let why =
+                    "the state in this node's memory is damaged; ask another node, and test this machine's memory";
+                self.fail(ErrorCode::NoSnapshot, why.to_string(), exits);
+            }
+        }
+        Ok(())
+    }
+
+    /// The file can't be written. The log stays, and the next snapshot is another attempt.
+    fn give_up(&mut self, error: &io::Error, exits: &mut impl Exits) {
+        let (code, way_out) = match is_full(error) {
+            true => (ErrorCode::NoSpace, "make room"),
+            false => (ErrorCode::NoSnapshot, "fix that"),
+        };
+        log::warn!("a snapshot can't be written, so the log grows: {error}; {way_out}");
+        exits.to_consensus(ConsensusEvent::SnapshotRefused(Some(format!("{error}; {way_out}"))));
+        self.fail(code, format!("a snapshot can't be written: {error}; {way_out}"), exits);
+    }
+
+    /// Reads a part of a snapshot for another node. Without a snapshot that helps the node, asks for a new one.
+    pub fn read(&mut self, wanted: &SnapshotRead, exits: &mut impl Exits) {
+        let (newest, read) = (self.snapshots.newest(), self.snapshots.read(wanted));
+        if self.snapshots.newest() != newest {
+            self.tell_newest(exits);
+        }
+        match read {
+            Ok(Some(part)) => {
+                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotRead { to: wanted.to, part }));
+            }
+            Ok(None) if self.job.is_none() => exits.to_consensus(ConsensusEvent::SnapshotDue),
+            Ok(None) => {}
+            Err(error) => log::warn!("a snapshot can't be read for node {}: {error}", wanted.to),
+        }
+    }
+
+    fn end(&mut self) {
+        (self.job, self.due_at) = (None, None);
+    }
+
+    /// Consensus no longer needs the log up to `last`, nor older snapshots.
+    pub fn drop_before(&mut self, now: Moment, last: EntryId) -> Result<(), End> {
+        self.free_at = Some(now);
+        self.snapshots.drop_before(last).map_err(unremoved)
+    }
+
+    fn step_freeing(&mut self, now: Moment) -> Result<(), End> {
+        if self.free_at.is_none_or(|at| now < at) {
+            return Ok(());
+        }
+        let (obsolete, begun) = (&mut self.snapshots.obsolete, Instant::now());
+        obsolete.step().map_err(unremoved)?;
+        let rests = if obsolete.is_overdue() { 0 } else { FREEING_RESTS };
+        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun, rests));
+        Ok(())
+    }
+}
+
+fn unremoved(error: io::Error) -> End {
+    End::Io(format!("the old part of the log can't be removed: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::Term;
+    use raftkv_base::limits::SNAPSHOTS_LEVEL;
+    use raftkv_disk::{MemoryDisk, Wal, WalSettings};
+    use raftkv_kv::Store;
+
+    use super::*;
+    use crate::node::replica::testing::{Nowhere, members};
+
+    fn id(index: u64) -> EntryId {
+        EntryId { index: LogIndex(index), term: Term(1) }
+    }
+
+    fn state(index: u64) -> FrozenState {
+        let records = Store::new().freeze();
+        let members = (LogIndex(1), members().into());
+        let about = SnapshotAbout::of(&records, id(index), SNAPSHOTS_LEVEL, 0, members);
+        FrozenState { about, records }
+    }
+
+    /// The log never becomes durable up to the end of the outdated snapshot, so that one would wait for ever.
+    #[test]
+    fn an_install_ends_an_older_snapshot_that_is_being_written() {
+        let opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
+        let mut snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
+        snapshotting.begin(Moment::ZERO, state(5));
+        for _ in 0..9 {
+            let due = snapshotting.due_at().expect("it goes on");
+            snapshotting.step(due, &mut Nowhere).unwrap();
+        }
+        snapshotting.on_installed(id(4), &mut Nowhere);
+        assert!(snapshotting.due_at().is_some(), "it is newer than the installed one");
+        snapshotting.on_installed(id(9), &mut Nowhere);
+        assert_eq!(snapshotting.due_at(), None);
+        snapshotting.begin(Moment::ZERO, state(10));
+        assert!(snapshotting.due_at().is_some(), "the next one begins");
+    }
+}

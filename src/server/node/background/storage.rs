@@ -1,0 +1,147 @@
+//! Answers which data this node stores, and how much space they take. `raftkv status` shows this. It runs on the background
+//! thread, because it reads files.
+
+use std::io::ErrorKind;
+use std::time::SystemTime;
+
+use raftkv_base::api::{StoredData, StoredSnapshot, TakenBackup};
+use raftkv_base::{LogIndex, Moment, Revision};
+use raftkv_clock::unix_ms;
+use raftkv_disk::{Disk, OpenError, SnapshotAbout, log_bytes, may_lose_names, read_last_backup, write_last_backup};
+
+use super::snapshotting::Snapshotting;
+use crate::node::end::End;
+use crate::node::exits::Exits;
+
+/// Returns all figures except those of the data in memory, which consensus knows. A file that can't be read costs only its
+/// own figure. This is no line in the log, because clients could fill the log with it.
+pub fn describe(
+    now: Moment,
+    disk: &dyn Disk,
+    snapshotting: &mut Snapshotting,
+    exits: &mut impl Exits,
+) -> Result<StoredData, End> {
+    let newest = newest(now, snapshotting, exits)?;
+    let taken_ms = snapshotting.snapshots.newest_written_at().map_or(0, unix_ms);
+    let snapshot = newest.map(|(about, bytes)| {
+        let mut snapshot = StoredSnapshot::default();
+        snapshot.index = about.last.index;
+        snapshot.revision = about.revision;
+        snapshot.keys = about.records;
+        snapshot.bytes = bytes;
+        snapshot.taken_ms = taken_ms;
+        snapshot
+    });
+    let mut stored = StoredData::default();
+    stored.snapshot = snapshot;
+    stored.backup = read_last_backup(disk).ok().flatten();
+    stored.log_bytes = log_bytes(disk).unwrap_or(0);
+    stored.disk_free = disk.free_bytes().ok().filter(|bytes| *bytes < u64::MAX);
+    stored.disk_total = disk.total_bytes().ok().flatten();
+    Ok(stored)
+}
+
+/// What the newest snapshot contains, and the size of its file. `None`: there is none, or the system can't open it now, for
+/// example because the process has no free file descriptor. That must not end the node, because `raftkv status` asks all
+/// nodes at the same time. A damaged snapshot is replaced at once.
+fn newest(
+    now: Moment,
+    snapshotting: &mut Snapshotting,
+    exits: &mut impl Exits,
+) -> Result<Option<(SnapshotAbout, u64)>, End> {
+    if snapshotting.snapshots.newest().is_none() {
+        return Ok(None);
+    }
+    match snapshotting.snapshots.describe_newest() {
+        Ok(described) => Ok(Some(described)),
+        Err(OpenError::Io(error)) if error.kind() != ErrorKind::NotFound => Ok(None),
+        Err(_) => snapshotting.newest(now, LogIndex::ZERO, exits),
+    }
+}
+
+/// Notes that a client has stored all data durably. They include the log up to `index`. If the disk refuses the note, only
+/// `raftkv status` lacks it.
+pub fn note_backup(disk: &dyn Disk, index: LogIndex, revision: Revision) -> Result<(), End> {
+    let backup = TakenBackup::new(index, revision, unix_ms(SystemTime::now()));
+    match write_last_backup(disk, &backup) {
+        Err(error) if may_lose_names(&error) => {
+            return Err(End::Io(format!("the time of a backup can't be noted: {error}")));
+        }
+        Err(error) => log::warn!("a backup is complete, but raftkv status does not show it: {error}"),
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::limits::SNAPSHOTS_LEVEL;
+    use raftkv_base::{EntryId, HardState, PersistSeq, Term};
+    use raftkv_disk::{DiskOperation, MemoryDisk, Pace, Wal, WalSettings};
+    use raftkv_kv::Store;
+    use raftkv_raft::Persist;
+
+    use super::super::snapshotting::FrozenState;
+    use super::*;
+    use crate::node::replica::testing::{Nowhere, members, noop};
+
+    #[test]
+    fn a_new_node_has_a_log_and_neither_a_snapshot_nor_a_backup() {
+        let memory = MemoryDisk::new();
+        memory.set_capacity(1 << 30);
+        let disk = memory.attach();
+        let opened = Wal::open(disk.clone(), WalSettings::default(), None).unwrap();
+        let mut snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
+        let mut describe = || describe(Moment::ZERO, &*disk, &mut snapshotting, &mut Nowhere).unwrap();
+        let storage = describe();
+        assert_eq!((storage.snapshot, storage.backup), (None, None));
+        assert!(storage.log_bytes >= WalSettings::default().segment_bytes, "{storage:?}");
+        assert_eq!(storage.disk_total, Some(1 << 30));
+        assert_eq!(storage.disk_free, Some((1 << 30) - memory.used_bytes()));
+
+        note_backup(&*disk, LogIndex(12), Revision(7)).unwrap();
+        let backup = describe().backup.expect("it was noted");
+        assert_eq!((backup.index, backup.revision), (LogIndex(12), Revision(7)));
+        assert!(backup.ended_ms > 1_700_000_000_000, "{backup:?}");
+    }
+
+    /// A node whose snapshot includes its only log entry.
+    fn with_snapshot(memory: &MemoryDisk) -> Snapshotting {
+        let mut opened = Wal::open(memory.attach(), WalSettings::default(), None).unwrap();
+        let hard_state = Some(HardState { term: Term(1), vote: None });
+        let persist = Persist { seq: PersistSeq(1), hard_state, entries: vec![noop(1, 1)], ..Persist::default() };
+        opened.wal.persist(&[persist]).unwrap();
+        let (records, last) = (Store::new().freeze(), EntryId { index: LogIndex(1), term: Term(1) });
+        let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
+        let mut snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
+        snapshotting.begin(Moment::ZERO, FrozenState { about, records });
+        while let Some(due) = snapshotting.due_at() {
+            snapshotting.step(due, &mut Nowhere).unwrap();
+        }
+        snapshotting
+    }
+
+    /// `raftkv status` asks all nodes. If this ended a node without free file descriptors, it could end all of them.
+    #[test]
+    fn a_snapshot_that_can_not_be_opened_costs_only_its_own_figures() {
+        let memory = MemoryDisk::new();
+        let mut snapshotting = with_snapshot(&memory);
+        let mut describe = || describe(Moment::ZERO, &*memory.attach(), &mut snapshotting, &mut Nowhere).unwrap();
+        memory.fail_nth(DiskOperation::Read, 1);
+        let storage = describe();
+        assert!(storage.snapshot.is_none() && storage.log_bytes > 0, "{storage:?}");
+        assert_eq!(describe().snapshot.map(|snapshot| snapshot.index), Some(LogIndex(1)));
+    }
+
+    #[test]
+    fn a_disk_that_refuses_the_note_costs_only_the_note() {
+        let memory = MemoryDisk::new();
+        for operation in [DiskOperation::Create, DiskOperation::Write, DiskOperation::Sync, DiskOperation::Rename] {
+            memory.fail_nth(operation, 1);
+            assert_eq!(note_backup(&*memory.attach(), LogIndex(1), Revision(1)), Ok(()), "{operation:?}");
+            assert_eq!(read_last_backup(&*memory.attach()).unwrap(), None, "{operation:?}");
+        }
+        memory.fail_nth(DiskOperation::SyncDir, 1);
+        assert!(matches!(note_backup(&*memory.attach(), LogIndex(1), Revision(1)), Err(End::Io(_))));
+    }
+}

@@ -1,0 +1,434 @@
+//! The consensus thread: takes events from its inbox, passes them to the replica, and passes the effects on.
+//!
+//! Each turn first handles events from the disk and from peers, and then a bounded number of client requests. The other
+//! requests stay in a queue of their own, so they never delay a heartbeat. The thread waits only for its inbox, at most
+//! until the next tick. Its sends never block.
+//!
+//! A follower's turn that only replicates passes the entries to the wal, and *defers* applying. A later turn applies the
+//! entries of many appends together, while the store is in the processor's cache. Every other kind of turn begins by
+//! applying the deferred entries, so no read, election or snapshot notices the delay.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_base::api::{Error, ErrorCode, Outcome, ScrubStatus};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
+use raftkv_base::{Entry, Moment, PersistSeq, Shortage};
+use raftkv_disk::LoadedState;
+use raftkv_raft::{Body, DiskEvent};
+
+use super::background::BackgroundEvent;
+use super::background::snapshotting::EndedSnapshot;
+use super::end::{End, Ender};
+use super::exits::{Channels, Exits};
+use super::logging::journal::Journal;
+use super::replica::{Effects, MemoryUse, Replica};
+use super::wal::WalEvent;
+use crate::metrics::{ConsensusMeter, Stages};
+use crate::net::{FromNet, PeerCredit, ToNet};
+use crate::threads::{Inbox, WokenBy};
+
+/// The inbox of the consensus thread.
+#[derive(Debug)]
+pub enum ConsensusEvent {
+    FromNet(FromNet),
+    FromDisk(DiskEvent),
+    /// All persists up to `seq` are durable. `at` is the time of the fsync, or zero in a node that does not measure.
+    Persisted {
+        seq: PersistSeq,
+        at: Moment,
+    },
+    /// Why the disk can't take the next data of the log, after the reason has changed. `None`: the disk can take it.
+    Shortage(Option<Shortage>),
+    /// The memory of this process is near its limit. `None`: no longer.
+    Memory(Option<MemoryUse>),
+    /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
+    Scrubbed {
+        status: ScrubStatus,
+        beyond_repair: Option<String>,
+    },
+    /// The log has grown so much that it is time for a snapshot.
+    SnapshotDue,
+    /// A snapshot for which clients may wait.
+    SnapshotEnded(Box<EndedSnapshot>),
+    /// The answer to a [`BackgroundEvent::Request`].
+    Answered {
+        request: u64,
+        result: Result<Outcome, Error>,
+    },
+    /// How much of another node's data is installed.
+    StateProgress {
+        percent: u64,
+    },
+    /// Whether a snapshot is damaged and has no replacement yet.
+    SnapshotDamaged(bool),
+    /// Why the disk has refused the last snapshot. `None`: it has accepted one.
+    SnapshotRefused(Option<String>),
+    /// The state of an adopted snapshot.
+    StateLoaded(Box<LoadedState>),
+    /// Refuse new requests, answer the accepted ones, then end.
+    Stop,
+    /// End at once, as if killed.
+    Abandon,
+}
+
+impl ConsensusEvent {
+    fn only_replicates(&self) -> bool {
+        match self {
+            ConsensusEvent::FromNet(FromNet::Raft { message }) => matches!(message.body, Body::Append { .. }),
+            other => matches!(other, ConsensusEvent::Persisted { .. }),
+        }
+    }
+}
+
+/// The state of the thread without its channels and its clock: the replica, waiting requests, and the time of the next
+/// tick.
+pub struct Consensus {
+    replica: Replica,
+    peer_credit: PeerCredit,
+    journal: Journal,
+    tick: Duration,
+    tick_at: Moment,
+    stop_at: Option<Moment>,
+    requests: VecDeque<FromNet>,
+    /// The events of this turn. The vector keeps its memory between turns.
+    taken: Vec<ConsensusEvent>,
+    effects: Effects,
+    meter: ConsensusMeter,
+    keeps_nothing: bool,
+}
+
+/// What the loop does after a turn.
+#[derive(Debug, PartialEq, Eq)]
+pub enum AfterTurn {
+    Another,
+    /// The thread ends at once, as if killed, and reports no reason.
+    Abandoned,
+    /// The node ends.
+    End(End),
+}
+
+impl Consensus {
+    /// The replica gets a tick at least once every `tick`.
+    pub fn new(replica: Replica, peer_credit: PeerCredit, tick: Duration, now: Moment) -> Consensus {
+        Consensus {
+            journal: Journal::new(),
+            replica,
+            peer_credit,
+            tick,
+            tick_at: now + tick,
+            stop_at: None,
+            requests: VecDeque::new(),
+            taken: Vec::new(),
+            effects: Effects::default(),
+            meter: ConsensusMeter::default(),
+            keeps_nothing: false,
+        }
+    }
+
+    /// For a node that keeps nothing, and so has no wal thread. This struct then acknowledges each persist at once.
+    pub fn keeping_nothing(self, keeps_nothing: bool) -> Consensus {
+        Consensus { keeps_nothing, ..self }
+    }
+
+    /// Measures the stages of requests.
+    pub fn measured(self, stages: Option<Arc<Stages>>) -> Consensus {
+        Consensus { meter: stages.map(ConsensusMeter::new).unwrap_or_default(), ..self }
+    }
+
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// The latest time for the next turn, if no event arrives. `None`: now, because requests wait.
+    pub fn sleeps_until(&self) -> Option<Moment> {
+        self.requests.is_empty().then_some(self.tick_at)
+    }
+
+    /// The events for which the thread must wake before [`Consensus::sleeps_until`]. Most completions of the wal can wait.
+    fn woken_by(&self) -> WokenBy {
+        if self.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents }
+    }
+
+    /// Whether the last turn has deferred entries. The next append then follows an fsync, which is too late for polling.
+    fn expects_pause(&self) -> bool {
+        !self.effects.raft.committed.is_empty()
+    }
+
+    /// Handles a bounded number of `events`, and passes the effects on. It reads the clock after it has taken the last
+    /// event. Otherwise the promise for a heartbeat could count from a time before the leader sent the heartbeat.
+    pub fn turn(
+        &mut self,
+        clock: impl Fn() -> Moment,
+        mut events: impl Iterator<Item = ConsensusEvent>,
+        exits: &mut impl Exits,
+    ) -> AfterTurn {
+        let mut taken = std::mem::take(&mut self.taken);
+        let early = (!holds(Guard::ClockAfterEvents)).then(&clock);
+        let mut room = TURN_INBOX_EVENTS_MAX;
+        while room > 0
+            && let Some(event) = events.next()
+        {
+            let commands = match &event {
+                ConsensusEvent::FromNet(event) => commands_of(event),
+                _ => 1,
+            };
+            room = room.saturating_sub(commands);
+            taken.push(event);
+        }
+        let now = early.unwrap_or_else(&clock);
+        let after = self.turn_at(now, &mut taken, exits);
+        self.taken = taken;
+        after
+    }
+
+    /// `Break`: the thread must end at once.
+    fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
+        match event {
+            // The end of a wait must not overtake its poll.
+            ConsensusEvent::FromNet(request @ (FromNet::Request { .. } | FromNet::EndWait { .. })) => {
+                self.requests.push_back(request)
+            }
+            ConsensusEvent::FromNet(event) => self.on_peer(now, event),
+            ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
+            ConsensusEvent::Persisted { seq, at } => {
+                self.meter.on_persisted(at, seq);
+                self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
+            }
+            ConsensusEvent::Shortage(shortage) => self.replica.on_shortage(shortage),
+            ConsensusEvent::Memory(memory) => self.replica.on_memory(memory),
+            ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
+            ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
+            ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
+            ConsensusEvent::Answered { request, result } => {
+                self.replica.on_answered(request, result, &mut self.effects);
+            }
+            ConsensusEvent::StateProgress { percent } => self.replica.on_state_progress(percent),
+            ConsensusEvent::SnapshotRefused(why) => self.replica.on_snapshot_refused(why),
+            ConsensusEvent::SnapshotDamaged(is_damaged) => self.replica.on_snapshot_damaged(is_damaged),
+            ConsensusEvent::StateLoaded(state) => self.replica.on_state_loaded(now, *state, &mut self.effects),
+            ConsensusEvent::Stop => {
+                self.replica.stop(now, &mut self.effects);
+                self.stop_at = Some(now + DRAIN_DEADLINE);
+            }
+            ConsensusEvent::Abandon => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl Exits) -> AfterTurn {
+        let only_replicates =
+            now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
+        if !only_replicates {
+            self.replica.apply_committed(now, &mut self.effects);
+        }
+        if events.drain(..).try_for_each(|event| self.on_event(now, event)).is_break() {
+            return AfterTurn::Abandoned;
+        }
+        if now >= self.tick_at {
+            self.replica.tick(now, &mut self.effects);
+            self.tick_at = now + self.tick;
+        }
+        self.take_requests(now);
+        if only_replicates && !self.keeps_nothing && self.replica.may_apply_later(&self.effects) {
+            self.end_turn_deferring(now);
+        } else {
+            self.end_turn(now);
+        }
+        self.measure(now);
+        if self.replica.has_more_to_apply()
+            || self.replica.has_more_to_release()
+            || self.replica.has_more_to_answer()
+            || self.replica.has_more_to_propose()
+        {
+            self.tick_at = now;
+        } else if let Some(at) = self.replica.wakes_at(now) {
+            self.tick_at = self.tick_at.min(at);
+        }
+        self.journal.on_turn(now, &self.replica, &self.effects);
+        if let Some(error) = self.effects.fatal.take() {
+            return AfterTurn::End(End::Damaged(error.to_string()));
+        }
+        let is_drained = self.replica.is_idle() && self.requests.is_empty();
+        if self.stop_at.is_some_and(|at| now >= at || is_drained) {
+            self.replica.give_up(now, &mut self.effects);
+            self.pass_on(exits);
+            return AfterTurn::End(End::Stopped);
+        }
+        self.pass_on(exits);
+        AfterTurn::Another
+    }
+
+    fn end_turn(&mut self, now: Moment) {
+        self.replica.end_turn(now, &mut self.effects);
+        while self.keeps_nothing && self.acknowledge_persists(now) {
+            self.replica.end_turn(now, &mut self.effects);
+        }
+        if self.keeps_nothing && self.effects.snapshot_wanted.take().is_some() {
+            let why = "this node keeps its data only in memory, so it takes no snapshots";
+            self.replica.refuse_snapshots(ErrorCode::NoSnapshot, why, &mut self.effects);
+        }
+    }
+
+    /// Leaves the committed entries to a later turn. With enough entries, that turn follows at once, during the fsync.
+    fn end_turn_deferring(&mut self, now: Moment) {
+        let deferred = std::mem::take(&mut self.effects.raft.committed);
+        self.replica.end_turn(now, &mut self.effects);
+        if deferred.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
+            self.tick_at = now;
+        }
+        self.effects.raft.committed = deferred;
+    }
+
+    /// Passes a bounded number of client requests to the replica.
+    fn take_requests(&mut self, now: Moment) {
+        let mut room = TURN_REQUESTS_MAX;
+        while room > 0
+            && let Some(request) = self.requests.pop_front()
+        {
+            room = room.saturating_sub(commands_of(&request));
+            if let FromNet::Request { handed_on, .. } = request {
+                self.meter.on_request(now, handed_on);
+            }
+            self.replica.on_net(now, request, &mut self.effects);
+        }
+    }
+
+    /// Measures the stages of this turn, and adds the time to its answers.
+    fn measure(&mut self, now: Moment) {
+        let Effects { raft, net, .. } = &mut self.effects;
+        self.meter.on_persist(now, &raft.persists);
+        let answers = net.iter().any(|event| matches!(event, ToNet::Reply { .. }));
+        let at = self.meter.end_turn(now, self.replica.applied(), &mut raft.acked, answers);
+        if answers && at > Moment::ZERO {
+            for event in net {
+                if let ToNet::Reply { ready, .. } = event {
+                    *ready = at;
+                }
+            }
+        }
+    }
+
+    fn on_peer(&mut self, now: Moment, event: FromNet) {
+        self.journal.on_net(now, &event, &self.replica);
+        self.peer_credit.give_back(event.credit_bytes());
+        self.replica.on_net(now, event, &mut self.effects);
+    }
+
+    /// Acknowledges all persists at once and sends their messages. Returns false if there were none.
+    fn acknowledge_persists(&mut self, now: Moment) -> bool {
+        let persists = std::mem::take(&mut self.effects.raft.persists);
+        let Some(seq) = persists.last().map(|persist| persist.seq) else { return false };
+        let messages = persists.into_iter().flat_map(|persist| persist.messages);
+        self.effects.net.extend(messages.map(|message| ToNet::Send { message }));
+        self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
+        true
+    }
+
+    /// Starts with the disk, which takes longest. The network then works in parallel with the disk.
+    fn pass_on(&mut self, exits: &mut impl Exits) {
+        let effects = &mut self.effects;
+        if !effects.raft.persists.is_empty() {
+            let persists = std::mem::take(&mut effects.raft.persists);
+            exits.to_wal(WalEvent::Persist { persists });
+        }
+        if let Some(members) = effects.known_members.take() {
+            effects.net.push(ToNet::SetMembers { members });
+        }
+        effects.members = None;
+        if let Some(cluster) = effects.record_cluster.take() {
+            effects.net.push(ToNet::SetClusterId { cluster });
+            exits.to_background(BackgroundEvent::RecordCluster { cluster });
+        }
+        if !effects.net.is_empty() {
+            exits.to_net(&mut effects.net);
+        }
+        for fetch in effects.raft.fetches.drain(..) {
+            exits.to_background(BackgroundEvent::Fetch(fetch));
+        }
+        if !effects.raft.refilled.is_empty() {
+            exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
+        }
+        if let Some(at_least) = effects.snapshot_wanted.take() {
+            exits.to_background(BackgroundEvent::SnapshotWanted { at_least });
+        }
+        for (number, request) in effects.node_requests.drain(..) {
+            exits.to_background(BackgroundEvent::Request { number, request });
+        }
+        if let Some(state) = effects.frozen.take() {
+            exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
+        }
+        if let Some(last) = effects.raft.log_begins_after.take() {
+            exits.to_background(BackgroundEvent::DropLog { last });
+        }
+        if let Some(right_until) = effects.raft.right_until.take() {
+            exits.to_background(BackgroundEvent::StateIsWrong { right_until });
+        }
+        for wanted in effects.raft.snapshot_reads.drain(..) {
+            exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
+        }
+        for transfer in effects.raft.useless_transfers.drain(..) {
+            exits.to_background(BackgroundEvent::ForgetParts { transfer });
+        }
+        for (transfer, part) in effects.raft.snapshot_parts.drain(..) {
+            exits.to_background(BackgroundEvent::StorePart { transfer, part });
+        }
+        if let Some(old) = effects.replaced.take() {
+            exits.to_background(BackgroundEvent::FreeState(old));
+        }
+        if std::mem::take(&mut effects.scrub) {
+            exits.to_background(BackgroundEvent::Scrub);
+        }
+        if std::mem::take(&mut effects.raft.cleared) {
+            exits.to_background(BackgroundEvent::ClearMark);
+        }
+        if !effects.raft.role_changes.is_empty() {
+            effects.raft.role_changes.clear();
+            exits.role_changed();
+        }
+    }
+}
+
+/// The share of a turn's limit that an event uses.
+fn commands_of(event: &FromNet) -> usize {
+    match event {
+        FromNet::Request { request, .. } | FromNet::Forwarded { request, .. } => request.describe().turn_share(),
+        _ => 1,
+    }
+}
+
+/// The thread's struct with its channels.
+pub struct ConsensusLoop {
+    pub consensus: Consensus,
+    pub inbox: Inbox<ConsensusEvent>,
+    pub exits: Channels,
+    pub ender: Ender,
+}
+
+impl ConsensusLoop {
+    pub fn run(mut self) {
+        loop {
+            let first = self.consensus.sleeps_until().and_then(|tick_at| self.receive_until(tick_at));
+            let events = first.into_iter().chain(self.inbox.drain());
+            match self.consensus.turn(raftkv_clock::now, events, &mut self.exits) {
+                AfterTurn::Another => {}
+                AfterTurn::Abandoned => return,
+                AfterTurn::End(end) => return self.ender.end(end),
+            }
+        }
+    }
+
+    fn receive_until(&mut self, tick_at: Moment) -> Option<ConsensusEvent> {
+        if self.consensus.expects_pause() {
+            self.inbox.skip_spin();
+        }
+        // All senders are gone, because the node is being dropped.
+        self.inbox.receive_woken_by(self.consensus.woken_by(), Some(tick_at)).unwrap_or(Some(ConsensusEvent::Abandon))
+    }
+}
+
+#[cfg(test)]
+mod tests;

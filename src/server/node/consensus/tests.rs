@@ -1,0 +1,155 @@
+//! Tests of single turns of the consensus thread.
+
+use std::cell::Cell;
+
+use raftkv_base::api::IfNotLeading;
+use raftkv_base::limits::{PROMISE_MAX, WRITES_MAX};
+use raftkv_base::{EntryKind, Envelope, LogIndex, Operation, Term};
+use raftkv_raft::{Check, Message};
+
+use raftkv_base::api::Request;
+
+use super::*;
+use crate::net::Origin;
+use crate::node::replica::testing::{CLIENT, Rig, entry, get, instance, node, put};
+
+/// Keeps the events for the network.
+#[derive(Default)]
+struct Sent(Vec<ToNet>);
+
+impl Exits for Sent {
+    fn to_consensus(&mut self, _: ConsensusEvent) {}
+    fn to_wal(&mut self, _: WalEvent) {}
+    fn to_background(&mut self, _: BackgroundEvent) {}
+    fn to_net(&mut self, events: &mut Vec<ToNet>) {
+        self.0.append(events);
+    }
+}
+
+/// Otherwise a client with many lists could delay heartbeats.
+#[test]
+fn a_turn_takes_as_many_writes_in_lists_as_single_ones() {
+    let rig = Rig::start(1);
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
+    let operation = Operation::Delete { key: "k".into() };
+    let request = |sequence| {
+        let origin = Origin { connection: CLIENT, sequence };
+        let request = Request::Writes(vec![operation.clone(); WRITES_MAX]);
+        let if_not_leading = IfNotLeading::Forward;
+        let handed_on = Moment::ZERO;
+        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on })
+    };
+    let lists = TURN_REQUESTS_MAX / WRITES_MAX;
+    consensus.turn(|| rig.now, (0..3 * lists as u64).map(request), &mut Sent::default());
+    assert_eq!(consensus.requests.len(), 2 * lists);
+}
+
+fn from_peer(from: u32, body: Body) -> ConsensusEvent {
+    let message = Message { from: node(from), to: node(1), instance: instance(from), term: Term(1), body };
+    ConsensusEvent::FromNet(FromNet::Raft { message })
+}
+
+/// Otherwise the leader would send no heartbeat while it encodes hundreds of thousands of writes.
+#[test]
+fn a_turn_takes_no_more_forwarded_writes_in_lists_than_one_by_one() {
+    let rig = Rig::start(1);
+    let now = rig.now;
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), now);
+    let list = Request::Writes(vec![Operation::Delete { key: "k".into() }; WRITES_MAX]);
+    let forwarded = |id| FromNet::Forwarded { from: node(2), id, term: Term(1), request: list.clone() };
+    let mut events = (0..1000).map(forwarded).map(ConsensusEvent::FromNet);
+    consensus.peer_credit.take(1 << 30);
+    consensus.turn(|| now, &mut events, &mut Sent::default());
+    assert_eq!(events.count(), 1000 - TURN_INBOX_EVENTS_MAX / WRITES_MAX);
+}
+
+/// The thread stalls between two turns or within a turn. Meanwhile, the leader sends the heartbeat that the thread
+/// takes next.
+#[test]
+fn a_promise_counts_from_the_time_at_which_its_heartbeat_was_taken() {
+    let rig = Rig::start(1);
+    let awake = Cell::new(rig.now + 3 * PROMISE_MAX);
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
+    let mut sent = Sent::default();
+    let (commit, check, promise_ms) = (LogIndex::ZERO, Check::default(), 100);
+    let late = std::iter::once_with(|| {
+        awake.set(awake.get() + 2 * PROMISE_MAX);
+        from_peer(2, Body::Heartbeat { commit, round: 1, check, promise_ms })
+    });
+    consensus.peer_credit.take(1 << 20);
+    consensus.turn(|| awake.get(), late, &mut sent);
+    awake.set(awake.get() + Duration::from_millis(99));
+    let (proposed, last_index, last_term) = (Term(2), LogIndex(9), Term(1));
+    let asked = std::iter::once(from_peer(3, Body::PreVote { proposed, last_index, last_term }));
+    consensus.turn(|| awake.get(), asked, &mut sent);
+    let sent_on = sent.0.iter().filter_map(|event| match event {
+        ToNet::Send { message } => Some(&message.body),
+        _ => None,
+    });
+    let answers: Vec<&Body> = sent_on.collect();
+    let granted = |body: &&Body| matches!(body, Body::PreVoteReply { granted: true, .. });
+    assert!(answers.len() == 2 && !answers.iter().any(granted), "{answers:?}");
+}
+
+/// A follower of node 2 that has applied the first entry.
+fn follower() -> (Consensus, Moment) {
+    let mut rig = Rig::start(1);
+    rig.append(2, 1, (1, 1), Vec::new(), 1);
+    let consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_millis(10), rig.now);
+    consensus.peer_credit.take(1 << 30);
+    (consensus, rig.now)
+}
+
+/// Appends and commits the entry `index`, which puts a value of `bytes` bytes.
+fn committed_put(index: u64, bytes: usize) -> ConsensusEvent {
+    let commands = vec![Operation::Put { key: "k".into(), value: vec![0; bytes].into() }.into()];
+    let data = raftkv_wire::encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
+    let entries = vec![entry(index, 1, EntryKind::Commands, data)];
+    let (prev_index, commit) = (LogIndex(index - 1), LogIndex(index));
+    from_peer(2, Body::Append { prev_index, prev_term: Term(1), entries, commit, round: 0 })
+}
+
+fn applied_after(consensus: &mut Consensus, now: Moment, event: Option<ConsensusEvent>) -> u64 {
+    consensus.turn(|| now, event.into_iter(), &mut Sent::default());
+    consensus.replica.applied().0
+}
+
+#[test]
+fn a_follower_applies_at_the_next_tick_or_when_enough_entries_wait() {
+    let (mut consensus, now) = follower();
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(2, 1))), 1);
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(3, 1))), 1);
+    let now = consensus.sleeps_until().filter(|at| *at > now).unwrap();
+    assert_eq!(applied_after(&mut consensus, now, None), 3);
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(4, APPLY_DEFERRED_BYTES_MAX))), 3);
+    assert_eq!(consensus.sleeps_until(), Some(now));
+    assert_eq!(applied_after(&mut consensus, now, None), 4);
+}
+
+#[test]
+fn a_follower_applies_at_once_while_a_read_waits() {
+    let (mut consensus, now) = follower();
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(2, 1))), 1);
+    let origin = Origin { connection: CLIENT, sequence: 0 };
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    assert_eq!(applied_after(&mut consensus, now, Some(ConsensusEvent::FromNet(read))), 2);
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(3, 1))), 3);
+}
+
+#[test]
+fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
+    assert_eq!(follower().0.woken_by(), WokenBy::UrgentEvents);
+    let mut rig = Rig::start(1);
+    rig.lead();
+    // Unlike `Rig::ask`, this leaves the persist incomplete.
+    let (origin, mut effects) = (Origin { connection: CLIENT, sequence: 0 }, Effects::default());
+    let write = FromNet::Request { origin, request: put(), if_not_leading: IfNotLeading::Forward, handed_on: rig.now };
+    rig.replica.on_net(rig.now, write, &mut effects);
+    rig.replica.end_turn(rig.now, &mut effects);
+    let view = rig.replica.view();
+    let awaits = [2, 3, 4].map(|peer| {
+        rig.receive(peer, view.term.0, Body::AppendAccepted { matched: view.last, round: 0 });
+        rig.replica.awaits_disk()
+    });
+    assert_eq!(awaits, [false, true, false], "three of five nodes are a majority");
+}

@@ -1,0 +1,208 @@
+//! The core of a node: its consensus, background and wal threads, and the channels between them. A node that keeps
+//! nothing has no wal thread.
+//!
+//! `start` connects the core to the network, and `embedded` to a router in memory.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use crossbeam_channel::Receiver;
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::{LogIndex, Members, Random};
+use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport};
+
+use super::background::images::Images;
+use super::background::report::Reporter;
+use super::background::scrubbing::Scrubbing;
+use super::background::snapshotting::Snapshotting;
+use super::background::{Background, BackgroundEvent, BackgroundLoop};
+use super::consensus::{Consensus, ConsensusEvent, ConsensusLoop};
+use super::end::{End, Ender, spawn};
+use super::exits::Channels;
+use super::host::machine::Fact;
+use super::host::memory::MemoryWatch;
+use super::replica::{Replica, ReplicaConfig};
+use super::settings::{MoreSettings, Tuning};
+use super::wal::{WalEvent, WalLoop, WalWork};
+use crate::metrics::Stages;
+use crate::net::{KnownMembers, Outbox, PeerCredit};
+use crate::reads::Served;
+use crate::threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
+
+/// Everything that a core needs at its start.
+pub struct CoreParts {
+    pub tuning: Tuning,
+    pub more: MoreSettings,
+    /// Also names the node and its cluster.
+    pub data_dir: DataDir,
+    /// See [`raftkv_raft::Config::bootstrap`].
+    pub bootstrap: Members,
+    /// Must differ between the starts of a node: see [`ReplicaConfig::raft`].
+    pub seed: u64,
+    /// The data is lost when the node ends. The core then has no wal thread, which triples the rate of writes compared
+    /// with a log on a disk in memory.
+    pub keeps_nothing: bool,
+    /// The consensus thread calls this function after each change of the role or the leader. It must not block.
+    pub on_role_change: Box<dyn Fn() + Send>,
+    /// The settings of the network, for reports. Empty in an embedded cluster.
+    pub network: Vec<Fact>,
+}
+
+/// A recovered log, before any thread runs. So a failed recovery is an error of the start.
+pub struct OpenedCore {
+    parts: CoreParts,
+    log: OpenedLog,
+    pub wakes: wake_cost::Choice,
+    pub inbox: InboxSender<ConsensusEvent>,
+    receiver: Inbox<ConsensusEvent>,
+    /// The applied state, for readers on other threads.
+    pub served: Arc<Served>,
+    /// `None`: the node does not measure the stages of requests.
+    pub stages: Option<Arc<Stages>>,
+}
+
+impl OpenedCore {
+    /// Recovers the log, and makes everything in it durable again. Calls `progress` for each batch that it has read.
+    pub fn open(parts: CoreParts, progress: &mut dyn FnMut(ReadSoFar)) -> Result<OpenedCore, OpenError> {
+        let CoreParts { tuning, data_dir, .. } = &parts;
+        let wakes = wake_cost::choose(tuning.spin);
+        let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
+        let log = data_dir.open_log(tuning.wal_settings(), progress)?;
+        let (inbox, receiver) = inbox(wakes.spin());
+        Ok(OpenedCore { parts, log, wakes, inbox, receiver, served: Arc::default(), stages })
+    }
+
+    pub fn report(&self) -> &RecoveryReport {
+        &self.log.report
+    }
+
+    /// The members according to the log. `None` before the cluster has formed.
+    pub fn members(&self) -> Option<&Members> {
+        self.log.recovered.members.last().map(|(_, members)| &**members)
+    }
+
+    /// The members with which the node starts. Those in the options count only if the log names none.
+    pub fn known_members(&self) -> KnownMembers {
+        let (index, members) = match self.log.recovered.members.last() {
+            Some((index, members)) => (*index, Arc::clone(members)),
+            None => (LogIndex::ZERO, Arc::new(self.parts.bootstrap.clone())),
+        };
+        let recovered = &self.log.recovered;
+        let committed = recovered.members.iter().rfind(|(index, _)| *index <= recovered.applied);
+        KnownMembers { members, index, committed: committed.map_or(LogIndex::ZERO, |(index, _)| *index) }
+    }
+
+    /// Starts the threads.
+    pub fn start(self, to_net: Arc<dyn Outbox>, peer_credit: PeerCredit) -> std::io::Result<Core> {
+        let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, served, stages } = self;
+        let CoreParts { tuning, more, data_dir, bootstrap, seed, keeps_nothing, on_role_change, network } = parts;
+        let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
+        let (to_wal, wal_inbox) = inbox(wakes.spin());
+        let (to_background, background_inbox) = inbox(Spin::OFF);
+        let (ender, ended) = Ender::new();
+        let (id, now) = (data_dir.node(), raftkv_clock::now());
+        let scrubbing = Scrubbing::new(tuning.scrub_interval, now).after(report.damaged.len());
+        if !report.damaged.is_empty() {
+            to_consensus.send(ConsensusEvent::Scrubbed { status: scrubbing.status(), beyond_repair: None });
+        }
+        let exits = |on_role_change| Channels {
+            to_consensus: to_consensus.clone(),
+            to_wal: to_wal.clone(),
+            to_background: to_background.clone(),
+            to_net: to_net.clone(),
+            on_role_change,
+        };
+        let config = ReplicaConfig {
+            retires_ids: more.tls.is_some(),
+            raft: tuning.raft_config(id, data_dir.instance(), bootstrap, seed),
+            cluster_name: data_dir.cluster_name(),
+            cluster: data_dir.cluster_id(),
+            request_timeout: tuning.request_timeout,
+            level: PEER_PROTOCOL_LEVEL,
+            state,
+            served,
+        };
+        let snapshotting = Snapshotting::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
+        let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
+        let consensus = Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now).keeping_nothing(keeps_nothing);
+        let consensus = ConsensusLoop {
+            consensus: consensus.measured(stages.clone()),
+            inbox: receiver,
+            exits: exits(on_role_change),
+            ender: ender.clone(),
+        };
+        let reporter = Reporter::new(&data_dir, network, &tuning, &more, now);
+        let images = Images::numbered_after(Random::new(seed.rotate_left(16)).next() >> 1);
+        let background = Background::new(data_dir, reader, repairer, scrubbing, snapshotting, Pace::WithRests);
+        let background = BackgroundLoop {
+            background: background.watching(MemoryWatch::new(more.memory_bytes_max)).answering(images, reporter),
+            inbox: background_inbox,
+            exits: exits(Box::new(|| {})),
+            ender: ender.clone(),
+        };
+        let mut threads = vec![
+            spawn(format!("background-{id}"), ender.clone(), move || background.run())?,
+            spawn(format!("consensus-{id}"), ender.clone(), move || consensus.run())?,
+        ];
+        if !keeps_nothing {
+            let wal = WalLoop {
+                work: WalWork::new(wal).measured(stages.clone()),
+                inbox: wal_inbox,
+                exits: exits(Box::new(|| {})),
+                ender: ender.clone(),
+            };
+            threads.push(spawn(format!("wal-{id}"), ender.clone(), move || wal.run())?);
+        }
+        Ok(Core { inbox: to_consensus, to_wal, to_background, ender, ended, threads, stages })
+    }
+}
+
+/// The running threads.
+pub struct Core {
+    pub inbox: InboxSender<ConsensusEvent>,
+    to_wal: InboxSender<WalEvent>,
+    to_background: InboxSender<BackgroundEvent>,
+    /// For other threads that may have to end the node.
+    pub ender: Ender,
+    pub ended: Receiver<End>,
+    threads: Vec<JoinHandle<()>>,
+    pub stages: Option<Arc<Stages>>,
+}
+
+impl Core {
+    /// Waits until the node ends, and then until the wal has finished its queue.
+    pub fn wait(&mut self) -> End {
+        let end = self.ended.recv().unwrap_or(End::Stopped);
+        self.join(WalEvent::Stop);
+        end
+    }
+
+    /// Ends all threads as a kill would. The wal does not write the rest of its queue.
+    pub fn abandon(&mut self) {
+        self.join(WalEvent::Abandon);
+    }
+
+    fn join(&mut self, last: WalEvent) {
+        self.inbox.send(ConsensusEvent::Abandon);
+        self.to_wal.send(last);
+        self.to_background.send(BackgroundEvent::Stop);
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                log::error!("a thread of this node has panicked");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_panics_ends_the_node() {
+        let (ender, ended) = Ender::new();
+        let thread = spawn("wal-7".to_string(), ender, || panic!("as a test")).unwrap();
+        assert!(thread.join().is_err());
+        assert_eq!(ended.try_recv(), Ok(End::Io("the thread wal-7 has panicked".to_string())));
+    }
+}

@@ -1,0 +1,62 @@
+//! The ways out of a thread: to the other threads of the node.
+//!
+//! The struct of a thread ([`super::consensus::Consensus`], [`super::wal::WalWork`], [`super::background::Background`])
+//! knows no channel, thread or clock. Its caller passes in the events and the time, and the struct sends its results
+//! through `Exits`. In a node, the exits are channels. In the simulator, they are queues with random delays, so that it
+//! runs the same code in many orders of events.
+
+use std::sync::Arc;
+
+use super::background::BackgroundEvent;
+use super::consensus::ConsensusEvent;
+use super::wal::WalEvent;
+use crate::net::{Outbox, ToNet};
+use crate::threads::InboxSender;
+
+/// Each thread has its own exits. Events for the same receiver arrive in order, and no call blocks.
+pub trait Exits {
+    fn to_consensus(&mut self, event: ConsensusEvent);
+    fn to_wal(&mut self, event: WalEvent);
+    fn to_background(&mut self, event: BackgroundEvent);
+    /// Takes all `events`, in order.
+    fn to_net(&mut self, events: &mut Vec<ToNet>);
+    /// Called after each change of this node's role or leader.
+    fn role_changed(&mut self) {}
+}
+
+/// The exits of a thread in a running node. If a receiver has ended, the node is ending too. So failed sends can be
+/// ignored.
+pub struct Channels {
+    pub to_consensus: InboxSender<ConsensusEvent>,
+    pub to_wal: InboxSender<WalEvent>,
+    pub to_background: InboxSender<BackgroundEvent>,
+    pub to_net: Arc<dyn Outbox>,
+    /// The consensus thread calls this function after each change of the role or the leader. It must not block.
+    pub on_role_change: Box<dyn Fn() + Send>,
+}
+
+impl Exits for Channels {
+    fn to_consensus(&mut self, event: ConsensusEvent) {
+        match event {
+            // Consensus knows whether it waits for the disk: see `Consensus::woken_by`.
+            ConsensusEvent::Persisted { .. } => self.to_consensus.send_quietly(event),
+            _ => drop(self.to_consensus.send(event)),
+        }
+    }
+
+    fn to_wal(&mut self, event: WalEvent) {
+        self.to_wal.send(event);
+    }
+
+    fn to_background(&mut self, event: BackgroundEvent) {
+        self.to_background.send(event);
+    }
+
+    fn to_net(&mut self, events: &mut Vec<ToNet>) {
+        self.to_net.send_all(events);
+    }
+
+    fn role_changed(&mut self) {
+        (self.on_role_change)();
+    }
+}

@@ -1,0 +1,492 @@
+//! A node without threads. It takes events and returns [`Effects`].
+//!
+//! The replica owns the Raft state and all waiting requests. Only the replica writes the key-value state, and other
+//! threads read it through [`Served`]. The replica runs on the consensus thread of a real or embedded node. It uses no
+//! clock, socket, file or thread, so the simulator runs it too.
+//!
+//! A turn consists of any number of events and one [`Replica::end_turn`]. `end_turn` proposes the collected writes,
+//! applies committed entries, and answers requests.
+//!
+//! | file | topic |
+//! |---|---|
+//! | `requests` | where each request goes |
+//! | `writes` | a write's way into the log, and its answer |
+//! | `commands` | when transactions, sessions and leases may enter the log |
+//! | `trimming` | how much history stays |
+//! | `expiring` | when keys and leases end |
+//! | `watches`, `watched_entries` | the polls of watches; how a follower learns early of their changes |
+//! | `holding` | requests across a change of the leader |
+//! | `handover` | how this node hands over the lead |
+//! | `reads` | a read's confirmation, and its answer |
+//! | `peers` | the addresses and connections of the other members |
+//! | `members` | changes of the members |
+//! | `levels` | which new features all members can read |
+//! | `budget` | how far the data may grow |
+//! | `copies` | how much the routines in the log may copy |
+//! | `freeze` | the state for a snapshot, and the state of one |
+//! | `snapshots` | clients' requests for a snapshot |
+//! | `node_requests` | clients' requests for images of the state, and about this node |
+//! | `problems` | sentences about the problems of this node |
+//! | `status` | the answer to a status request |
+//! | `cluster_clock` | the time in log entries |
+
+mod members;
+pub(super) mod problems;
+mod reads;
+mod requests;
+mod snapshots;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+mod time;
+mod watches;
+pub(crate) mod writes;
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use members::PendingChange;
+use members::handover::{PendingTransfer, Stopping};
+use members::levels::Levels;
+use members::peers::PeerLink;
+use raftkv_base::api::{ErrorCode, ScrubStatus};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{
+    ClusterId, EntryId, EntryKind, LogIndex, Members, Moment, NodeId, Random, Role, Shortage, Space, Term,
+};
+use raftkv_disk::LoadedState;
+use raftkv_kv::{Frozen, Store};
+use raftkv_raft::{DiskEvent, Health, Input, Outputs, Raft, StateDigest};
+use requests::about_node::NodeRequests;
+use snapshots::SnapshotRequests;
+use time::cluster_clock::ClusterClock;
+use time::expiry::Expiring;
+use time::trimming::Trimming;
+use watches::watched_entries::WatchedEntries;
+use writes::budget::Budget;
+pub use writes::budget::MemoryUse;
+use writes::copies::UnappliedCopies;
+
+use super::background::NodeRequest;
+use super::background::snapshotting::FrozenState;
+use super::replica::requests::admit::Admitted;
+use super::replica::requests::in_progress::{Expired, Waiter, Waiting};
+use super::replica::requests::leaderless::queue::Held;
+use super::replica::requests::reply;
+use super::replica::watches::polls::Polls;
+use super::replica::writes::apply::ApplyError;
+use crate::net::{FromNet, KnownMembers, ToNet};
+use crate::reads::Served;
+
+#[derive(Debug)]
+pub struct ReplicaConfig {
+    /// Its seed must differ between the starts of a node, because the ids of forwarded requests begin at a random
+    /// number. The leader may still answer a request from before the restart, and this answer must not match a request
+    /// of the new process.
+    pub raft: raftkv_raft::Config,
+    pub cluster_name: String,
+    /// The cluster that the data directory belongs to, if the directory knows it. Usually the log names it too.
+    pub cluster: Option<ClusterId>,
+    pub request_timeout: Duration,
+    /// The highest feature level that this program can read: `limits::PEER_PROTOCOL_LEVEL`, or less in tests.
+    pub level: u32,
+    /// Whether the id of a removed member is never used again: see [`Members::retired`].
+    pub retires_ids: bool,
+    /// The state of a snapshot, up to [`raftkv_raft::Recovered::applied`].
+    pub state: Option<LoadedState>,
+    /// The replica publishes the applied state here, for readers on other threads.
+    pub served: Arc<Served>,
+}
+
+/// The requests of a turn to the other threads. The caller empties it after each turn.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// The requests of consensus. [`Replica::end_turn`] carries out those for the replica and the network. It leaves
+    /// the requests to the disk, the changes of role and the acknowledged appends to the caller.
+    pub raft: Outputs,
+    pub net: Vec<ToNet>,
+    /// A client has asked for a scrub of the log.
+    pub scrub: bool,
+    /// Clients wait for a snapshot that includes this entry.
+    pub snapshot_wanted: Option<LogIndex>,
+    /// Requests that the background thread answers, each with its number.
+    pub node_requests: Vec<(u64, NodeRequest)>,
+    /// The state for a snapshot.
+    pub frozen: Option<FrozenState>,
+    /// The old state, which a snapshot of another node replaces.
+    pub replaced: Option<Frozen>,
+    /// The new members of the cluster, from an applied entry.
+    pub members: Option<Arc<Members>>,
+    /// The members in the log have changed. The entry may not be committed yet.
+    pub known_members: Option<KnownMembers>,
+    /// The data directory can record the id of its cluster, because the entry that names the cluster is committed and
+    /// durable on this node. An earlier record would be dangerous: a directory that knows its cluster but has an empty
+    /// log counts as damaged.
+    pub record_cluster: Option<ClusterId>,
+    /// A committed entry can't be applied, so the node must end.
+    pub fatal: Option<ApplyError>,
+}
+
+pub struct Replica {
+    id: NodeId,
+    cluster_name: String,
+    cluster: Option<ClusterId>,
+    /// The cluster's id, and the last entry of the state that names it, until this entry is durable.
+    unrecorded: Option<(LogIndex, ClusterId)>,
+    request_timeout: Duration,
+    started: Moment,
+    raft: Raft,
+    served: Arc<Served>,
+    applied: LogIndex,
+    clock: ClusterClock,
+    /// The latest time stamp in the applied entries.
+    applied_time_ms: u64,
+    admitted: Admitted,
+    waiting: Waiting,
+    held: Held,
+    /// Requests in `held` may go on at the end of this turn.
+    release_due: bool,
+    /// The leader for which the waiting requests are prepared, and its term.
+    served_by: (Term, Option<NodeId>),
+    snapshot_requests: SnapshotRequests,
+    node_requests: NodeRequests,
+    /// The last node that has sent its data, and how much of that is installed, in percent.
+    state_from: Option<(NodeId, u64)>,
+    /// A damaged snapshot has no replacement yet.
+    snapshot_is_damaged: bool,
+    /// Why the disk has refused the last snapshot.
+    snapshot_refused: Option<String>,
+    peers: BTreeMap<NodeId, PeerLink>,
+    /// The links to nodes that this node's log does not name. Mostly, they know later members than this node.
+    guests: BTreeMap<NodeId, PeerLink>,
+    /// The members that the net thread knows.
+    known: KnownMembers,
+    /// Clients that wait for changes of the members.
+    changes: Vec<PendingChange>,
+    retires_ids: bool,
+    levels: Levels,
+    /// Since when the admitted writes wait until this leader knows the feature level.
+    level_awaited_since: Option<Moment>,
+    budget: Budget,
+    copies: UnappliedCopies,
+    trimming: Trimming,
+    expiring: Expiring,
+    polls: Polls,
+    watched: WatchedEntries,
+    /// The node ids under which two processes run, each with the time and text of the last report. The net thread
+    /// repeats a report while both processes are alive.
+    rivals: BTreeMap<NodeId, (Moment, String)>,
+    /// The address in this node's options, which may be newer than the one in the log.
+    own_address: Arc<str>,
+    scrub: ScrubStatus,
+    /// Damage in this node's log that no other node's copy can repair.
+    beyond_repair: Option<String>,
+    shortage: Option<Shortage>,
+    /// The time of the first tick without a known leader. `None`: the last tick knew a leader.
+    leaderless_since: Option<Moment>,
+    stopping: Stopping,
+    /// Clients that wait until another node leads.
+    transfers: Vec<PendingTransfer>,
+}
+
+impl Replica {
+    pub fn new(config: ReplicaConfig, recovered: raftkv_raft::Recovered, now: Moment) -> Replica {
+        let id = config.raft.id;
+        let cluster = recovered.members.last().map(|(_, members)| members.cluster).or(config.cluster);
+        // The upper half of the range is left for counting.
+        let forward_id_first = Random::new(config.raft.seed).next() >> 1;
+        let own = config.raft.bootstrap.get(id).map_or("".into(), |member| member.address.clone());
+        let raft = Raft::new(config.raft, recovered, now);
+        let mut replica = Replica {
+            id,
+            cluster_name: config.cluster_name,
+            cluster,
+            unrecorded: None,
+            request_timeout: config.request_timeout,
+            started: now,
+            raft,
+            served: config.served,
+            applied: LogIndex::ZERO,
+            clock: ClusterClock::default(),
+            applied_time_ms: 0,
+            admitted: Admitted::default(),
+            waiting: Waiting::new(forward_id_first),
+            held: Held::default(),
+            release_due: false,
+            served_by: (Term::ZERO, None),
+            snapshot_requests: SnapshotRequests::default(),
+            node_requests: NodeRequests::default(),
+            state_from: None,
+            snapshot_is_damaged: false,
+            snapshot_refused: None,
+            peers: BTreeMap::new(),
+            guests: BTreeMap::new(),
+            known: KnownMembers::default(),
+            changes: Vec::new(),
+            retires_ids: config.retires_ids,
+            levels: Levels::new(config.level),
+            level_awaited_since: None,
+            budget: Budget::default(),
+            copies: UnappliedCopies::default(),
+            trimming: Trimming::default(),
+            expiring: Expiring::default(),
+            polls: Polls::default(),
+            watched: WatchedEntries::default(),
+            rivals: BTreeMap::new(),
+            own_address: own,
+            scrub: ScrubStatus::default(),
+            beyond_repair: None,
+            shortage: None,
+            leaderless_since: None,
+            stopping: Stopping::No,
+            transfers: Vec::new(),
+        };
+        if let Some(state) = config.state {
+            let digest = StateDigest { index: state.about.last.index, digest: state.about.digest };
+            replica.restore(now, state);
+            replica.raft.note_applied(digest);
+            replica.unrecorded.take_if(|_| config.cluster.is_some());
+        }
+        let members = replica.raft.view().members;
+        replica.take_addresses(&members);
+        replica.served.write().me = Some(replica.me());
+        replica
+    }
+
+    /// Ends a turn: proposes the collected writes, asks for the confirmation of reads, applies committed entries, and
+    /// answers requests.
+    pub fn end_turn(&mut self, now: Moment, effects: &mut Effects) {
+        // This comes before new proposals, because the node may have replaced entries and won an election in the same
+        // turn.
+        if let Some(from) = effects.raft.truncated_from.take() {
+            self.on_truncated(from, effects);
+        }
+        self.announce_members(effects);
+        self.hold_stale(now, effects);
+        self.maybe_release(now, effects);
+        self.retry_trim(now, effects);
+        self.retry_expiry(now, effects);
+        self.propose_writes(now, effects);
+        self.ask_majority_for_reads(now, effects);
+        self.ask_leader_for_reads(now, effects);
+        self.ask_for_watched_commit(now, effects);
+        effects.net.extend(effects.raft.send.drain(..).map(|message| ToNet::Send { message }));
+        self.apply_committed(now, effects);
+        self.answer_reads(now, effects);
+        self.answer_polls(now, effects);
+        self.replace_state(effects);
+        self.pass_on_snapshot_requests(effects);
+        let durable = self.raft.view().durable;
+        // A node that follows under an id of another directory is no member. It may still join with its own directory.
+        if self.unrecorded.is_some()
+            && self.raft.is_member()
+            && let Some((_, cluster)) = self.unrecorded.take_if(|(index, _)| *index <= durable)
+        {
+            effects.record_cluster = Some(cluster);
+        }
+        self.publish_lease(effects);
+    }
+
+    /// Whether this node follows, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller
+    /// may then withhold committed entries from [`Replica::end_turn`].
+    pub fn may_apply_later(&self, effects: &Effects) -> bool {
+        let Outputs { role_changes, snapshot_is_due, adopted, committed, .. } = &effects.raft;
+        self.raft.view().role == Role::Follower
+            && role_changes.is_empty()
+            && !snapshot_is_due
+            && adopted.is_none()
+            && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
+            && !self.has_more_to_apply()
+            && !self.has_watched_entry()
+            && self.has_only_parked_polls()
+    }
+
+    /// See [`Raft::awaits_disk`].
+    pub fn awaits_disk(&self) -> bool {
+        self.raft.awaits_disk() || self.has_watched_entry()
+    }
+
+    /// Publishes the time until which other threads may answer reads. This must be the last step of a turn, after all
+    /// its committed entries are applied. It must come before any message of the turn leaves, above all before a vote
+    /// for another node. Only a follower defers entries, and a follower has no lease.
+    fn publish_lease(&self, effects: &Effects) {
+        let goes_on = !self.is_draining() && effects.fatal.is_none();
+        let until = self.raft.lease_until(self.applied).filter(|_| goes_on);
+        self.served.publish_term(self.raft.term_and_leader().0);
+        if until.is_some() || holds(Guard::LeaseGivenUp) {
+            self.served.publish(until);
+        }
+    }
+
+    /// Whether no request waits for an answer.
+    pub fn is_idle(&self) -> bool {
+        self.has_only_parked_polls() && self.polls.is_empty()
+    }
+
+    fn has_only_parked_polls(&self) -> bool {
+        let Admitted { writes, reads, reads_here } = &self.admitted;
+        self.waiting.is_empty()
+            && self.held.is_empty()
+            && !self.polls.has_due()
+            && self.changes.is_empty()
+            && self.transfers.is_empty()
+            && !self.awaits_successor()
+            && writes.is_empty()
+            && reads.is_empty()
+            && reads_here.is_empty()
+    }
+
+    /// Whether the turn had no time for some committed entries. The next tick applies more of them.
+    pub fn has_more_to_apply(&self) -> bool {
+        self.raft.has_undelivered()
+    }
+
+    /// Answers all waiting requests, because the node stops.
+    pub fn give_up(&mut self, now: Moment, effects: &mut Effects) {
+        self.served.publish(None);
+        let expired = self.waiting.take_all();
+        self.answer_expired(now, expired, &format!("node {} is stopping", self.id), effects);
+        let forwards = self.held.take_forwards().into_iter().map(|held| held.waiter);
+        let held: Vec<Waiter> = self.held.take_all().map(|held| held.waiter).chain(forwards).collect();
+        for waiter in held {
+            reply::answer(waiter, reply::shutting_down(self.id, self.leader()), &mut effects.net);
+        }
+        Self::give_up_transfers(std::mem::take(&mut self.transfers), "this node is stopping", effects);
+        self.give_up_changes(effects);
+        self.polls.end_all_waits();
+        while self.polls.has_due() {
+            self.answer_polls(now, effects);
+        }
+        let why = format!("node {} is stopping; ask another one", self.id);
+        self.refuse_snapshots(ErrorCode::ShuttingDown, &why, effects);
+        self.refuse_node_requests(ErrorCode::ShuttingDown, &why, |_| true, effects);
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub fn view(&self) -> raftkv_raft::RaftView {
+        self.raft.view()
+    }
+
+    /// The last applied entry.
+    pub fn applied(&self) -> LogIndex {
+        self.applied
+    }
+
+    /// The key-value state as of [`Replica::applied`].
+    pub fn store(&self) -> impl Deref<Target = Store> {
+        self.served.store()
+    }
+
+    /// The term of the entry at `index`; `None` after the end of the log. For checks in tests.
+    pub fn term_at(&self, index: LogIndex) -> Option<Term> {
+        self.raft.term_at(index)
+    }
+
+    /// See [`Raft::log_start`].
+    pub fn log_start(&self) -> EntryId {
+        self.raft.log_start()
+    }
+
+    /// See [`Raft::log_bytes`].
+    pub fn log_bytes(&self) -> (usize, bool) {
+        self.raft.log_bytes()
+    }
+
+    /// See [`Raft::wakes_at`].
+    pub fn wakes_at(&self, now: Moment) -> Option<Moment> {
+        self.raft.wakes_at(now)
+    }
+
+    pub fn has_leader(&self) -> bool {
+        self.raft.view().leader.is_some()
+    }
+
+    /// See [`Raft::elected_past`].
+    pub fn elected_past(&self) -> &[NodeId] {
+        self.raft.elected_past()
+    }
+
+    pub fn health(&self) -> Health {
+        self.raft.health()
+    }
+
+    /// See [`Raft::short_of_room`]. For a node that is down, this is its last report.
+    pub fn short_of_room(&self) -> impl Iterator<Item = (NodeId, Space)> {
+        self.raft.short_of_room()
+    }
+
+    pub fn on_disk(&mut self, now: Moment, event: DiskEvent, effects: &mut Effects) {
+        self.raft.step(now, Input::Disk(event), &mut effects.raft);
+    }
+
+    pub fn on_shortage(&mut self, shortage: Option<Shortage>) {
+        self.shortage = shortage;
+    }
+
+    pub fn on_scrubbed(&mut self, status: ScrubStatus, beyond_repair: Option<String>) {
+        (self.scrub, self.beyond_repair) = (status, beyond_repair);
+    }
+
+    pub fn on_net(&mut self, now: Moment, event: FromNet, effects: &mut Effects) {
+        match event {
+            FromNet::Request { origin, request, if_not_leading, .. } => {
+                self.on_request(now, origin, request, if_not_leading, effects)
+            }
+            FromNet::EndWait { connection } => self.polls.end_wait(connection),
+            FromNet::Raft { message } => self.raft.step(now, Input::Message(message), &mut effects.raft),
+            FromNet::Forwarded { from, id, term, request } => {
+                self.on_forwarded(now, Waiter::Peer { from, id }, term, request, effects);
+            }
+            FromNet::ForwardReply { from, id, reply } => self.on_forward_reply(now, (from, id), reply, effects),
+            FromNet::Unsent { to, id, reply } => self.on_unsent((to, id), reply, effects),
+            FromNet::LinkDown { peer, why } => self.on_link_down(now, peer, why, effects),
+            FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new } => {
+                self.on_link_up(now, peer, level, (instance, is_new));
+                self.on_budget(peer, data_bytes_max);
+            }
+            FromNet::Moved { peer, address, is_announced } => self.on_moved(peer, address, is_announced),
+            FromNet::Removed { at } => self.raft.step(now, Input::Removed { at }, &mut effects.raft),
+            FromNet::Rivals { node, text } => drop(self.rivals.insert(node, (now, text))),
+            FromNet::InboundUp { peer } => self.on_inbound(now, peer, true, effects),
+            FromNet::InboundDown { peer } => self.on_inbound(now, peer, false, effects),
+        }
+    }
+
+    pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
+        self.clock.advance(now);
+        self.raft.step(now, Input::Tick, &mut effects.raft);
+        self.maybe_raise_level(now, effects);
+        self.tend_members(now, effects);
+        self.update_budget(now);
+        self.maybe_trim(now, effects);
+        self.maybe_expire(now, effects);
+        self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
+        self.tend_held(now, effects);
+        self.tend_polls(now);
+        self.tend_transfers(now, effects);
+        let expired = self.waiting.take_expired(now);
+        self.answer_expired(now, expired, "it did not answer in time", effects);
+        self.expire_snapshot_requests(now, effects);
+        self.expire_node_requests(now, effects);
+    }
+
+    fn answer_expired(&mut self, now: Moment, expired: Expired, why: &str, effects: &mut Effects) {
+        let (leader, unopened) = (self.leader(), self.why_unopened(now));
+        for waiter in expired.writes {
+            reply::answer(waiter, reply::write_expired(leader.clone()), &mut effects.net);
+        }
+        for (waiter, _) in expired.reads.into_iter().flat_map(|reads| reads.reads) {
+            reply::answer(waiter, reply::read_expired(unopened.as_deref(), leader.clone()), &mut effects.net);
+        }
+        for forward in expired.forwards {
+            let reply = reply::forward_failed(forward.is_write, why, leader.clone());
+            reply::answer(forward.waiter, reply, &mut effects.net);
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Step 3: where each request goes. This node takes it, forwards it, holds it or refuses it.
+
+pub(crate) mod about_node;
+pub(crate) mod admit;
+pub(crate) mod in_progress;
+pub(crate) mod leaderless;
+pub(crate) mod reply;
+pub(crate) mod status;
+
+use admit::Decision;
+use in_progress::{PendingForward, Waiter};
+use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Moment, Role, Step, Term};
+
+use super::{Effects, Replica};
+use crate::net::{Origin, ToNet};
+
+impl Replica {
+    pub(super) fn on_request(
+        &mut self,
+        now: Moment,
+        origin: Origin,
+        request: Request,
+        if_not_leading: IfNotLeading,
+        effects: &mut Effects,
+    ) {
+        let waiter = Waiter::Client(origin, if_not_leading);
+        if let Request::Status | Request::Scrub | Request::Latency = request {
+            effects.scrub |= request == Request::Scrub;
+            return self.answer_itself(now, waiter, &request, effects);
+        }
+        if self.is_draining() {
+            return reply::answer(waiter, reply::shutting_down(self.id, self.leader()), &mut effects.net);
+        }
+        if let Request::Snapshot { at_least } = request {
+            return self.on_snapshot_request(now, waiter, at_least, effects);
+        }
+        if let Some(request) = self.for_background(&request) {
+            return self.ask_background(now, waiter, request, effects);
+        }
+        if let Request::Image { prefix } = &request {
+            if let Some(why) = self.why_no_image() {
+                let reply = Reply::refused(ErrorCode::NoSnapshot, why, self.leader());
+                return reply::answer(waiter, reply, &mut effects.net);
+            }
+            if !holds(Guard::ImageWaitsLikeRead) {
+                return self.begin_image(now, waiter, prefix.clone(), effects);
+            }
+        }
+        match request {
+            Request::Changes(poll) if poll.waits() || !holds(Guard::WatchNowConfirmed) => {
+                self.on_waiting_poll(now, origin, poll, effects);
+            }
+            request => self.admit(now, waiter, request, now + self.request_timeout, effects),
+        }
+    }
+
+    /// Takes a request for the data of the cluster, forwards it, holds it, or refuses it.
+    /// The client gets an answer by `deadline`.
+    pub(super) fn admit(
+        &mut self,
+        now: Moment,
+        waiter: Waiter,
+        request: Request,
+        deadline: Moment,
+        effects: &mut Effects,
+    ) {
+        self.follow_new_leader(now, effects);
+        match self.held.is_overtaking(waiter, &request) {
+            true => self.hold(now, waiter, request, deadline, effects),
+            false => self.dispatch(now, waiter, request, deadline, effects),
+        }
+    }
+
+    /// Like `admit`, for a request that comes before all held ones of its connection.
+    pub(super) fn dispatch(
+        &mut self,
+        now: Moment,
+        waiter: Waiter,
+        request: Request,
+        deadline: Moment,
+        effects: &mut Effects,
+    ) {
+        let Waiter::Client(_, if_not_leading) = waiter else { unreachable!("it is a request of an own client") };
+        if let Request::Transfer { to } = request
+            && self.raft.is_handing_over()
+        {
+            return self.join_transfer(now, waiter, to, effects);
+        }
+        let view = self.raft.view();
+        if view.role == Role::Leader && self.lacks_snapshot() {
+            return reply::answer(waiter, self.no_leader(now), &mut effects.net);
+        }
+        if let Some(why) = self.why_no_member() {
+            return reply::answer(waiter, Reply::refused(ErrorCode::NoLeader, why, None), &mut effects.net);
+        }
+        if if_not_leading == IfNotLeading::Read && self.awaits_data() {
+            self.forward_reads_here(now, effects);
+        }
+        // Reads must not see a state that is known to be wrong, nor wait for one that comes from another node. While the
+        // leader has earlier reads, this node's answers could be older than theirs.
+        let may_read = !request.is_write()
+            && self.raft.diverged().is_none()
+            && !self.awaits_data()
+            && !self.waiting.has_forwarded_reads_here();
+        let if_not_leading = match if_not_leading {
+            _ if matches!(request, Request::Image { .. }) => IfNotLeading::Read,
+            IfNotLeading::Read if !may_read || request.describe().is_about_members() => IfNotLeading::Forward,
+            otherwise => otherwise,
+        };
+        match admit::judge(view.role, self.leader_in(&view), if_not_leading) {
+            Decision::Take if request.describe().is_about_members() => {
+                self.on_members_request(now, waiter, &request, effects)
+            }
+            Decision::Take => {
+                Step::Admitted.pass(format_args!("{waiter:?}"));
+                self.admitted.add(view.term, waiter, request);
+            }
+            Decision::ReadHere => {
+                Step::Admitted.pass(format_args!("{waiter:?}"));
+                self.admitted.reads_here.push((waiter, request));
+            }
+            Decision::Forward(leader) if self.has_no_link(leader.id) => {
+                self.hold(now, waiter, request, deadline, effects)
+            }
+            Decision::Forward(leader) => {
+                let is_write = request.is_write();
+                let (to, term, copy) = (leader.id, view.term, Some(request.clone()));
+                let forward = PendingForward { waiter, to, term, is_write, deadline, request: copy };
+                let id = self.waiting.add_forward(forward);
+                effects.net.push(ToNet::Forward { to, id, term, request });
+            }
+            Decision::Refuse(reply) => reply::answer(waiter, reply, &mut effects.net),
+            Decision::NoLeader => self.hold(now, waiter, request, deadline, effects),
+        }
+    }
+
+    /// Answers a request for this node itself, not for the cluster. The replica does not know the measured latencies.
+    fn answer_itself(&self, now: Moment, waiter: Waiter, request: &Request, effects: &mut Effects) {
+        match request {
+            Request::Latency => reply::answer(waiter, reply::not_measured_here(self.leader()), &mut effects.net),
+            _ => self.answer_with_status(now, waiter, effects),
+        }
+    }
+
+    pub(super) fn answer_with_status(&self, now: Moment, waiter: Waiter, effects: &mut Effects) {
+        let result = Ok(Outcome::Status(Box::new(self.status(now))));
+        reply::answer(waiter, Reply { result, leader: self.leader() }, &mut effects.net);
+    }
+
+    /// Accepts a forwarded request only if this node leads in the term for which it was sent. A late request could
+    /// otherwise take effect after newer requests of the same client.
+    pub(super) fn on_forwarded(
+        &mut self,
+        now: Moment,
+        waiter: Waiter,
+        term: Term,
+        request: Request,
+        effects: &mut Effects,
+    ) {
+        self.follow_new_leader(now, effects);
+        let view = self.raft.view();
+        if let Request::Status | Request::Scrub | Request::Latency = request {
+            // No node forwards these requests, but the protocol allows it.
+            self.answer_itself(now, waiter, &request, effects);
+        } else if self.raft.is_handing_over() && view.term == term {
+            match request {
+                Request::Transfer { to } => self.join_transfer(now, waiter, to, effects),
+                request => self.hold_forwarded(waiter, term, request, effects),
+            }
+        } else if self.is_draining() {
+            reply::answer(waiter, reply::shutting_down(self.id, self.leader()), &mut effects.net);
+        } else if let Request::Snapshot { at_least } = request {
+            self.on_snapshot_request(now, waiter, at_least, effects);
+        } else if matches!(request, Request::Image { .. }) || self.for_background(&request).is_some() {
+            reply::answer(waiter, reply::only_for_own_clients(self.leader()), &mut effects.net);
+        } else if self.lacks_snapshot() {
+            reply::answer(waiter, self.no_leader(now), &mut effects.net);
+        } else if view.role == Role::Leader && view.term == term && request.describe().is_about_members() {
+            self.on_members_request(now, waiter, &request, effects);
+        } else if view.role == Role::Leader && (view.term == term || !holds(Guard::ForwardInItsTerm)) {
+            Step::Admitted.pass(format_args!("{waiter:?}"));
+            self.admitted.add(view.term, waiter, request);
+        } else {
+            reply::answer(waiter, reply::forwarded_too_late(self.leader()), &mut effects.net);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Freezes the applied state for a snapshot, and starts from the state of one.
+
+use std::sync::Arc;
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Revision};
+use raftkv_disk::{LoadedState, SnapshotAbout};
+use raftkv_kv::{Frozen, Store};
+use raftkv_raft::{DiskEvent, Input, StateDigest};
+
+use crate::node::background::snapshotting::FrozenState;
+use crate::node::replica::requests::reply;
+use crate::node::replica::{Effects, Replica};
+
+impl Replica {
+    /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
+    /// state is known to be wrong.
+    pub fn freeze(&self) -> Option<FrozenState> {
+        self.freeze_with(if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_for_backup })
+    }
+
+    pub(crate) fn freeze_with(&self, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
+        if self.level() < SNAPSHOTS_LEVEL || self.raft.diverged().is_some() || self.raft.lacks_state() {
+            return None;
+        }
+        let records = freeze(&self.served.store());
+        let index = self.applied;
+        let last = EntryId { index, term: self.raft.term_at(index)? };
+        let members = self.raft.members_at(index)?;
+        let about = SnapshotAbout::of(&records, last, self.level(), self.applied_time_ms, members);
+        Some(FrozenState { about, records })
+    }
+
+    /// Freezes the state if it is time for a snapshot. Gives the state away if another node's snapshot replaces it.
+    pub(crate) fn replace_state(&mut self, effects: &mut Effects) {
+        if std::mem::take(&mut effects.raft.snapshot_is_due) {
+            effects.frozen = self.freeze();
+        }
+        if effects.raft.adopted.take().is_some() {
+            let old = std::mem::take(&mut self.served.write().store);
+            // A read that is confirmed now must wait for the new state.
+            self.applied = LogIndex::ZERO;
+            self.polls.on_replaced(Revision::ZERO);
+            effects.replaced = Some(old.freeze());
+        }
+    }
+
+    pub fn on_state_progress(&mut self, percent: u64) {
+        let from = self.raft.state_source().or(self.state_from.map(|(from, _)| from));
+        self.state_from = from.map(|from| (from, percent));
+    }
+
+    /// Whether the state comes from another node, and is not there yet.
+    pub(crate) fn awaits_data(&self) -> bool {
+        self.raft.needs_snapshot() || self.raft.lacks_state()
+    }
+
+    /// The node whose data this node is getting, and how much of it is installed, in percent.
+    pub(crate) fn incomplete_state(&self) -> Option<(NodeId, u64)> {
+        let source = self.raft.state_source();
+        let is_loading = self.raft.lacks_state() && !self.raft.needs_snapshot();
+        let is_current = |(from, _): &(NodeId, u64)| source == Some(*from) || is_loading;
+        self.state_from.filter(is_current).or(source.map(|from| (from, 0)))
+    }
+
+    /// The state of an adopted snapshot was loaded. The log after it follows. The snapshot may include entries with
+    /// writes that wait for their answer here, and their results are unknown.
+    pub fn on_state_loaded(&mut self, now: Moment, state: LoadedState, effects: &mut Effects) {
+        let SnapshotAbout { last: EntryId { index, .. }, digest, .. } = state.about;
+        effects.members = Some(Arc::clone(&state.about.members.1));
+        self.restore(now, state);
+        let from = self.state_from.take().map_or("another node".to_string(), |(from, _)| format!("node {from}"));
+        log::info!("the data from {from} are complete up to entry {index}; the log after it follows");
+        for waiter in self.waiting.take_included(index) {
+            reply::answer(waiter, reply::write_expired(self.leader()), &mut effects.net);
+        }
+        self.raft.step(now, Input::Disk(DiskEvent::StateLoaded { index }), &mut effects.raft);
+        // Without this, nobody would compare the state before the next write.
+        self.raft.note_applied(StateDigest { index, digest });
+    }
+
+    /// Takes over the state of a snapshot.
+    pub(crate) fn restore(&mut self, now: Moment, state: LoadedState) {
+        let LoadedState { about, store } = state;
+        self.applied = about.last.index;
+        self.applied_time_ms = about.cluster_time_ms;
+        self.clock.learn(about.cluster_time_ms, now);
+        self.take_cluster(about.last.index, &about.members.1);
+        if holds(Guard::LevelRestored) {
+            self.levels.applied = about.level;
+        }
+        self.polls.on_replaced(store.view().revision());
+        self.served.write().store = store;
+    }
+}

@@ -1,0 +1,70 @@
+//! The cluster's time, and the entries that end keys.
+
+use raftkv_base::api::{Action, Lifetime};
+use raftkv_base::limits::EXPIRY_LEVEL;
+use raftkv_base::{CommandKind, Envelope};
+
+use super::*;
+
+fn put_for(ttl_ms: u64) -> Request {
+    Action::put_expiring("k", "v", Lifetime::Ttl(Duration::from_millis(ttl_ms))).into_request(Vec::new())
+}
+
+fn envelopes(effects: Effects) -> Vec<Envelope> {
+    let entries = effects.raft.persists.into_iter().flat_map(|persist| persist.entries);
+    let commands = entries.filter(|entry| entry.kind == EntryKind::Commands);
+    commands.map(|entry| raftkv_wire::decode_envelope(entry.data).unwrap()).collect()
+}
+
+/// Ticks until the leader proposes something. Returns the time until then, in ms.
+fn await_proposal(rig: &mut Rig) -> u64 {
+    let proposes = |_: &u64| {
+        commit(rig);
+        rig.now = rig.now + Duration::from_millis(10);
+        envelopes(rig.tick()).iter().any(|envelope| envelope.commands == [CommandKind::Expire.into()])
+    };
+    (10..100_000).step_by(10).find(proposes).expect("the leader proposes an expiry")
+}
+
+#[test]
+fn a_key_stays_until_the_leaders_entry_is_applied() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    rig.ask(put_for(100));
+    assert_eq!((await_proposal(&mut rig), rig.replica.store().view().len()), (110, 1));
+    assert!(envelopes(rig.tick()).is_empty(), "one entry is enough");
+    commit(&mut rig);
+    assert!(rig.replica.store().view().is_empty());
+}
+
+#[test]
+fn an_idle_log_gets_stamps_while_a_key_can_expire() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    rig.ask(put_for(8000));
+    assert_eq!(await_proposal(&mut rig), 1000);
+}
+
+#[test]
+fn a_peer_that_connects_gets_a_stamp_at_once() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    rig.ask(put_for(8000));
+    commit(&mut rig);
+    let link_up =
+        FromNet::LinkUp { peer: node(2), level: EXPIRY_LEVEL, data_bytes_max: 0, instance: instance(2), is_new: false };
+    rig.replica.on_net(rig.now, link_up, &mut Effects::default());
+    assert_eq!(await_proposal(&mut rig), 10);
+}
+
+#[test]
+fn a_new_leader_stamps_nothing_before_it_has_applied_the_older_entries() {
+    let mut rig = Rig::start(0);
+    rig.win([(2, false), (3, false)]);
+    assert_eq!(envelopes(rig.ask(put()))[0].cluster_time_ms, 0);
+    commit(&mut rig);
+    assert_ne!(envelopes(rig.ask(put()))[0].cluster_time_ms, 0);
+}
+
+#[test]
+fn a_cluster_with_an_older_member_takes_no_lifetime() {
+    let mut rig = leader_at(EXPIRY_LEVEL - 1);
+    assert_eq!(code(replies(&rig.ask(put_for(100)))[0].1), Some(ErrorCode::UpgradeNeeded));
+}

@@ -1,0 +1,90 @@
+//! When the polls of watches get their answers.
+
+use raftkv_base::api::{Watch, WatchCursor, WatchPoll};
+use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX};
+use raftkv_kv::Store;
+
+use super::*;
+use crate::node::replica::watches::polls::{PendingPoll, Polls};
+use crate::node::settings::HistoryBudget;
+
+fn waiting_poll() -> Box<WatchPoll> {
+    Box::new({
+        let mut poll = WatchPoll::default();
+        poll.watch = Watch::key("k").from_revision(Revision(1));
+        poll.wait = POLL_WAIT_MAX;
+        poll
+    })
+}
+
+/// The revisions of the changes in each answer to a poll.
+fn pages(effects: &Effects) -> Vec<Vec<u64>> {
+    let page = |(_, reply): (u64, &Reply)| match reply.result.as_ref().unwrap() {
+        Outcome::Changes { page, .. } => Some(page.changes.iter().map(|change| change.revision.0).collect()),
+        _ => None,
+    };
+    replies(effects).into_iter().filter_map(page).collect()
+}
+
+#[test]
+fn a_waiting_poll_outlasts_the_trim_of_other_keys() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
+    rig.ask(Request::Changes(waiting_poll()));
+    rig.ask(Request::Write(Operation::Put { key: "other".into(), value: "v".into() }));
+    assert!([commit(&mut rig), rig.tick(), commit(&mut rig), rig.ask(put())].iter().all(|turn| pages(turn).is_empty()));
+    assert_eq!(rig.replica.store().view().oldest_revision(), Revision(1));
+    assert_eq!(pages(&commit(&mut rig)), [[2]]);
+}
+
+#[test]
+fn the_poll_of_a_closed_connection_leaves_nothing_behind() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && !rig.replica.is_idle());
+    assert_eq!(pages(&rig.on_net(FromNet::EndWait { connection: CLIENT })).len(), 1);
+    assert!(rig.replica.is_idle());
+}
+
+#[test]
+fn a_follower_asks_the_leader_where_now_is() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    let effects = rig.ask_with(WatchCursor::new(Watch::key("k")).request(POLL_WAIT_MAX), IfNotLeading::Read);
+    assert!(replies(&effects).is_empty() && !rig.replica.is_idle());
+}
+
+#[test]
+fn a_waiting_poll_gets_the_changes_in_an_installed_state() {
+    let (mut polls, mut store, mut answers) = (Polls::default(), Store::new(), Vec::new());
+    polls.add(PendingPoll {
+        origin: Origin { connection: CLIENT, sequence: 1 },
+        poll: waiting_poll(),
+        until: Moment(1),
+    });
+    polls.serve_due(Moment::ZERO, store.view(), |_, answer| answers.push(answer));
+    store.on_level(EXPIRY_LEVEL);
+    store.apply(&Operation::Put { key: "k".into(), value: "v".into() }.into());
+    polls.on_replaced(store.view().revision());
+    polls.serve_due(Moment::ZERO, store.view(), |_, answer| answers.push(answer));
+    assert!(matches!(&answers[..], [Ok(Outcome::Changes { page, .. })] if page.changes.len() == 1), "{answers:?}");
+}
+
+#[test]
+fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.append(2, 2, (1, 1), vec![entry(2, 2, EntryKind::Level, EXPIRY_LEVEL.to_be_bytes().to_vec().into())], 2);
+    rig.ask(Request::Changes(waiting_poll()));
+    let mut question_after = |index, key: &'static str| {
+        let commands = vec![Operation::Put { key: key.into(), value: "v".into() }.into()];
+        let data = raftkv_wire::encode_envelope(&raftkv_base::Envelope { version: 1, cluster_time_ms: 1, commands });
+        let effects = rig.append(2, 2, (index - 1, 2), vec![entry(index, 2, EntryKind::Commands, data)], 2);
+        effects.net.into_iter().find_map(|event| match event {
+            ToNet::Send { message: Message { body: Body::ReadIndex { token }, .. } } => Some(token),
+            _ => None,
+        })
+    };
+    assert_eq!(question_after(3, "other"), None);
+    let token = question_after(4, "k").expect("the follower asks");
+    assert_eq!(pages(&rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(4) })), [[2]]);
+}

@@ -1,0 +1,75 @@
+//! Answers the polls of watches. `node::polls` keeps those that wait.
+//!
+//! A waiting poll needs no leader: every applied change is committed, and all nodes apply the same changes in the same
+//! order. So such a poll does not notice a change of the leader. All other polls are confirmed like reads.
+
+pub(crate) mod index;
+pub(crate) mod polls;
+pub(crate) mod watched_entries;
+
+use std::time::Duration;
+
+use polls::PendingPoll;
+use raftkv_base::Moment;
+use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, WatchPoll};
+use raftkv_base::limits::{ELECTION_TAKES_MAX, POLL_WAIT_MAX, TRANSACTIONS_LEVEL};
+
+use super::requests::in_progress::Waiter;
+use super::requests::reply;
+use super::{Effects, Replica};
+use crate::net::Origin;
+
+impl Replica {
+    pub(super) fn on_waiting_poll(&mut self, now: Moment, origin: Origin, poll: Box<WatchPoll>, effects: &mut Effects) {
+        match self.why_no_changes(now) {
+            Some(refusal) => reply::answer(Waiter::Client(origin, IfNotLeading::Read), refusal, &mut effects.net),
+            None => self.polls.add(PendingPoll { origin, until: now + poll.wait.min(POLL_WAIT_MAX), poll }),
+        }
+    }
+
+    /// Why this node can't expect further changes. Its watchers must move to another node.
+    fn why_no_changes(&self, now: Moment) -> Option<Reply> {
+        if let Some(why) = self.why_no_member() {
+            return Some(Reply::refused(ErrorCode::NoLeader, why, None));
+        }
+        let leaderless = self.leaderless_since.map_or(Duration::ZERO, |since| now.since(since));
+        (leaderless >= ELECTION_TAKES_MAX).then(|| self.no_leader(now))
+    }
+
+    /// The refusal of a confirmed poll, if a member keeps the cluster from having a history.
+    pub(super) fn why_no_history(&self) -> Option<Reply> {
+        let why = (self.level() < TRANSACTIONS_LEVEL).then(|| self.why_below(TRANSACTIONS_LEVEL))??;
+        let message = format!("watches need this version on all members: {why}");
+        Some(Reply::refused(ErrorCode::UpgradeNeeded, message, self.leader()))
+    }
+
+    pub(super) fn tend_polls(&mut self, now: Moment) {
+        if self.polls.is_empty() {
+            return;
+        }
+        if self.is_draining() || self.why_no_changes(now).is_some() {
+            self.polls.end_all_waits();
+        }
+        self.polls.end_overdue(now);
+    }
+
+    pub(super) fn answer_polls(&mut self, now: Moment, effects: &mut Effects) {
+        if !self.polls.has_due() {
+            return;
+        }
+        let (leader, is_wrong) = (self.leader(), self.raft.diverged().is_some());
+        self.polls.serve_due(now, self.served.store().view(), |origin, result| {
+            if matches!(&result, Ok(Outcome::Changes { page, .. }) if !page.changes.is_empty()) {
+                self.watched.on_page(now);
+            }
+            let leader = leader.clone();
+            let reply = if is_wrong { reply::read_of_wrong_state(self.id, leader) } else { Reply { result, leader } };
+            reply::answer(Waiter::Client(origin, IfNotLeading::Read), reply, &mut effects.net);
+        });
+    }
+
+    /// Whether the turn had no time for some polls.
+    pub fn has_more_to_answer(&self) -> bool {
+        self.polls.has_due()
+    }
+}

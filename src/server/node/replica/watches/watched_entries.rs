@@ -1,0 +1,78 @@
+//! A follower asks for the commit of entries that its watchers wait for.
+//!
+//! The leader sends its commit index only with the next append or heartbeat. That would delay an event by up to one heartbeat.
+//! The answer to a read question has the index too. So the follower sends a question without reads after its own
+//! acknowledgement. Entries for other keys cause no question, so idle watchers cost no messages.
+
+use std::time::Duration;
+
+use raftkv_base::routine::Operand;
+use raftkv_base::{Command, CommandKind, Entry, EntryKind, LeaseCommand, LogIndex, Moment, Role};
+
+use crate::node::replica::requests::in_progress::ConfirmedBy;
+use crate::node::replica::{Effects, Replica};
+
+/// The commit may need a slower disk than this node's. After so many questions, the follower waits for the heartbeat.
+const QUESTIONS_MAX: u32 = 16;
+/// A watcher has no poll in this node while it takes a page. For this long after a page, all entries count as watched.
+const NEXT_POLL_WITHIN: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Default)]
+pub(crate) struct WatchedEntries {
+    /// The last appended entry that may change a watched key.
+    last: LogIndex,
+    questions_left: u32,
+    all_watched_until: Moment,
+}
+
+impl WatchedEntries {
+    /// A watcher has got changes.
+    pub fn on_page(&mut self, now: Moment) {
+        self.all_watched_until = now + NEXT_POLL_WITHIN;
+    }
+}
+
+impl Replica {
+    /// Whether a watcher may wait for an entry that is not applied.
+    pub(crate) fn has_watched_entry(&self) -> bool {
+        self.watched.last > self.applied
+    }
+
+    pub(crate) fn ask_for_watched_commit(&mut self, now: Moment, effects: &mut Effects) {
+        let are_all = now < self.watched.all_watched_until;
+        if self.polls.is_empty() && !are_all {
+            return;
+        }
+        let view = self.raft.view();
+        if view.role != Role::Follower || view.leader.is_none() {
+            return;
+        }
+        let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
+        if let Some(entry) = appended.rfind(|entry| are_all || self.is_watched(entry)) {
+            (self.watched.last, self.watched.questions_left) = (entry.index, QUESTIONS_MAX);
+        }
+        let WatchedEntries { last, questions_left, .. } = self.watched;
+        if view.commit < last && last <= view.durable && questions_left > 0 && !self.raft.has_question() {
+            self.watched.questions_left -= 1;
+            self.wait_for_reads(now, Vec::new(), ConfirmedBy::Leader, &mut effects.raft);
+        }
+    }
+
+    fn is_watched(&self, entry: &Entry) -> bool {
+        let is_watched = |command: &Command| match &command.kind {
+            CommandKind::Expire | CommandKind::Lease { command: LeaseCommand::End(_), .. } => true,
+            CommandKind::Transaction(transaction) => {
+                transaction.actions().any(|action| action.key().is_none_or(|key| self.polls.is_watched(key)))
+            }
+            CommandKind::Routine(routine) => routine.operands().into_iter().any(|operand| match operand {
+                Operand::Key(key) => self.polls.is_watched(key),
+                Operand::Range(range) => range.only_key().is_none_or(|key| self.polls.is_watched(key)),
+                Operand::Value(_) => false,
+            }),
+            _ => command.operations.iter().any(|operation| self.polls.is_watched(operation.key())),
+        };
+        entry.kind == EntryKind::Commands
+            && raftkv_wire::decode_envelope(entry.data.clone())
+                .is_ok_and(|envelope| envelope.commands.iter().any(is_watched))
+    }
+}

@@ -1,0 +1,181 @@
+//! Writes: proposes them to the log, and answers them when their entries are applied.
+
+pub(crate) mod apply;
+pub(crate) mod budget;
+pub(crate) mod commands;
+pub(crate) mod copies;
+
+use std::sync::Arc;
+
+use raftkv_base::api::Reply;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
+use raftkv_base::{Command, CommandKind, Entry, EntryKind, Envelope, LogIndex, Moment, NodeId, Space, Term};
+use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, StateDigest};
+
+use super::requests::in_progress::PendingWrite;
+use super::requests::reply;
+use super::{Effects, Replica};
+use crate::reads::{self, Served};
+
+impl Replica {
+    pub(super) fn on_truncated(&mut self, from: LogIndex, effects: &mut Effects) {
+        if holds(Guard::ReplyByTerm) {
+            self.waiting.on_truncated(from);
+        }
+        if !holds(Guard::ReplacedIsUnknown) {
+            for waiter in self.waiting.take_superseded(LogIndex::ZERO, Term(u64::MAX)) {
+                reply::answer(waiter, reply::write_replaced(self.id, self.leader()), &mut effects.net);
+            }
+        }
+    }
+
+    /// Step 4: encodes the writes of the turn, once, and appends them to the log. Each turn proposes all collected
+    /// writes that `copies` allows. Waiting for larger batches gained nothing, neither until 60 requests wait, nor for 100 us
+    /// to 1 ms.
+    pub(super) fn propose_writes(&mut self, now: Moment, effects: &mut Effects) {
+        if self.prepare_commands(now, effects).is_break() || self.admitted.writes.is_empty() {
+            return;
+        }
+        let within = self.writes_within_copies();
+        let mut waiting = self.admitted.writes.split_off(within);
+        self.propose_admitted(now, effects);
+        self.admitted.writes.append(&mut waiting);
+    }
+
+    fn propose_admitted(&mut self, now: Moment, effects: &mut Effects) {
+        if self.raft.room(now) > Space::Plenty {
+            for waiter in self.admitted.take_growing() {
+                reply::answer(waiter, self.no_space(now), &mut effects.net);
+            }
+        }
+        let growth = self.refuse_growth(now, effects);
+        let mut last = None;
+        let stamp_ms = self.stamp_ms(now);
+        let deadline = now + self.request_timeout;
+        for (waiters, envelope) in self.admitted.take_entries(stamp_ms) {
+            match self.propose(now, &envelope, &mut effects.raft) {
+                Ok(Proposed { index, term }) => {
+                    self.reserve_copies(index, &envelope.commands);
+                    last = Some(index);
+                    let mut place = 0;
+                    for (waiter, share) in waiters {
+                        let waiter = Some(waiter);
+                        self.waiting.add_write(PendingWrite { index, term, place, share, waiter, deadline });
+                        place += share.length();
+                    }
+                }
+                Err(refused) => {
+                    for (waiter, _) in waiters {
+                        let reply = match refused {
+                            ProposeRefused::NotLeader => reply::write_replaced(self.id, self.leader()),
+                            ProposeRefused::NoSpace => self.no_space(now),
+                            ProposeRefused::Busy => reply::busy("too many bytes wait to be committed", self.leader()),
+                        };
+                        reply::answer(waiter, reply, &mut effects.net);
+                    }
+                }
+            }
+        }
+        if let Some(last) = last {
+            self.reserve(last, growth);
+        }
+    }
+
+    /// Proposes a command that no client waits for.
+    pub(super) fn propose_own(
+        &mut self,
+        now: Moment,
+        kind: CommandKind,
+        effects: &mut Effects,
+    ) -> Result<Proposed, ProposeRefused> {
+        let command = Command::from(kind);
+        let envelope =
+            Envelope { version: command.version(), cluster_time_ms: self.stamp_ms(now), commands: vec![command] };
+        self.propose(now, &envelope, &mut effects.raft)
+    }
+
+    fn propose(&mut self, now: Moment, envelope: &Envelope, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {
+        self.raft.may_propose(now)?;
+        let data = raftkv_wire::encode_envelope(envelope);
+        self.raft.step(now, Input::Propose { kind: EntryKind::Commands, data }, out);
+        out.proposed.take().expect("a proposal is answered in its own step")
+    }
+
+    pub(super) fn no_space(&self, now: Moment) -> Reply {
+        let room = self.raft.room(now);
+        let short = self.raft.short_of_room().filter(|(_, space)| *space >= room);
+        let short: Vec<NodeId> = short.map(|(node, _)| node).collect();
+        let own = self.shortage.as_ref().filter(|_| short.contains(&self.id));
+        reply::no_space(room, short, own, self.leader())
+    }
+
+    /// Lets the readers on other threads read the state after each slice of `APPLY_SLICE_BYTES`. After
+    /// `TURN_APPLIED_KEYS_MAX`, it leaves the other entries to the next turn.
+    pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
+        if effects.raft.committed.is_empty() {
+            return;
+        }
+        let mut committed = std::mem::take(&mut effects.raft.committed);
+        let served = Arc::clone(&self.served);
+        let mut state = served.write();
+        let (mut bytes, work_max) = (0, state.store.hidden_work() + TURN_APPLIED_KEYS_MAX);
+        for entry in &committed {
+            if effects.fatal.is_some() {
+                break;
+            }
+            if state.store.hidden_work() >= work_max && effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded)
+            {
+                self.raft.take_back(self.applied);
+                break;
+            }
+            self.apply(now, &mut state, entry, effects);
+            bytes += entry.cost_bytes();
+            if bytes >= APPLY_SLICE_BYTES {
+                bytes = 0;
+                Served::let_readers_in(&mut state);
+            }
+        }
+        drop(state); // readers must not wait while the entries are freed
+        committed.clear();
+        effects.raft.committed = committed;
+    }
+
+    /// Step 7: applies an entry, and answers the requests that waited for it.
+    fn apply(&mut self, now: Moment, state: &mut reads::AppliedState, entry: &Entry, effects: &mut Effects) {
+        assert_eq!(entry.index, self.applied.next(), "entries are applied in order, each once");
+        match apply::apply(&mut state.store, entry) {
+            Ok(applied) => {
+                self.applied = entry.index;
+                self.raft.note_applied(StateDigest { index: entry.index, digest: state.store.view().digest() });
+                if let Some(stamp_ms) = applied.cluster_time_ms {
+                    self.on_stamp(now, entry.term, stamp_ms);
+                }
+                self.polls.on_applied(state.store.view());
+                if let Some(members) = applied.members {
+                    self.take_cluster(entry.index, &members);
+                    self.note_directories(&members);
+                    effects.members = Some(members);
+                }
+                if let Some(level) = applied.level {
+                    self.levels.applied = self.levels.applied.max(level);
+                }
+                let leader = self.leader();
+                let (count, mut results) = (applied.results.len(), applied.results.into_iter());
+                while results.len() > 0 {
+                    let place = count - results.len();
+                    let Some((waiter, share)) = self.waiting.take_write(entry.index, entry.term, place) else {
+                        results.next();
+                        continue;
+                    };
+                    let result = reply::of_write(share, &mut results);
+                    reply::answer(waiter, Reply { result, leader: leader.clone() }, &mut effects.net);
+                }
+                for waiter in self.waiting.take_superseded(entry.index, entry.term) {
+                    reply::answer(waiter, reply::write_replaced(self.id, leader.clone()), &mut effects.net);
+                }
+            }
+            Err(error) => effects.fatal = Some(error),
+        }
+    }
+}

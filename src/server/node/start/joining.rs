@@ -1,0 +1,94 @@
+//! Asks a cluster to take in this new node, until it does. A thread of its own does this, because each attempt can take
+//! seconds.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use raftkv_base::api::{ErrorCode, MemberChange, Request};
+use raftkv_client::{Client, ClientSettings, Error, Patience};
+use raftkv_tls::Certificates;
+
+/// Time limit for one attempt. After it, the log says why the node still waits.
+const ATTEMPT: Duration = Duration::from_secs(3);
+/// Pause between two attempts.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The thread that asks.
+pub struct Joining {
+    ends: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+}
+
+impl Joining {
+    /// Asks the nodes at `addresses`. `change` names this node, and `cluster_name` the cluster in its options.
+    pub fn begin(
+        addresses: Vec<String>,
+        change: MemberChange,
+        cluster_name: String,
+        seed: u64,
+        certificates: Option<Certificates>,
+    ) -> io::Result<Joining> {
+        let ends = Arc::new(AtomicBool::new(false));
+        let interrupt = Some(Arc::clone(&ends));
+        let settings = ClientSettings { timeout: ATTEMPT, seed, interrupt, ..ClientSettings::default() };
+        let client = Client::with_tls(addresses, settings, certificates);
+        let ask = {
+            let ends = Arc::clone(&ends);
+            move || ask(client, change, &cluster_name, &ends)
+        };
+        Ok(Joining { ends, thread: thread::Builder::new().name("join".into()).spawn(ask)? })
+    }
+
+    /// Ends the thread, even if the cluster has not taken the node in.
+    pub fn end(self) {
+        self.ends.store(true, Ordering::Relaxed);
+        if self.thread.join().is_err() {
+            log::error!("the thread that asks to join has panicked");
+        }
+    }
+}
+
+/// Why the nodes refuse each other after all. They compare the names of their clusters.
+fn another_name(client: &mut Client, name: &str) -> Option<String> {
+    client.connect().ok()?;
+    let address = client.server()?.0.to_string();
+    let theirs = client.status(&address).ok()?.cluster;
+    let is_ours = theirs.strip_prefix(name).is_some_and(|rest| rest.starts_with(' '));
+    (!is_ours)
+        .then(|| format!("{address} is a node of cluster {theirs}, and this one was started with --cluster {name}"))
+}
+
+fn ask(mut client: Client, change: MemberChange, cluster_name: &str, ends: &AtomicBool) {
+    let request = Request::ChangeMembers { change, force: false };
+    let mut said = String::new();
+    while !ends.load(Ordering::Relaxed) {
+        let asked = match another_name(&mut client, cluster_name) {
+            Some(why) => Err(why),
+            None => client.call(&request).map_err(|error| reason(&error)),
+        };
+        match asked {
+            Ok(_) => return log::info!("the cluster has taken this node in, and sends it the data"),
+            Err(why) if why != said && !ends.load(Ordering::Relaxed) => {
+                log::warn!("the cluster has not taken this node in yet; the node goes on asking: {why}");
+                said = why;
+            }
+            Err(_) => {}
+        }
+        // A change with an unknown outcome may be asked for again: it names this directory.
+        Patience { until: Instant::now() + PAUSE, interrupt: Some(ends) }.pause(PAUSE);
+    }
+}
+
+fn reason(error: &Error) -> String {
+    match error {
+        Error::OutcomeUnknown { address, why } => format!("{address}: {why}"),
+        Error::Refused(refusal) if refusal.code == ErrorCode::BadFrame => {
+            "the cluster runs an older version of raftkv, which can't take in new nodes; update all its nodes first"
+                .to_string()
+        }
+        error => error.message(),
+    }
+}

@@ -1,0 +1,139 @@
+//! Binds the address on which a node listens, and warns about its reach. The address must be bound first, because a
+//! host name can resolve to an address that only this machine can reach. Debian's `/etc/hosts` has such an entry for
+//! the machine's own name.
+
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+
+use raftkv_base::limits::LISTEN_BACKLOG;
+use raftkv_client::loopback::{is_local, is_local_host};
+use raftkv_tls::TlsMode;
+
+use super::NodeError;
+use crate::net::NodeTls;
+use crate::node::settings::Settings;
+
+/// Whether `HOST:PORT` resolves only to addresses of this machine that others can't reach.
+pub fn resolves_to_this_machine(address: &str) -> bool {
+    let resolved = address.to_socket_addrs().map(|addresses| addresses.collect::<Vec<_>>()).unwrap_or_default();
+    !resolved.is_empty() && resolved.iter().all(|address| is_local(address.ip()))
+}
+
+/// The bound address for the log, followed by the text of the option if it differs.
+pub(crate) fn shown(listen: &str, bound: SocketAddr) -> String {
+    let bound = bound.to_string();
+    if bound == listen { bound } else { format!("{bound} ({listen})") }
+}
+
+/// A warning if too many or too few machines can reach the node.
+pub(crate) fn about_reach(settings: &Settings, bound: SocketAddr, tls: Option<&NodeTls>) -> Option<String> {
+    let Settings { listen, advertise, .. } = settings;
+    if !is_local(bound.ip()) {
+        return about_open_port("--listen", listen, bound, tls);
+    }
+    let port = bound.port();
+    let (host, _) = advertise.rsplit_once(':').unwrap_or((advertise, ""));
+    if !is_local_host(host) {
+        return Some(format!(
+            "only this machine can reach {}, and the other nodes and clients are told {advertise}: to let other \
+             machines in, use --listen 0.0.0.0:{port} --advertise {advertise}",
+            shown(listen, bound)
+        ));
+    }
+    // Client commands ask 127.0.0.1 by default.
+    (bound.is_ipv6() && !listen.starts_with('[')).then(|| {
+        format!(
+            "--listen {listen} stands for {bound} here, so a client that asks 127.0.0.1:{port} does not reach this \
+             node: use --listen 127.0.0.1:{port}, or name the node with --server {listen}"
+        )
+    })
+}
+
+/// A warning if other machines can use a port without a certificate.
+pub fn about_open_port(option: &str, listen: &str, bound: SocketAddr, tls: Option<&NodeTls>) -> Option<String> {
+    (!is_local(bound.ip()) && tls.is_none_or(|tls| tls.mode != TlsMode::Required)).then(|| {
+        format!(
+            "{option} {listen} is reachable from other machines with no authentication: every program that reaches the port \
+             can read and write all data; raftkv manual tls shows how to require certificates"
+        )
+    })
+}
+
+/// A warning if clients would refuse the certificate at the address that the other nodes name.
+pub(crate) fn about_certificate(advertise: &str, tls: &NodeTls) -> Option<String> {
+    let (host, _) = advertise.rsplit_once(':')?;
+    (!tls.certificates.trust().names(host)).then(|| {
+        format!("the certificate lacks the name {host}, so clients refuse this node at {advertise}; add the name, or change --advertise")
+    })
+}
+
+/// `option` names the source of the address in errors.
+pub fn bind(option: &str, listen: &str) -> Result<TcpListener, NodeError> {
+    let mut last = None;
+    let addresses = listen.to_socket_addrs().map_err(|error| {
+        NodeError::Configuration(format!(
+            "{option} {listen} can't be resolved: {error}; use an address of this machine"
+        ))
+    })?;
+    for address in addresses {
+        match listen_on(address) {
+            Ok(listener) => return Ok(listener),
+            Err(error) => last = Some(error),
+        }
+    }
+    let why = match last {
+        Some(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+            "the address is in use; stop what listens there or choose another port".to_string()
+        }
+        Some(error) if error.kind() == std::io::ErrorKind::AddrNotAvailable => {
+            "no interface of this machine has the address; choose one that has".to_string()
+        }
+        Some(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            "permission denied; ports below 1024 need a privilege, choose a higher one".to_string()
+        }
+        Some(error) => error.to_string(),
+        None => "the name has no address".to_string(),
+    };
+    Err(NodeError::Configuration(format!("can't listen on {listen}: {why}")))
+}
+
+fn listen_on(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+    // Without this option, a restarted node could not bind its port while old connections are in TIME_WAIT.
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(LISTEN_BACKLOG)?;
+    Ok(socket.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::NodeId;
+
+    use super::*;
+
+    fn about(listen: &str, advertise: &str, bound: &str) -> Option<String> {
+        let settings = Settings::new(NodeId::new(1).unwrap(), listen.to_string(), Vec::new(), "d1".into());
+        about_reach(&Settings { advertise: advertise.to_string(), ..settings }, bound.parse().unwrap(), None)
+    }
+
+    #[test]
+    fn the_bound_address_decides_about_the_warning() {
+        for (listen, bound) in [("host:1", "10.0.0.1:1"), ("localhost:1", "10.0.0.1:1"), ("[::]:1", "[::]:1")] {
+            let said = about(listen, listen, bound).expect(listen);
+            assert!(said.contains(&format!("--listen {listen} is reachable from other machines")), "{said}");
+        }
+        for (listen, bound) in
+            [("host:1", "127.0.1.1:1"), ("127.1:1", "127.0.0.1:1"), ("host:1", "[::ffff:127.0.0.1]:1")]
+        {
+            let said = about(listen, listen, bound).expect(listen);
+            assert!(said.starts_with(&format!("only this machine can reach {bound} ({listen})")), "{said}");
+            assert!(said.ends_with(&format!("--listen 0.0.0.0:1 --advertise {listen}")), "{said}");
+        }
+        for listen in ["127.0.0.1:1", "localhost:1", "[::1]:1", "a.localhost.:1"] {
+            assert_eq!(about(listen, listen, "127.0.0.1:1"), None, "{listen}");
+        }
+        assert_eq!(about("[::1]:1", "[::1]:1", "[::1]:1"), None);
+        let said = about("localhost:1", "localhost:1", "[::1]:1").expect("127.0.0.1 does not reach it");
+        assert!(said.contains("use --listen 127.0.0.1:1"), "{said}");
+    }
+}

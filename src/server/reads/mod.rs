@@ -1,0 +1,10 @@
+//! Layer 3: reads of the applied state. `answer` answers one read from a view of the store. Consensus uses it, and
+//! `served` lets other threads use it while this node holds a lease. `refusals` has the sentences for the store's errors.
+
+mod answer;
+mod refusals;
+mod served;
+
+pub use answer::{answer, changes};
+pub use refusals::{of_refusal, of_routine};
+pub use served::{AppliedState, Served, Unconfirmed};

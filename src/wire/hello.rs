@@ -1,0 +1,222 @@
+//! The handshake between nodes, and the first frame of a connection, which tells a peer from a client.
+//!
+//! ```text
+//! +------+------------------+------------------------------+
+//! | 0x09 | "raftkv" 00 "P"  | further fields of the hello  |     0x09 is the tag of the field `magic`
+//! +------+------------------+------------------------------+
+//! ```
+//!
+//! Each side tells its identity. This file checks the form of a hello; `net` decides whether to accept the peer.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
+use raftkv_base::protobuf::client::{ClientRequest, decode_request};
+use raftkv_base::protobuf::convert::{counter, node_id};
+use raftkv_base::protobuf::frame::{BadFrame, put_frame, take_frame};
+use raftkv_base::protobuf::generated as proto;
+use raftkv_base::{ClusterId, InstanceId, LogIndex, NodeId};
+
+const MAGIC: u64 = u64::from_le_bytes(*b"raftkv\0P");
+const MAGIC_TAG: u8 = 0x09;
+
+/// The identity of a node, which it sends in the handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub id: NodeId,
+    /// The node speaks the feature levels from `level_min` to `level`.
+    pub level: u32,
+    pub level_min: u32,
+    pub cluster_name: String,
+    /// `None` until the node's log names a cluster.
+    pub cluster: Option<ClusterId>,
+    pub instance: InstanceId,
+    /// `HOST:PORT` where others reach the node.
+    pub address: Arc<str>,
+    /// The largest amount of data, in bytes, for which the node has enough memory. 0: the node does not say.
+    pub data_bytes_max: u64,
+    /// The log entry that names the node's members, if the node is one of them. Otherwise 0.
+    pub members_index: LogIndex,
+    /// While the cluster has not formed: the ids in the node's options, including its own, ascending.
+    pub founders: Vec<NodeId>,
+    /// The URL of the node's HTTP port. Empty: it has none.
+    pub http_url: String,
+}
+
+/// The first frame from the node that opened the connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hello {
+    pub from: Identity,
+    /// The node that the sender wants to reach.
+    pub to: NodeId,
+}
+
+/// The answer to a hello. After a refusal the connection closes. A node that ends an accepted link sends a second
+/// answer, a refusal that names the reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HelloReply {
+    pub from: Identity,
+    /// The reason, as one sentence. `None`: the peer is welcome.
+    pub refusal: Option<String>,
+    /// The committed log entry since which the refused node is no member. 0: it may be one.
+    pub removed_at: LogIndex,
+}
+
+/// The first frame of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FirstFrame {
+    Client(ClientRequest),
+    Hello(Hello),
+}
+
+/// Takes the first frame of a connection off `buffer`. `None`: the frame has not arrived in full.
+pub fn take_first(buffer: &mut BytesMut) -> Result<Option<FirstFrame>, BadFrame> {
+    let Some(frame) = take_frame(buffer, FRAME_BYTES_MAX)? else { return Ok(None) };
+    // No client's frame begins with the magic number.
+    let first = match is_hello(&frame) {
+        true => FirstFrame::Hello(decode_hello(frame)?),
+        false => FirstFrame::Client(decode_request(frame)?),
+    };
+    Ok(Some(first))
+}
+
+fn is_hello(frame: &[u8]) -> bool {
+    frame.split_first().is_some_and(|(tag, rest)| *tag == MAGIC_TAG && rest.starts_with(&MAGIC.to_le_bytes()))
+}
+
+pub fn encode_hello(hello: &Hello, out: &mut BytesMut) {
+    let from = Some(identity_to_proto(&hello.from));
+    put_frame(&proto::PeerHello { magic: MAGIC, from, to: hello.to.get() }, out);
+}
+
+fn decode_hello(frame: Bytes) -> Result<Hello, BadFrame> {
+    check_hello(&frame)?;
+    let hello = proto::PeerHello::decode(frame)?;
+    Ok(Hello { from: identity_from_proto(hello.from)?, to: node_id("the id that a hello is for", hello.to)? })
+}
+
+pub fn encode_hello_reply(reply: &HelloReply, out: &mut BytesMut) {
+    let from = Some(identity_to_proto(&reply.from));
+    let (refusal, removed_at) = (reply.refusal.clone(), reply.removed_at.0);
+    put_frame(&proto::PeerHelloReply { magic: MAGIC, from, refusal, removed_at }, out);
+}
+
+pub fn decode_hello_reply(frame: Bytes) -> Result<HelloReply, BadFrame> {
+    check_hello(&frame)?;
+    let reply = proto::PeerHelloReply::decode(frame)?;
+    let (from, removed_at) = (identity_from_proto(reply.from)?, LogIndex(counter("an index", reply.removed_at)?));
+    Ok(HelloReply { from, refusal: reply.refusal, removed_at })
+}
+
+fn check_hello(frame: &[u8]) -> Result<(), BadFrame> {
+    if !is_hello(frame) {
+        return Err(BadFrame::new("not the hello of a raftkv node"));
+    }
+    if frame.len() > HELLO_BYTES_MAX {
+        return Err(BadFrame::new(format!("a hello of {} bytes, the limit is {HELLO_BYTES_MAX}", frame.len())));
+    }
+    Ok(())
+}
+
+fn identity_to_proto(identity: &Identity) -> proto::PeerIdentity {
+    proto::PeerIdentity {
+        id: identity.id.get(),
+        level: identity.level,
+        level_min: identity.level_min,
+        cluster_name: identity.cluster_name.clone(),
+        cluster_id: identity.cluster.map(|cluster| Bytes::copy_from_slice(&cluster.0.to_be_bytes())),
+        instance: Bytes::copy_from_slice(&identity.instance.0.to_be_bytes()),
+        address: identity.address.to_string(),
+        data_bytes_max: identity.data_bytes_max,
+        members_index: identity.members_index.0,
+        http_url: identity.http_url.clone(),
+        founders: identity.founders.iter().map(|id| id.get()).collect(),
+    }
+}
+
+fn identity_from_proto(identity: Option<proto::PeerIdentity>) -> Result<Identity, BadFrame> {
+    let identity = identity.ok_or_else(|| BadFrame::new("a hello without the identity of its sender"))?;
+    let cluster = identity.cluster_id.map(|bytes| sixteen_bytes("cluster id", &bytes)).transpose()?;
+    Ok(Identity {
+        id: node_id("the id in a hello", identity.id)?,
+        level: identity.level,
+        level_min: identity.level_min,
+        cluster_name: identity.cluster_name,
+        cluster: cluster.map(ClusterId),
+        instance: InstanceId(sixteen_bytes("instance id", &identity.instance)?),
+        address: identity.address.into(),
+        http_url: identity.http_url,
+        data_bytes_max: identity.data_bytes_max,
+        members_index: LogIndex(counter("an index", identity.members_index)?),
+        founders: identity.founders.into_iter().filter_map(NodeId::new).collect(),
+    })
+}
+
+fn sixteen_bytes(what: &str, bytes: &[u8]) -> Result<u128, BadFrame> {
+    let array = bytes.try_into().map_err(|_| BadFrame::new(format!("a {what} of {} bytes; it has 16", bytes.len())))?;
+    Ok(u128::from_be_bytes(array))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::Random;
+    use raftkv_base::api::{IfNotLeading, Request};
+
+    use super::*;
+    use crate::testing::{framed, only_frame};
+    use crate::{encode_request, take_request, testing};
+
+    #[test]
+    fn hellos_and_their_answers_arrive_as_they_were_sent() {
+        for seed in 0..2000 {
+            let random = &mut Random::new(seed);
+            let (hello, reply) = (testing::hello(random), testing::hello_reply(random));
+            let mut out = BytesMut::new();
+            encode_hello(&hello, &mut out);
+            assert_eq!(take_first(&mut out), Ok(Some(FirstFrame::Hello(hello))), "seed {seed}");
+            encode_hello_reply(&reply, &mut out);
+            assert_eq!(decode_hello_reply(only_frame(out)), Ok(reply), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn the_first_frame_tells_clients_from_peers() {
+        let mut request = BytesMut::new();
+        encode_request(1, &Request::Get { key: "k".into(), revision: None }, IfNotLeading::Forward, &mut request);
+        let asked = take_request(&mut request.clone()).unwrap().unwrap();
+        assert_eq!(take_first(&mut request), Ok(Some(FirstFrame::Client(asked))));
+        let hello = testing::hello(&mut Random::new(1));
+        let mut out = BytesMut::new();
+        encode_hello(&hello, &mut out);
+        assert!(take_request(&mut out.clone()).is_err());
+        assert_eq!(take_first(&mut out), Ok(Some(FirstFrame::Hello(hello))));
+    }
+
+    #[test]
+    fn a_hello_is_refused_without_its_magic_or_when_it_is_too_long() {
+        let mut hello = testing::hello(&mut Random::new(1));
+        let mut out = BytesMut::new();
+        encode_hello(&hello, &mut out);
+        let mut frame = only_frame(out).to_vec();
+        frame[3] ^= 1;
+        assert!(take_first(&mut framed(&frame)).is_err());
+        hello.from.cluster_name = "x".repeat(HELLO_BYTES_MAX);
+        let mut out = BytesMut::new();
+        encode_hello(&hello, &mut out);
+        assert!(take_first(&mut out).unwrap_err().to_string().contains("the limit is 4096"));
+    }
+
+    #[test]
+    fn ids_of_another_length_are_refused() {
+        let identity = testing::hello(&mut Random::new(1)).from;
+        for (cluster_bytes, instance_bytes) in [(15, 16), (0, 16), (16, 17), (16, 0)] {
+            let mut from = identity_to_proto(&identity);
+            from.cluster_id = Some(vec![0; cluster_bytes].into());
+            from.instance = vec![0; instance_bytes].into();
+            let frame = proto::PeerHello { magic: MAGIC, from: Some(from), to: 1 }.encode_to_vec();
+            assert!(take_first(&mut framed(&frame)).is_err(), "{cluster_bytes} and {instance_bytes} bytes");
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Layer 2: bytes to values and back. The functions here are pure. The net thread calls most of them. The consensus
+//! thread encodes and decodes log entries.
+//!
+//! | folder | format | starts with |
+//! |---|---|---|
+//! | `protobuf/` | frames of clients and peers, and the data of log entries | the byte 00 or 01 |
+//! | `line/` | the line protocol: one command a line, for people and scripts | a printable character |
+//! | `protocol/resp/` | Redis's protocol | `*` |
+//!
+//! The first byte of a connection tells which protocol it speaks. `protocol/` is the interface between a client's
+//! connection and these protocols. `input` keeps the received bytes until a frame is complete.
+//!
+//! All input is untrusted. A decoder never panics, and never takes more memory than a small multiple of the bytes that
+//! have arrived. Bytes that are no message give a [`BadFrame`], which closes the connection. A request that is refused
+//! gets an answer, and the connection stays.
+
+mod hello;
+pub mod input;
+mod line;
+mod peer;
+pub mod protocol;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+pub use hello::{
+    FirstFrame, Hello, HelloReply, Identity, decode_hello_reply, encode_hello, encode_hello_reply, take_first,
+};
+pub use line::*;
+pub use peer::{PeerFrame, decode_peer, encode_peer};
+pub use raftkv_base::protobuf::*;

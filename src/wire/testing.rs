@@ -1,0 +1,136 @@
+//! Random values of the messages between peers, for the tests here and in `tests/fuzz`.
+
+pub use raftkv_base::testing::*;
+use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, LogIndex, NodeId, Random, Space, Term};
+use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
+
+use crate::{Hello, HelloReply, Identity, PeerFrame};
+
+pub const FROM: NodeId = node(2);
+pub const TO: NodeId = node(300);
+pub const INSTANCE: InstanceId = InstanceId(7 << 90);
+
+fn identity(random: &mut Random) -> Identity {
+    Identity {
+        http_url: "u".repeat(random.below(3) as usize),
+        id: any_node(random),
+        level: random.next() as u32,
+        level_min: random.next() as u32,
+        cluster_name: text(random),
+        cluster: maybe(random, |random| ClusterId(u128::from(random.next()) << 64 | u128::from(random.next()))),
+        instance: InstanceId(u128::from(random.next()) << 64 | u128::from(random.next())),
+        address: text(random).into(),
+        data_bytes_max: random.next(),
+        members_index: LogIndex(number(random)),
+        founders: several(random, any_node),
+    }
+}
+
+pub fn hello(random: &mut Random) -> Hello {
+    Hello { from: identity(random), to: any_node(random) }
+}
+
+pub fn hello_reply(random: &mut Random) -> HelloReply {
+    HelloReply { from: identity(random), refusal: maybe(random, text), removed_at: LogIndex(number(random)) }
+}
+
+/// A frame on the link from [`FROM`] to [`TO`].
+pub fn peer_frame(random: &mut Random) -> PeerFrame {
+    match random.below(4) {
+        0 => PeerFrame::Forward { id: random.next(), term: Term(number(random)), request: request(random) },
+        1 => PeerFrame::ForwardReply { id: random.next(), reply: reply(random) },
+        _ => PeerFrame::Raft(message(random)),
+    }
+}
+
+pub fn message(random: &mut Random) -> Message {
+    Message { from: FROM, to: TO, instance: INSTANCE, term: Term(number(random)), body: body(random) }
+}
+
+fn body(random: &mut Random) -> Body {
+    let term = |random: &mut Random| Term(number(random));
+    let index = |random: &mut Random| LogIndex(number(random));
+    match random.below(17) {
+        0 => Body::PreVote { proposed: term(random), last_index: index(random), last_term: term(random) },
+        1 => Body::PreVoteReply {
+            proposed: term(random),
+            granted: flag(random),
+            log_is_empty: flag(random),
+            suspect: flag(random),
+            wait_ms: random.below(501) as u32,
+        },
+        2 => Body::Vote { last_index: index(random), last_term: term(random), transfer: flag(random) },
+        3 => Body::VoteReply { granted: flag(random), log_is_empty: flag(random), suspect: flag(random) },
+        4 => append(random),
+        5 => Body::AppendAccepted { matched: index(random), round: number(random) },
+        6 => Body::AppendRejected {
+            prev_index: index(random),
+            hint_index: index(random),
+            hint_term: term(random),
+            round: number(random),
+            suspect: flag(random),
+        },
+        7 => Body::Heartbeat {
+            commit: index(random),
+            round: number(random),
+            check: check(random),
+            promise_ms: random.below(501) as u32,
+        },
+        8 => Body::HeartbeatReply {
+            round: number(random),
+            digest: maybe(random, digest),
+            space: [Space::Plenty, Space::Low, Space::Exhausted][random.below(3) as usize],
+            promise_ms: random.below(501) as u32,
+            memory: [Space::Plenty, Space::Low, Space::Exhausted][random.below(3) as usize],
+        },
+        9 => Body::Refill { wanted: several(random, entry_id), nonce: random.next() },
+        10 => Body::ReadIndex { token: random.next() },
+        11 => Body::ReadIndexReply { token: random.next(), index: index(random) },
+        12 => Body::LogDropped { start: index(random) },
+        13 => {
+            let last = if flag(random) { entry_id(random) } else { EntryId::default() };
+            Body::SnapshotWanted { at_least: index(random), last, offset: random.next() }
+        }
+        14 => {
+            let (last, data) = (entry_id(random), bytes(random, 0));
+            Body::SnapshotPart(SnapshotPart { last, bytes_total: random.next(), offset: random.next(), data })
+        }
+        15 => Body::TakeOver { last: entry_id(random) },
+        _ => Body::Refilled {
+            entries: several(random, entry),
+            absent: several(random, |random| {
+                let absences = [Absence::Never, Absence::Replaced, Absence::Lost, Absence::Dropped];
+                (entry_id(random), absences[random.below(4) as usize])
+            }),
+            barrier: maybe(random, |random| Barrier { nonce: random.next(), index: index(random) }),
+        },
+    }
+}
+
+fn check(random: &mut Random) -> Check {
+    Check { asked: LogIndex(number(random)), agreed: maybe(random, digest) }
+}
+
+fn digest(random: &mut Random) -> StateDigest {
+    StateDigest { index: LogIndex(number(random)), digest: random.next() }
+}
+
+fn entry_id(random: &mut Random) -> EntryId {
+    EntryId { index: LogIndex(number(random)), term: Term(number(random)) }
+}
+
+fn append(random: &mut Random) -> Body {
+    let prev_index = LogIndex(random.below(1 << 40));
+    let mut index = prev_index;
+    let entries = several(random, |random| {
+        index = index.next();
+        Entry { index, ..entry(random) }
+    });
+    let (prev_term, commit) = (Term(number(random)), LogIndex(number(random)));
+    Body::Append { prev_index, prev_term, entries, commit, round: number(random) }
+}
+
+fn entry(random: &mut Random) -> Entry {
+    let kind = EntryKind::from_number(1 + random.below(4) as u32).expect("there are four kinds");
+    Entry { index: LogIndex(number(random)), term: Term(number(random)), kind, data: bytes(random, 0) }
+}

@@ -1,0 +1,258 @@
+//! Data directories and backups of every released format still open, with all that they held.
+//!
+//! `tests/golden/format-N` has directories that an early version with format N made. Nodes of this version start on them
+//! and are asked for every key. Never make these files again with a newer version.
+//!
+//! A new format needs directories that its first release has made: with two snapshots, one of them from another node, and a
+//! log that no longer goes back to the first entry. Stop the nodes, remove the prepared segments, and run
+//! `RAFTKV_GOLDEN=DIR cargo test --test formats -- --ignored --nocapture`.
+//!
+//! | file | content |
+//! |---|---|
+//! | `directory.txt`, or one for each node | the files. After a line `file NAME BYTES`, each line has an offset and the bytes there, both in hexadecimal. All other bytes are zero |
+//! | `backup-N.txt` | a backup of version N, in the same form |
+//! | `contents.jsonl` | each key, and what `raftkv get --json` of that version answered for it |
+//! | `questions.txt`, `answers.jsonl` | commands that change nothing, and what `raftkv client --json` of that version answered |
+
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use bytes::Bytes;
+use raftkv::api::{Outcome, Request};
+use raftkv::base::limits::RESTORE_REVISION_GAP;
+use raftkv::disk::{DataDir, Wal, WalSettings, Wanted};
+use serde_json::Value;
+
+use crate::common::commands::{run, text};
+use crate::common::golden::{expand, from_hex};
+use crate::common::{Processes, RAFTKV, id};
+
+const ROW_BYTES: usize = 48;
+
+/// The text for [`expand`] of one file.
+fn shrink(directory: &Path, name: &Path) -> String {
+    let content = fs::read(directory.join(name)).expect("the file is readable");
+    let mut text = format!("file {} {}\n", name.display(), content.len());
+    for (at, piece) in (0..).step_by(ROW_BYTES).zip(content.chunks(ROW_BYTES)) {
+        let is_set = |byte: &u8| *byte != 0;
+        if let (Some(first), Some(last)) = (piece.iter().position(is_set), piece.iter().rposition(is_set)) {
+            let digits: String = piece[first..=last].iter().map(|byte| format!("{byte:02x}")).collect();
+            text += &format!("{:x} {digits}\n", at + first);
+        }
+    }
+    text
+}
+
+/// Every file below `folder`, by its name in `directory`.
+fn files_below(directory: &Path, folder: &Path) -> Vec<PathBuf> {
+    let entries =
+        fs::read_dir(folder).expect("the folder is readable").map(|entry| entry.expect("it is readable").path());
+    let mut paths: Vec<PathBuf> = entries.collect();
+    paths.sort();
+    let names = paths.iter().flat_map(|path| match path.is_dir() {
+        true => files_below(directory, path),
+        false => vec![path.strip_prefix(directory).expect("it is below").to_path_buf()],
+    });
+    names.collect()
+}
+
+#[test]
+#[ignore = "prints the data directory that RAFTKV_GOLDEN names, for a new golden directory"]
+fn print_a_directory() {
+    let directory = PathBuf::from(std::env::var("RAFTKV_GOLDEN").expect("RAFTKV_GOLDEN names a data directory"));
+    for name in files_below(&directory, &directory).iter().filter(|name| !name.ends_with("lock")) {
+        print!("{}", shrink(&directory, name));
+    }
+}
+
+#[test]
+fn the_text_of_a_directory_makes_the_same_directory() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut content = vec![0; 200];
+    (content[47], content[48], content[130]) = (1, 2, 0xf0);
+    fs::create_dir(from.path().join("wal")).unwrap();
+    fs::write(from.path().join("wal/1.seg"), &content).unwrap();
+    let names = files_below(from.path(), from.path());
+    assert_eq!(names, [Path::new("wal/1.seg")]);
+    expand(&shrink(from.path(), &names[0]), to.path());
+    assert_eq!(fs::read(to.path().join("wal/1.seg")).unwrap(), content);
+}
+
+/// Bytes as `--json` prints them: a string, or `{"hex": "..."}`.
+fn bytes_of(value: &Value) -> Bytes {
+    match value.as_str() {
+        Some(text) => text.to_string().into(),
+        None => from_hex(value["hex"].as_str().expect("a string or hex")).into(),
+    }
+}
+
+fn check_contents(cluster: &Processes, contents: &str) {
+    let mut client = cluster.client();
+    let lines = contents.lines().map(|line| serde_json::from_str::<Value>(line).expect("each line is an object"));
+    let expected: Vec<(Bytes, Value)> = lines.map(|line| (bytes_of(&line["key"]), line)).collect();
+    let keys: Vec<Bytes> =
+        client.list_all("", None, None).flat_map(|page| page.expect("the node answers").keys).collect();
+    assert_eq!(keys, expected.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
+    for (key, line) in expected {
+        let answer = client.call(&Request::Get { key: key.clone(), revision: None }).expect("the node answers");
+        let Outcome::Value { revision, found: Some(found) } = answer else { panic!("{key:?} is missing: {answer:?}") };
+        let numbers = [revision.0, found.create_revision.0, found.mod_revision.0, found.version];
+        let names = ["revision", "create_revision", "mod_revision", "version"];
+        assert_eq!(numbers, names.map(|name| line[name].as_u64().expect("a number")), "{key:?}");
+        assert_eq!(Bytes::from(found.value), bytes_of(&line["value"]), "{key:?}");
+    }
+}
+
+#[test]
+fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_format() {
+    let (directory, contents) =
+        (include_str!("../golden/format-2/directory.txt"), include_str!("../golden/format-2/contents.jsonl"));
+    let mut cluster = Processes::prepare(1);
+    expand(directory, &cluster.data_dir(1));
+    cluster.start_all();
+    check_contents(&cluster, contents);
+    // All members of this cluster run the new version, so its next start finds the new format.
+    cluster.await_log(1, "feature level 8", 1);
+    assert_eq!(cluster.stop(1), Some(0));
+    let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
+    assert!(identity.contains("\nformat: 6 ("), "{identity}");
+    cluster.start_all();
+    check_contents(&cluster, contents);
+}
+
+/// Damages the last snapshot of a node, so that the node needs the one before and the log after it.
+fn damage_last_snapshot(data_dir: &Path) {
+    let files = fs::read_dir(data_dir.join("snapshot")).expect("the node has snapshots");
+    let last = files.map(|file| file.expect("the folder is readable").path()).max().expect("it has a snapshot");
+    let file = OpenOptions::new().write(true).open(last).expect("the snapshot is writable");
+    file.write_all_at(b"damage", 3 * 4096 + 100).expect("it is written");
+}
+
+/// Node 1 has dropped the beginning of its log. Node 3 was away meanwhile, and got the first of its snapshots from
+/// another node. Both took their second snapshot themselves. Node 2 does not run.
+/// `snapshots` are the last entries of the two snapshots.
+fn open_from_either_snapshot(nodes: [(usize, &str); 2], snapshots: [u64; 2], check: impl Fn(&Processes)) {
+    for (is_damaged, used) in [true, false].into_iter().zip(snapshots) {
+        let mut cluster = Processes::prepare(3);
+        for (node, directory) in nodes {
+            expand(directory, &cluster.data_dir(node));
+            if is_damaged {
+                damage_last_snapshot(&cluster.data_dir(node));
+            }
+            cluster.spawn(node);
+        }
+        cluster.leader();
+        check(&cluster);
+        for (node, _) in nodes {
+            cluster.await_log(node, &format!("a snapshot after entry {used}\n"), 1);
+        }
+    }
+}
+
+#[test]
+fn two_of_three_directories_of_format_3_open_from_either_of_their_snapshots() {
+    let nodes = [(1, include_str!("../golden/format-3/node1.txt")), (3, include_str!("../golden/format-3/node3.txt"))];
+    let contents = include_str!("../golden/format-3/contents.jsonl");
+    open_from_either_snapshot(nodes, [41, 44], |cluster| check_contents(cluster, contents));
+}
+
+/// Compares the answers without their sentences, and the times that are left in whole hours.
+fn check_answers(cluster: &Processes, questions: &str, expected: &str) {
+    let comparable = |line: &str| {
+        let mut answer: Value = serde_json::from_str(line).expect("each line is an object");
+        for part in ["error", "unmet"] {
+            answer.get_mut(part).and_then(Value::as_object_mut).map(|part| part.remove("message"));
+        }
+        answer["left_ms"] = answer["left_ms"].as_u64().map(|left_ms| left_ms.div_ceil(3_600_000)).into();
+        answer
+    };
+    let objects = |lines: &str| lines.lines().map(comparable).collect::<Vec<_>>();
+    assert_eq!(objects(text(&run(cluster, &["client", "--json"], questions).stdout)), objects(expected));
+}
+
+/// The questions repeat writes of a session, and read past revisions.
+#[test]
+fn directories_of_format_4_open_with_their_sessions_and_their_history() {
+    let nodes = [(1, include_str!("../golden/format-4/node1.txt")), (3, include_str!("../golden/format-4/node3.txt"))];
+    let (questions, answers) =
+        (include_str!("../golden/format-4/questions.txt"), include_str!("../golden/format-4/answers.jsonl"));
+    open_from_either_snapshot(nodes, [79, 89], |cluster| check_answers(cluster, questions, answers));
+}
+
+#[test]
+fn directories_of_format_5_open_with_their_leases_and_lifetimes() {
+    let nodes = [(1, include_str!("../golden/format-5/node1.txt")), (3, include_str!("../golden/format-5/node3.txt"))];
+    let (questions, answers) =
+        (include_str!("../golden/format-5/questions.txt"), include_str!("../golden/format-5/answers.jsonl"));
+    open_from_either_snapshot(nodes, [89, 110], |cluster| check_answers(cluster, questions, answers));
+}
+
+#[test]
+fn directories_of_format_6_open_with_their_routines_and_their_retired_id() {
+    let nodes = [(1, include_str!("../golden/format-6/node1.txt")), (3, include_str!("../golden/format-6/node3.txt"))];
+    let (questions, answers) =
+        (include_str!("../golden/format-6/questions.txt"), include_str!("../golden/format-6/answers.jsonl"));
+    open_from_either_snapshot(nodes, [87, 98], |cluster| {
+        check_answers(cluster, questions, answers);
+        let refused = run(cluster, &["member", "add", "4=127.0.0.1:4"], "");
+        assert!(text(&refused.stderr).contains("never uses an id again"), "{refused:?}");
+    });
+}
+
+/// Starts a cluster from a golden backup. Returns it with its first revision.
+fn restored(backup: &str) -> (Processes, u64) {
+    let mut cluster = Processes::prepare(1);
+    expand(backup, cluster.directory.path());
+    let (backup, data_dir) = (cluster.directory.path().join("golden.backup"), cluster.data_dir(1));
+    let mut restore = Command::new(RAFTKV);
+    restore.arg("restore").arg(backup).arg("--data-dir").arg(data_dir).args(["--address", &cluster.address(1)]);
+    let restored = restore.arg("--json").output().expect("raftkv runs");
+    let restored: Value = serde_json::from_slice(&restored.stdout).expect("it prints an object");
+    let first = restored["revision"].as_u64().expect("the new cluster begins with a revision");
+    cluster.start_all();
+    (cluster, first)
+}
+
+/// The backup is of the cluster whose directories have format 5.
+#[test]
+fn a_backup_is_restored_with_its_leases_and_lifetimes() {
+    let (cluster, _) = restored(include_str!("../golden/backup-1-leases.txt"));
+    let mut client = cluster.client();
+    let [timed, leased] = ["timed1", "leased3"].map(|key| client.key_time_left(key).unwrap().expect("it expires"));
+    assert_eq!(timed.time.as_secs().div_ceil(3600), 36);
+    assert_eq!(client.end_lease(leased.lease.unwrap()), Ok(1));
+}
+
+/// The backup is of the cluster whose directories have format 3.
+#[test]
+fn a_backup_of_version_1_is_restored_with_every_key() {
+    let (cluster, first) = restored(include_str!("../golden/backup-1.txt"));
+    assert!(first >= 1047 + RESTORE_REVISION_GAP, "{first}");
+    let revision = |revision: u64| format!("\"revision\": {revision},");
+    let contents = include_str!("../golden/format-3/contents.jsonl");
+    check_contents(&cluster, &contents.replace(&revision(1047), &revision(first)));
+}
+
+/// The snapshots of a directory are emptied. Nothing names the members, and neither do the options.
+#[test]
+fn a_node_without_a_snapshot_and_without_peers_says_what_it_needs() {
+    let mut cluster = Processes::prepare(1);
+    expand(include_str!("../golden/format-3/node1.txt"), &cluster.data_dir(1));
+    let recover = |data_dir: &Path| {
+        let wanted = Wanted { node: id(1), cluster_name: "raftkv".to_string() };
+        let data_dir = DataDir::open(data_dir, &wanted).expect("the directory opens");
+        Wal::open(data_dir.disk(), WalSettings::default(), data_dir.cluster_id()).expect("the log opens").recovered
+    };
+    assert!(!recover(&cluster.data_dir(1)).lacks_state());
+    for file in fs::read_dir(cluster.data_dir(1).join("snapshot")).expect("the node has snapshots") {
+        fs::write(file.expect("the folder is readable").path(), "").expect("the snapshot is writable");
+    }
+    let recovered = recover(&cluster.data_dir(1));
+    assert!(recovered.lacks_state() && recovered.members.is_empty());
+    cluster.spawn(1);
+    assert_eq!(cluster.end(1), Some(11));
+    let log = cluster.log(1);
+    assert!(log.contains("no snapshot is sound: snapshot/") && log.contains("name them with --peer"), "{log}");
+}

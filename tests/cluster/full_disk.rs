@@ -1,0 +1,260 @@
+//! A real node on a real file system that is full, either of the node's own log or of other files.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use raftkv::api::ErrorCode;
+use raftkv::base::limits::SEGMENTS_READY;
+use raftkv::client::Error;
+
+use crate::common::small_file_system::{SmallFileSystem, mount, run};
+use crate::common::{PATIENCE, Processes, RAFTKV, skip};
+
+/// Room for a log, and the space that stays free for small files.
+const SMALL: &str = "size=48m,mode=700";
+const LARGE: &str = "size=256m,mode=700";
+const VALUE_BYTES: usize = 256 * 1024;
+
+fn no_space(result: Result<(), Error>) -> Option<String> {
+    match result {
+        Ok(()) => None,
+        Err(Error::Refused(error)) if error.code == ErrorCode::NoSpace => Some(error.message),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+#[test]
+fn a_node_on_a_full_file_system_refuses_what_grows_restarts_and_goes_on_once_there_is_room() {
+    const NAME: &str = "a_node_on_a_full_file_system_refuses_what_grows_restarts_and_goes_on_once_there_is_room";
+    let mut cluster = Processes::start(1);
+    assert_eq!(cluster.stop(1), Some(0));
+    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    let file_system = match SmallFileSystem::mount(SMALL, &cluster.data_dir(1)) {
+        Ok(file_system) => file_system,
+        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+    };
+    cluster.spawn(1);
+    cluster.leader();
+
+    let put = |cluster: &Processes, key: usize, patience: Duration| {
+        let mut client = cluster.client_of(&[1], patience);
+        client.put(format!("k{key}"), vec![key as u8; VALUE_BYTES]).map(|_| ())
+    };
+    // A client repeats requests that may succeed later. This is how long it does so.
+    let (mut keys, short) = (0, Duration::from_secs(3));
+    let why = loop {
+        assert!(keys * VALUE_BYTES < 48 << 20, "more is acknowledged than the file system holds");
+        match no_space(put(&cluster, keys, short)) {
+            None => keys += 1,
+            Some(why) => break why,
+        }
+    };
+    assert!(why.contains("the disk of node 1 is nearly full"), "{why}");
+    assert!(cluster.client().delete("k0").expect("deletes go on"));
+    cluster.await_log(1, "a log segment can't be prepared", 1);
+    cluster.await_log(1, "make room in the file system of its data directory", 1);
+
+    for again in 0..2 {
+        if again == 0 {
+            cluster.kill(1)
+        } else {
+            assert_eq!(cluster.stop(1), Some(0))
+        }
+        cluster.spawn(1);
+        cluster.leader();
+        assert!(no_space(put(&cluster, keys, short)).is_some(), "there is no more room than before");
+    }
+
+    mount(&format!("remount,{LARGE}"), &file_system.0).expect("the file system can grow");
+    let deadline = Instant::now() + PATIENCE;
+    while let Some(why) = no_space(put(&cluster, keys, PATIENCE)) {
+        assert!(Instant::now() < deadline, "there is room, but: {why}");
+    }
+    let mut client = cluster.client();
+    assert!(client.get("k0").unwrap().is_none(), "it was deleted");
+    for key in 1..=keys {
+        let found = client.get(format!("k{key}")).unwrap().expect("it was acknowledged");
+        assert!(found.value == vec![key as u8; VALUE_BYTES], "k{key}");
+    }
+    // The node has tried once a second.
+    let said = cluster.log(1).matches("a log segment can't be prepared").count();
+    assert!(said <= 3, "each of three starts says it once, not {said} times together");
+    assert_eq!(cluster.stop(1), Some(0));
+}
+
+/// The data directory is a file system of its own, as in many containers.
+#[test]
+fn a_restore_without_room_leaves_nothing_behind_and_works_once_there_is_room() {
+    const NAME: &str = "a_restore_without_room_leaves_nothing_behind_and_works_once_there_is_room";
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    (0..32).for_each(|key| client.put(format!("k{key}"), vec![1; VALUE_BYTES]).map(|_| ()).expect("there is room"));
+    let (backup, volume) = (cluster.directory.path().join("backup"), cluster.directory.path().join("volume"));
+    let file_system = match SmallFileSystem::mount("size=6m,mode=700", &volume) {
+        Ok(file_system) => file_system,
+        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+    };
+    run(Command::new(RAFTKV).args(["backup", "--server", &cluster.address(1)]).arg(&backup)).expect("there is room");
+    let restore = || run(Command::new(RAFTKV).arg("restore").arg(&backup).arg("--data-dir").arg(&volume));
+    let refused = restore().expect_err("the file system is too small");
+    assert!(refused.contains("No space left"), "{refused}");
+    assert_eq!(fs::read_dir(&volume).unwrap().count(), 0, "{refused}");
+    mount(&format!("remount,{LARGE}"), &file_system.0).expect("the file system can grow");
+    restore().expect("there is room");
+    assert!(volume.join("identity").exists());
+}
+
+#[test]
+fn a_leader_whose_disk_alone_is_full_hands_over_and_puts_go_on() {
+    const NAME: &str = "a_leader_whose_disk_alone_is_full_hands_over_and_puts_go_on";
+    let mut cluster = Processes::prepare(3);
+    let file_system = match SmallFileSystem::mount(LARGE, &cluster.data_dir(3)) {
+        Ok(file_system) => file_system,
+        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+    };
+    cluster.start_all();
+    cluster.make_leader(3);
+    file_system.fill();
+    let deadline = Instant::now() + PATIENCE;
+    let put = |key: usize| no_space(cluster.client().put(format!("k{key}"), vec![1; VALUE_BYTES]).map(|_| ()));
+    let mut keys = 0;
+    while !cluster.log(3).contains("a majority has more room") {
+        assert!(Instant::now() < deadline, "the leader keeps the lead:\n{}", cluster.log(3));
+        put(keys);
+        keys += 1;
+    }
+    while let Some(why) = put(keys) {
+        assert!(Instant::now() < deadline, "{why}");
+    }
+    assert_ne!(cluster.leader(), 3);
+}
+
+/// Such a file system reports 0 of 0 bytes free.
+#[test]
+fn a_file_system_without_a_size_is_never_full() {
+    const NAME: &str = "a_file_system_without_a_size_is_never_full";
+    let mut cluster = Processes::prepare(1);
+    let _file_system = match SmallFileSystem::mount("size=0,mode=700", &cluster.data_dir(1)) {
+        Ok(file_system) => file_system,
+        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+    };
+    cluster.start_all();
+    cluster.client().put("k", "v").unwrap();
+    await_segments(&cluster);
+    assert_eq!(cluster.stop(1), Some(0));
+    assert!(!cluster.log(1).contains("can't be prepared"), "{}", cluster.log(1));
+}
+
+/// Starts a node whose data directory is a btrfs of its own.
+fn start_on_btrfs(name: &str) -> Option<(Processes, SmallFileSystem)> {
+    let mut cluster = Processes::prepare(1);
+    let file_system = match SmallFileSystem::btrfs(&cluster.data_dir(1)) {
+        Ok(file_system) => file_system,
+        Err(why) => {
+            skip(name, &format!("no btrfs can be mounted (root can, with btrfs-progs): {why}"));
+            return None;
+        }
+    };
+    cluster.start_all();
+    cluster.client().put("before", "1").unwrap();
+    await_segments(&cluster);
+    Some((cluster, file_system))
+}
+
+/// Waits until the node has prepared its segments, because they are its own reserve of room.
+fn await_segments(cluster: &Processes) {
+    let deadline = Instant::now() + PATIENCE;
+    let is_segment = |name: &fs::DirEntry| name.path().extension().is_some_and(|extension| extension == "seg");
+    let segments = || fs::read_dir(cluster.data_dir(1).join("wal")).unwrap().flatten().filter(is_segment).count();
+    while segments() <= SEGMENTS_READY {
+        assert!(Instant::now() < deadline, "no segment is prepared:\n{}", cluster.log(1));
+        std::thread::yield_now();
+    }
+}
+
+#[test]
+fn a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled() {
+    const NAME: &str = "a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled";
+    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    let filler = file_system.fill();
+    for round in 0..3 {
+        // The prepared segments have room for this.
+        cluster.client().put("meanwhile", round.to_string()).unwrap();
+        assert!(cluster.client().delete("meanwhile").expect("deletes go on"));
+        if round % 2 == 0 {
+            cluster.kill(1)
+        } else {
+            assert_eq!(cluster.stop(1), Some(0))
+        }
+        cluster.start_all();
+        assert_eq!(cluster.client().get("before").unwrap().expect("it was acknowledged").value, "1");
+    }
+    fs::remove_dir_all(filler).unwrap();
+    cluster.client().put("after", "1").unwrap();
+    assert_eq!(cluster.stop(1), Some(0));
+}
+
+/// The files are from a time before copy-on-write was turned off, or from a backup.
+#[test]
+fn a_log_that_is_copied_on_write_gets_the_room_of_its_unused_segments_on_a_full_disk() {
+    const NAME: &str = "a_log_that_is_copied_on_write_gets_the_room_of_its_unused_segments_on_a_full_disk";
+    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    assert_eq!(cluster.stop(1), Some(0));
+    let directory = cluster.data_dir(1);
+    let of_folder = |folder: &str| fs::read_dir(directory.join(folder)).unwrap().flatten().map(|name| name.path());
+    for path in of_folder("").chain(of_folder("wal")).filter(|path| path.is_file()) {
+        let bytes = fs::read(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        fs::write(&path, bytes).unwrap();
+    }
+    let filler = file_system.fill();
+    cluster.start_all();
+    assert!(cluster.client().delete("before").expect("deletes go on"));
+    fs::remove_dir_all(filler).unwrap();
+    cluster.client().put("after", "1").unwrap();
+    assert_eq!(cluster.stop(1), Some(0));
+}
+
+/// A snapshot shares all blocks of the log. Every overwrite then takes new space, even in a file without copy-on-write.
+/// The removal of a segment frees no space.
+fn snapshot_and_fill(file_system: &SmallFileSystem) -> PathBuf {
+    let snapshot = file_system.0.join("snapshot");
+    run(Command::new("btrfs").args(["subvolume", "snapshot"]).arg(&file_system.0).arg(snapshot)).unwrap();
+    file_system.fill()
+}
+
+#[test]
+fn a_node_whose_overwrites_have_no_room_answers_reads_and_goes_on_once_there_is_room() {
+    const NAME: &str = "a_node_whose_overwrites_have_no_room_answers_reads_and_goes_on_once_there_is_room";
+    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    let filler = snapshot_and_fill(&file_system);
+    let short = Duration::from_secs(3);
+    assert!(cluster.client_of(&[1], short).put("meanwhile", "1").is_err(), "there is no room for it");
+    cluster.await_log(1, "the log can't be written before there is room", 1);
+    let said = no_space(cluster.client_of(&[1], short).put("refused", "1").map(|_| ()));
+    assert!(said.is_some_and(|why| why.contains("No space left")), "{}", cluster.log(1));
+    assert_eq!(cluster.client().get("before").unwrap().expect("reads go on").value, "1");
+    fs::remove_dir_all(filler).unwrap();
+    cluster.client().put("after", "1").unwrap();
+    assert!(cluster.client().get("refused").unwrap().is_none(), "it was refused");
+    assert_eq!(cluster.stop(1), Some(0));
+}
+
+#[test]
+fn a_start_whose_overwrites_have_no_room_waits_for_it() {
+    const NAME: &str = "a_start_whose_overwrites_have_no_room_waits_for_it";
+    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    assert_eq!(cluster.stop(1), Some(0));
+    let filler = snapshot_and_fill(&file_system);
+    cluster.spawn(1);
+    cluster.await_log(1, "the node starts once there is room", 1);
+    assert_eq!(cluster.stop(1), Some(0), "a signal ends the wait");
+    cluster.spawn(1);
+    cluster.await_log(1, "the node starts once there is room", 2);
+    fs::remove_dir_all(filler).unwrap();
+    cluster.leader();
+    assert_eq!(cluster.client().get("before").unwrap().expect("it was acknowledged").value, "1");
+    assert_eq!(cluster.stop(1), Some(0));
+}

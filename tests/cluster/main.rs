@@ -1,0 +1,19 @@
+//! The life of real nodes: starts, kills, changes of the members, limits, and old data.
+//!
+//! Only `one_put` may run nodes in this process, because it counts their log lines.
+
+#[path = "../common/mod.rs"]
+mod common;
+mod copied_directory;
+mod formats;
+mod full_disk;
+mod hostile;
+mod kills;
+mod leader;
+mod members;
+mod memory;
+mod messages;
+mod moved_node;
+mod one_put;
+mod traced_put;
+mod volumes;

@@ -1,0 +1,99 @@
+//! Real nodes whose data reach the limit. They refuse more data, keep everything across restarts, accept deletes, and stay
+//! within their memory while they write and receive snapshots.
+
+use std::time::{Duration, Instant};
+
+use raftkv::api::{ErrorCode, Status};
+use raftkv::client::{Client, Error};
+
+use crate::common::{PATIENCE, Processes, report};
+
+const VALUE_BYTES: usize = 100_000;
+/// A client repeats a refused put for this long.
+const SHORT: Duration = Duration::from_millis(500);
+
+fn is_put(client: &mut Client, key: usize, fill: u8) -> bool {
+    match client.put(format!("k{key}"), vec![fill; VALUE_BYTES]) {
+        Ok(_) => true,
+        Err(Error::Refused(error)) if error.code == ErrorCode::NoSpace => {
+            let says_why = error.message.contains("delete keys") && error.message.contains("nothing was done");
+            assert!(says_why, "{error}");
+            false
+        }
+        Err(error) => panic!("{error}"),
+    }
+}
+
+/// Puts keys until there is no memory for another one. Returns their number.
+fn fill(cluster: &Processes) -> usize {
+    let mut client = cluster.client_of(&(1..=cluster.len()).collect::<Vec<_>>(), SHORT);
+    (0..10_000).find(|key| !is_put(&mut client, *key, 0)).expect("the data have a limit")
+}
+
+/// Waits until every node's status says `what`. A node knows the limit of another one only once it has reached that node.
+fn await_warnings(cluster: &Processes, what: &str) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let seen = cluster.client().census().nodes;
+        let warns = |status: &Status| status.problems.iter().any(|problem| problem.contains(what));
+        if seen.iter().all(|node| node.status.as_ref().is_ok_and(warns)) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{seen:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn a_full_cluster_keeps_its_data_over_restarts_and_continues_after_a_delete() {
+    let mut cluster = Processes::prepare(3);
+    cluster.add_options(1, &["--data-mib", "100"]);
+    cluster.add_options(2, &["--data-mib", "8"]);
+    cluster.add_options(3, &["--data-mib", "100"]);
+    cluster.start_all();
+    let keys = fill(&cluster);
+    // The allocator rounds up a value of 100,000 bytes to 112 KiB.
+    assert_eq!(keys, 8 * 1024 / 112, "node 2 has memory for 8 MiB");
+    for round in 0..3 {
+        await_warnings(&cluster, " 99 % of the 8 MiB for which node 2 has memory");
+        let mut client = cluster.client_of(&[1, 2, 3], SHORT);
+        assert!(!is_put(&mut client, keys, 1), "there is no more memory than before");
+        assert!(is_put(&mut client, 0, round), "the new value is as long as the old one");
+        (1..=3).for_each(|node| cluster.kill(node));
+        cluster.start_all();
+    }
+    let mut client = cluster.client();
+    assert!(client.delete("k0").unwrap() && is_put(&mut client, keys, 1));
+    for key in 1..=keys {
+        assert!(client.get(format!("k{key}")).unwrap().is_some(), "k{key} was acknowledged");
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() {
+    const MEMORY_MIB: u64 = 256;
+    let options = ["--memory-mib", &MEMORY_MIB.to_string(), "--snapshot-log-mib", "1"];
+    let mut cluster = Processes::start_with(3, &options);
+    let keys = fill(&cluster);
+    assert_eq!(keys as u64, MEMORY_MIB * 1024 * 40 / 100 / 112, "the data get 40 % of the memory");
+    cluster.converge();
+    cluster.kill(3);
+    let nodes = [1, 2];
+    // Every value changes while the nodes write snapshots, until both have dropped the log that node 3 needs.
+    let (before, deadline) = (nodes.map(|node| cluster.last_segment(node)), Instant::now() + 2 * PATIENCE);
+    let is_dropped = || nodes.iter().zip(&before).all(|(node, last)| cluster.first_segment(*node) > *last);
+    let mut client = cluster.client_of(&[1, 2], PATIENCE);
+    let mut puts = 0;
+    while puts < 2 * keys || !is_dropped() {
+        assert!(Instant::now() < deadline, "the log is never dropped");
+        assert!(is_put(&mut client, puts % keys, 1));
+        puts += 1;
+    }
+    cluster.spawn(3);
+    cluster.await_log(3, "another node's snapshot", 1);
+    cluster.converge();
+    let peaks = [1, 2, 3].map(|node| cluster.memory_bytes(node, "VmHWM") >> 20);
+    report(&format!("memory: full nodes with {MEMORY_MIB} MiB used at most {peaks:?} MiB in {puts} overwrites"));
+    assert!(peaks.iter().all(|peak| *peak < MEMORY_MIB), "{peaks:?} MiB");
+}

@@ -1,0 +1,7 @@
+//! The commands that copy, restore and examine the data of a cluster.
+
+mod backup;
+mod export;
+mod inspect;
+mod recover;
+mod restore;

@@ -1,0 +1,10 @@
+//! The command line, as people and scripts use it.
+
+#[path = "../common/mod.rs"]
+mod common;
+mod data;
+mod latency;
+mod output;
+mod prompt;
+mod support;
+mod usage;

@@ -1,0 +1,6 @@
+//! Expiry, watches, locks and elections on real nodes, through each interface.
+
+mod expiry;
+mod lock_command;
+mod locks;
+mod watches;

@@ -1,0 +1,10 @@
+//! Each protocol and the client library, on real nodes.
+
+mod client;
+#[path = "../common/mod.rs"]
+mod common;
+mod coordination;
+mod foreign;
+mod operation;
+mod original_frames;
+mod transactions;

@@ -1,0 +1,130 @@
+//! Keys, listings, transactions and watches over HTTP.
+
+use std::io::{BufReader, Write, read_to_string};
+
+use serde_json::{Value, json};
+
+use crate::common::site::{Site, connect};
+use crate::common::talk::Talk;
+
+#[track_caller]
+fn check(site: &Site, cases: &[(&str, u16, &str)]) {
+    for (arguments, status, part) in cases {
+        let answer = site.expect(&format!("W=-HX-Raftkv:1; curl -i $HTTP{arguments}"), 0, part);
+        assert!(answer.contains(&format!("HTTP/1.1 {status} ")), "{arguments}: {answer}");
+    }
+}
+
+#[test]
+fn curl_reads_and_writes_keys_under_conditions() {
+    let site = Site::prepare(3).start(&[]);
+    site.succeed("head -c 1048576 /dev/urandom > most; cat most most > more; cat more more > huge");
+    check(
+        &site,
+        &[
+            ("/v1/kv/a/b", 404, "absent"),
+            ("/v1/kv/a/b -X PUT $W -H 'If-None-Match: *' -d one", 200, "ETag: \"1\""),
+            ("/v1/kv/a/b -X PUT $W -H 'If-None-Match: *' -d two", 412, "unmet"),
+            ("/v1/kv/a%2Fb -X PUT $W -H 'if-match: \"1\"' -d '<b>'", 200, "ETag: \"2\""),
+            ("/v1/kv/a/b -X DELETE $W -H 'If-Match: 1'", 412, "has revision 2"),
+            ("/v1/kv/a/b -X DELETE $W -H 'If-Match: one'", 400, "whole number"),
+            ("/v1/kv/?key=a/b", 200, "application/octet-stream"),
+            ("/v1/kv/a/b -H 'If-None-Match: \"2\"'", 304, ""),
+            ("/v1/kv/a/b?revision=1", 200, "\r\n\r\none"),
+            ("/v1/kv/a/b -I", 200, "Content-Length: 3"),
+            ("/v1/kv/a/b -X DELETE $W", 200, "\"existed\":true"),
+            ("/v1/kv/%00%ff?TTL=1h $W -T - < most", 200, "100 Continue"),
+            ("/v1/kv/k $W -T more", 413, "value_too_large"),
+            ("/v1/kv/k $W -T huge", 413, "the body has more"),
+            ("/v1/kv/k?tll=1h -X PUT $W -d v", 400, "'tll' is unknown"),
+            ("/v1/kv/k?ttl=30 -X PUT $W -d v", 400, "with a unit"),
+            ("/v1/kv/k -X PUT $W -H 'Content-Encoding: gzip' -d v", 400, "without Content-Encoding"),
+            ("/v1/txn $W -H 'If-Match: 9' -d {}", 400, "conditions in the body"),
+            ("/v1/kv/100%", 400, "%25"),
+            ("/v1/kv/k $W -d v", 405, "Allow: GET, HEAD, PUT, DELETE"),
+            ("/v2", 404, "the paths are"),
+        ],
+    );
+    site.succeed("curl $HTTP/v1/kv/%00%FF | cmp - most");
+    assert!(site.cluster.client().key_time_left(vec![0, 255]).unwrap().is_some());
+}
+
+#[test]
+fn the_pages_of_a_listing_show_one_revision() {
+    let site = Site::prepare(1).start(&[]);
+    let (mut client, keys) = (site.cluster.client(), ["p/ &", "p/%", "p/+", "p/z", "p/é"]);
+    keys.iter().chain(&["q"]).for_each(|key| assert!(client.put(*key, "v").is_ok()));
+    let (mut next, mut listed) = (json!("/v1/keys?prefix=p/&limit=2"), Vec::new());
+    while let Some(path) = next.as_str() {
+        let page: Value = site.succeed(&format!("curl \"$HTTP{path}\"")).parse().unwrap();
+        listed.extend(page["keys"].as_array().unwrap().clone());
+        client.delete("p/z").unwrap();
+        next = page["next"].clone();
+    }
+    assert_eq!(listed, keys);
+}
+
+#[test]
+fn a_transaction_runs_whole_or_is_refused_with_its_fault() {
+    let site = Site::prepare(1).start(&[]);
+    for (body, status, part) in [
+        (
+            r#"{"if":[{"key":"k","exists":false}],"then":[{"put":"k","value":{"hex":"ff"}},{"add":"n:\"","amount":-2}]}"#,
+            200,
+            "\"number\":-2",
+        ),
+        (r#"{"if":[{"key":"k","is":">","version":1}],"else":[{"get":"k"}]}"#, 200, r#""value":{"hex":"ff"}"#),
+        (r#"{"iff":[],"then":[{"delete":"k"}]}"#, 400, "'iff' has no meaning"),
+        (r#"{"if":[{"key":"k","exists":false}],"if":[],"then":[{"delete":"k"}]}"#, 400, "same name"),
+        (r#"{"then":[{"delete":"k"},{"put":"k"}]}"#, 400, "then[1]: 'value' is missing"),
+        (r#"{"then":[{"add":"k","amount":1}]}"#, 409, "not_a_number"),
+        ("\u{feff}{\"then\":[{\"count\":\"\"}]}", 200, "\"count\":2"),
+    ] {
+        check(&site, &[(&format!("/v1/txn $W -d '{body}'"), status, part)]);
+    }
+}
+
+#[test]
+fn a_watch_resumes_after_the_last_event_and_ends_with_its_node() {
+    let mut site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put w/a 1; raftkv put w/b 2");
+    let mut talk = Talk(BufReader::new(connect(&site.http(1))));
+    talk.say("GET /v1/watch?prefix=w/&from=1 HTTP/1.1\nLast-Event-ID: 2\n").hear("HTTP/1.1 200 OK");
+    while !talk.line().is_empty() {}
+    site.succeed("raftkv delete --prefix w/");
+    let event = |key, more| json!({ "event": "DELETE", "key": key, "more": more, "revision": 3 });
+    talk.hear(&format!("id: 2\n\ndata: {}\n\nid: 3\ndata: {}", event("w/a", true), event("w/b", false)));
+    assert_eq!(site.cluster.stop(1), Some(0));
+    assert!(read_to_string(talk.0).unwrap().contains("event: end\n"));
+}
+
+#[test]
+fn requests_on_one_connection_keep_their_order_until_a_length_is_doubtful() {
+    let site = Site::prepare(1).start(&[]);
+    let put = |headers| format!("PUT /v1/kv/k HTTP/1.1\r\nX-Raftkv: 1\r\nContent-Length: 3\r\n{headers}\r\nnew");
+    for doubtful in ["Content-Length: 3\r\n", "Transfer-Encoding: chunked\r\n"] {
+        let mut stream = connect(&site.http(1));
+        write!(stream, "{}GET /v1/kv/k HTTP/1.1\r\n\r\n{}{}", put(""), put(doubtful), put("")).unwrap();
+        let answers = read_to_string(stream).unwrap();
+        assert!(answers.contains("\r\n\r\nnewHTTP/1.1 400") && answers.matches("HTTP/1.1").count() == 3, "{answers}");
+    }
+}
+
+#[test]
+fn the_pages_of_other_sites_are_refused() {
+    let site = Site::prepare(1).start(&["--http-host", "proxy.test"]);
+    check(
+        &site,
+        &[
+            ("/v1/keys -H 'Host: other.test:80'", 403, "--http-host"),
+            ("/v1/keys -H 'Host: 127.0.0.1.other.test'", 403, "--http-host"),
+            ("/v1/keys -H 'Host: PROXY.test' -H 'Origin: https://proxy.test'", 200, ""),
+            ("/v1/keys -H 'Host: [::1]:80'", 200, ""),
+            ("/v1/txn $W -d {} -H 'Origin: http://127.0.0.1:1'", 403, "other sites"),
+            ("/v1/txn $W -d {} -H 'Origin: null'", 403, "other sites"),
+            ("/v1/kv/k -H 'Sec-Fetch-Site: same-site'", 403, "other sites"),
+            ("/ -H 'Sec-Fetch-Site: cross-site'", 200, "X-Frame-Options: DENY"),
+            ("/v1/txn -d {}", 403, "X-Raftkv"),
+        ],
+    );
+}

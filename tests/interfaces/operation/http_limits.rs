@@ -1,0 +1,69 @@
+//! The slots and the buffers of the HTTP port.
+
+use std::io::{BufReader, Write};
+use std::net::TcpStream;
+
+use raftkv::base::limits::{DESCRIPTORS_RESERVED, HTTP_BODY_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX};
+use rustix::process::Signal;
+
+use crate::common::site::{Site, connect};
+use crate::common::talk::Talk;
+
+const SLOTS: u64 = 8;
+
+fn small_site() -> Site {
+    let mut site = Site::prepare(1);
+    site.cluster.put_before(1, &["prlimit", &format!("--nofile={}", DESCRIPTORS_RESERVED + 6 * SLOTS)]);
+    site.start(&[])
+}
+
+/// Reads the head of the answer, and returns its first line.
+fn ask(talk: &mut Talk<TcpStream>, request: &str) -> String {
+    let status = talk.say(&format!("{request} HTTP/1.1\n")).line();
+    while !talk.line().is_empty() {}
+    status
+}
+
+fn open(site: &Site, request: &str) -> Talk<TcpStream> {
+    let mut talk = Talk(BufReader::new(connect(&site.http(1))));
+    assert_eq!(ask(&mut talk, request), "HTTP/1.1 200 OK");
+    talk
+}
+
+#[test]
+fn a_new_connection_displaces_only_the_longest_idle_one() {
+    let site = small_site();
+    let mut talks: Vec<_> = (0..=SLOTS).map(|_| open(&site, "HEAD /health")).collect();
+    assert_eq!(talks.remove(0).line(), "");
+    assert!(talks.iter_mut().all(|talk| ask(talk, "HEAD /health").ends_with("OK")));
+}
+
+#[test]
+fn watches_leave_a_slot_for_probes() {
+    let site = small_site();
+    // The node finds all requests at once, as after a restart.
+    site.cluster.signal(1, Signal::STOP);
+    let mut watches: Vec<_> = (0..SLOTS).map(|_| Talk(BufReader::new(connect(&site.http(1))))).collect();
+    watches.iter_mut().for_each(|talk| _ = talk.say("GET /v1/watch HTTP/1.1\nConnection: close\n"));
+    site.cluster.signal(1, Signal::CONT);
+    watches.retain_mut(|talk| talk.line().ends_with("OK"));
+    assert_eq!(watches.len() as u64, SLOTS - 1);
+    site.expect("curl $HTTP/v1/watch", 0, "no room for a further watch");
+    site.succeed("curl -f $HTTP/health");
+}
+
+#[test]
+fn incomplete_bodies_fill_only_the_budget() {
+    let site = Site::prepare(1).start(&[]);
+    let mut small = open(&site, "HEAD /health");
+    let request = format!(
+        "PUT /v1/kv/k HTTP/1.1\nContent-Length: {HTTP_BODY_BYTES_MAX}\n\n{}",
+        "v".repeat(HTTP_BODY_BYTES_MAX - 1)
+    );
+    let mut large: Vec<_> =
+        (0..HTTP_BUFFERED_BYTES_MAX / HTTP_BODY_BYTES_MAX + 2).map(|_| connect(&site.http(1))).collect();
+    // The node may close a connection during its write.
+    large.iter_mut().for_each(|stream| _ = stream.write_all(request.as_bytes()));
+    site.cluster.await_log(1, "the buffers of the HTTP port are full", 1);
+    assert!(ask(&mut small, "HEAD /health").ends_with("OK"));
+}

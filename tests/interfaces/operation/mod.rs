@@ -1,0 +1,10 @@
+//! TLS, HTTP, the page and the configuration, on real nodes. curl, OpenSSL and Chromium are the other side.
+
+mod browser;
+mod config;
+mod http;
+mod http_limits;
+mod monitoring;
+mod page;
+mod strangers;
+mod tls;

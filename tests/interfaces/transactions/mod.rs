@@ -1,0 +1,4 @@
+//! Conditions, transactions, ranges, history and safe retries on real nodes, through each interface.
+
+mod interfaces;
+mod retries;

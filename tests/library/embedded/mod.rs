@@ -1,0 +1,9 @@
+//! Clusters in the test's process.
+
+mod crash;
+mod damage;
+mod embedding;
+mod lost_snapshots;
+mod replay;
+mod space;
+mod user_programs;

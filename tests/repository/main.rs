@@ -1,0 +1,11 @@
+//! Checks of the source and the documentation.
+
+mod commit;
+#[path = "../common/mod.rs"]
+mod common;
+mod features;
+mod generated_code;
+mod layers;
+mod manual;
+mod mutants;
+mod unicode_tables;
