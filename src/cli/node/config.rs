@@ -80,6 +80,17 @@ fn options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
     options.filter_map(|option| Some((option.get_long()?, option)))
 }
 
+/// Whether the last word is one line that names a cluster or a data directory. Such a name may look like base64.
+fn ends_with_free_name(words: &[OsString]) -> bool {
+    let Some((last, earlier)) = words.split_last() else { return false };
+    let last = last.to_string_lossy();
+    let is_value_of = |option: &str| {
+        earlier.last().is_some_and(|word| word == option)
+            || last.split_once('=').is_some_and(|(name, _)| name == option)
+    };
+    !last.contains('\n') && (is_value_of("--cluster") || is_value_of("--data-dir"))
+}
+
 fn is_list(option: &Arg) -> bool {
     matches!(option.get_action(), ArgAction::Append)
 }
@@ -121,9 +132,10 @@ impl Sources {
         // No parser may see a key, because its error would repeat it.
         let after_certs = arguments.windows(2).filter(|pair| pair[0] == "--certs").map(|pair| &pair[1]);
         let of_certs = arguments.get(1..).filter(|words| words.first().is_some_and(|command| command == "certs"));
-        own.or(of_certs)
-            .into_iter()
-            .flatten()
+        let words = own.or(of_certs).unwrap_or_default();
+        (0..words.len())
+            .filter(|&last| !ends_with_free_name(&words[..=last]))
+            .map(|place| &words[place])
             .chain(after_certs)
             .try_for_each(|word| check_file_name(Path::new(word)))
             .map_err(|error| error.to_string())?;

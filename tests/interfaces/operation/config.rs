@@ -33,6 +33,15 @@ fn the_command_line_counts_first_then_a_variable_then_the_file() {
 }
 
 #[test]
+fn a_cluster_or_a_data_directory_may_have_a_name_that_looks_like_a_key() {
+    let site = Site::prepare(1);
+    let name = format!("MI{}", "x".repeat(62));
+    site.expect(&format!("raftkv config show --id 1 --cluster {name}"), 0, &name);
+    site.expect(&format!("raftkv config show --id 1 --data-dir={name}"), 0, &name);
+    site.expect(&format!("raftkv config show --id 1 --cluster c --certs {name}"), 10, "the content of a PEM file");
+}
+
+#[test]
 fn a_fault_names_its_source() {
     let site = Site::prepare(1);
     for (line, part) in [
