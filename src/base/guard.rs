@@ -2,8 +2,8 @@
 //!
 //! Each guard is a rule that prevents lost data, wrong answers, or a stranger who takes a node down. Production code
 //! asks [`holds`] where it applies a rule, and skips the rule if a test has removed it. That is possible only in a
-//! build with the feature `mutants`, which nothing but this package's tests enables. In other builds [`holds`] is a
-//! constant, and the program contains no guards.
+//! build with the feature `mutants`, which only the simulator and `tools/mutants` enable. In other builds [`holds`] is
+//! a constant, and the program contains no guards.
 //!
 //! `tests/MUTANTS.md` lists all guards with the test that notices each one, and how soon. A new guard needs a row
 //! there.
@@ -15,7 +15,7 @@
 
 macro_rules! guards {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
-        /// A rule, named after what holds. A number in front is the `line` in `tests/MUTANTS.md`.
+        /// A rule, named after what holds. `tests/MUTANTS.md` says what goes wrong without it.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Guard { $($(#[$doc])+ $name,)+ }
 
@@ -25,390 +25,390 @@ macro_rules! guards {
 
 guards! {
     // ---- consensus ---------------------------------------------------------------------------------------------
-    /// 1. A leader changes the members only after it has committed an entry of its own term.
+    /// A leader changes the members only after it has committed an entry of its own term.
     ChangeAfterOwnEntry,
-    /// 2. A change of the members begins only after the last one is complete.
+    /// A change of the members begins only after the last one is complete.
     OneChangeAtOnce,
-    /// 3. A node votes even if its log does not know yet that it is a voter.
+    /// A node votes even if its log does not know yet that it is a voter.
     LearnerVotes,
-    /// 4. While the voters change, a majority of the old ones counts, too.
+    /// While the voters change, a majority of the old ones counts, too.
     BothMajorities,
-    /// 5. A node that refuses a pre-vote from an earlier term names the later term.
+    /// A node that refuses a pre-vote from an earlier term names the later term.
     PreVoteTermNamed,
-    /// 6. A node that hears no leader asks for pre-votes before it raises the term.
+    /// A node that hears no leader asks for pre-votes before it raises the term.
     PreVoteFirst,
-    /// 6. A node that hears its leader helps no other node to replace it.
+    /// A node that hears its leader helps no other node to replace it.
     HeardLeaderProtected,
-    /// 7. An append moves the commit index only within the entries that this append has verified.
+    /// An append moves the commit index only within the entries that this append has verified.
     CommitWithinVerified,
-    /// 7. The commit index of a heartbeat counts only as far as this leader has verified the log.
+    /// The commit index of a heartbeat counts only as far as this leader has verified the log.
     HeartbeatCommitVerified,
-    /// 8. A follower acknowledges an append only up to the last entry that the append verified.
+    /// A follower acknowledges an append only up to the last entry that the append verified.
     MatchIsVerified,
-    /// 9. After a restart, a node treats no entry as committed until a leader says so.
+    /// After a restart, a node treats no entry as committed until a leader says so.
     RestartCommitsNothing,
-    /// 10. A late append, which only repeats entries, keeps the entries after them.
+    /// A late append, which only repeats entries, keeps the entries after them.
     LateAppendKeepsLog,
-    /// 10. A node never truncates committed entries.
+    /// A node never truncates committed entries.
     CommittedKept,
-    /// 11. Counting copies commits only entries of the leader's own term.
+    /// Counting copies commits only entries of the leader's own term.
     CommitOwnTermOnly,
-    /// 12. Term and vote are written to disk.
+    /// Term and vote are written to disk.
     VotePersisted,
-    /// 12. A node answers a vote request only after its vote is durable.
+    /// A node answers a vote request only after its vote is durable.
     VoteAfterDurable,
-    /// 12. A candidate asks for votes only after its own vote is durable, because that vote counts at once.
+    /// A candidate asks for votes only after its own vote is durable, because that vote counts at once.
     VoteRequestAfterDurable,
-    /// 12. A node votes once in a term.
+    /// A node votes once in a term.
     VoteOnce,
-    /// Raft paper, 5.4.1. A candidate with a shorter log gets no vote.
+    /// A candidate with a shorter log gets no vote (Raft paper, section 5.4.1).
     VoteForCompleteLog,
-    /// 13. The completion for overwritten entries does not count for the entries that replaced them.
+    /// The completion for overwritten entries does not count for the entries that replaced them.
     CompletionMatchesEntries,
-    /// 14. The leader counts its own copy of an entry only after its disk has synced it.
+    /// The leader counts its own copy of an entry only after its disk has synced it.
     LeaderCountsSynced,
-    /// 14. A follower acknowledges only durable entries.
+    /// A follower acknowledges only durable entries.
     AckAfterDurable,
-    /// 15. A follower refuses an append whose entries are not consecutive, or whose terms decrease.
+    /// A follower refuses an append whose entries are not consecutive, or whose terms decrease.
     AppendChecked,
-    /// 19. A leader whose disk hangs steps down.
+    /// A leader whose disk hangs steps down.
     HungDiskStepsDown,
-    /// 20. A completion from the wal counts only for the persists that it names.
+    /// A completion from the wal counts only for the persists that it names.
     CompletionCoversItsPart,
 
     // ---- reads, clients, sessions ------------------------------------------------------------------------------
-    /// 21. A read waits for an entry of the leader's own term.
+    /// A read waits for an entry of the leader's own term.
     ReadAfterNoop,
-    /// 22. A leader answers a read only after a majority has confirmed that it still leads.
+    /// A leader answers a read only after a majority has confirmed that it still leads.
     ReadWithQuorum,
-    /// 22. A leader that hears no majority steps down.
+    /// A leader that hears no majority steps down.
     MajorityLeads,
-    /// 22. A leader tells other nodes how far to apply for a read only with proof that it still leads.
+    /// A leader tells other nodes how far to apply for a read only with proof that it still leads.
     ReadIndexProven,
-    /// 22. A read on a follower joins no question that was sent to the leader before the read came.
+    /// A read on a follower joins no ReadIndex request that was sent to the leader before the read came.
     ReadAsksAnew,
-    /// 22. A follower refuses the read index of an earlier term's leader.
+    /// A follower refuses the read index of an earlier term's leader.
     ReadIndexOfThisTerm,
-    /// 22. An image of the state waits like a read, so that it includes all acknowledged writes.
+    /// An image of the state waits like a read, so that it includes all acknowledged writes.
     ImageWaitsLikeRead,
-    /// 25. Without a session, the client library does not repeat a write whose outcome is unknown.
+    /// Without a session, the client library does not repeat a write whose outcome is unknown.
     UnknownNotResent,
-    /// 25. The write of a replaced entry has no known outcome until a committed entry rules it out.
+    /// The write of a replaced entry has no known outcome until a committed entry rules it out.
     ReplacedIsUnknown,
-    /// 25. A write that was not confirmed in time has an unknown outcome.
+    /// A write that was not confirmed in time has an unknown outcome.
     ExpiredIsUnknown,
-    /// 26. A waiting client is found by log index and term.
+    /// A waiting client is found by log index and term.
     ReplyByTerm,
-    /// 26. The numbers of forwarded requests differ from those before the restart.
+    /// The numbers of forwarded requests differ from those before the restart.
     ForwardsNumberedOn,
-    /// 26. The numbers of read questions differ from those before the restart.
+    /// The numbers of ReadIndex requests differ from those before the restart.
     QuestionsNumberedOn,
-    /// 27. Reads and writes of one connection wait for each other.
+    /// Reads and writes of one connection wait for each other.
     PipelineOrdered,
-    /// 27. A forwarded write is accepted only in the term that it was meant for.
+    /// A forwarded write is accepted only in the term that it was meant for.
     ForwardInItsTerm,
-    /// 27. A write that was accepted in one term is proposed in no other.
+    /// A write that was accepted in one term is proposed in no other.
     StaleWriteRefused,
 
-    /// 21. A leader has a lease only after it has applied the first entry of its term.
+    /// A leader has a lease only after it has applied the first entry of its term.
     LeaseAfterNoop,
-    /// 21. A leader has a lease only while all committed entries are applied.
+    /// A leader has a lease only while all committed entries are applied.
     LeaseAfterCommitted,
-    /// 23. A lease counts from when the leader asked for the promise.
+    /// A lease counts from when the leader asked for the promise.
     LeaseFromRequest,
-    /// 23. Leases allow for clocks that run at different rates.
+    /// Leases allow for clocks that run at different rates.
     LeaseWithDrift,
-    /// 23. The net thread samples the clock after it has taken the read that the clock must decide about.
+    /// The net thread samples the clock after it has taken the read that the clock must decide about.
     ClockAfterRequest,
-    /// 23. The consensus thread samples the clock after it has taken the events that it handles at that time.
+    /// The consensus thread samples the clock after it has taken the events that it handles at that time.
     ClockAfterEvents,
-    /// 24. A node that no longer leads gives up its lease at once.
+    /// A node that no longer leads gives up its lease at once.
     LeaseGivenUp,
-    /// 24. A node that restarts respects promises from before.
+    /// A node that restarts respects promises from before.
     PromiseRemembered,
-    /// 24. A node keeps its promise to help no other node to lead.
+    /// A node keeps its promise to help no other node to lead.
     PromiseKept,
-    /// 24. A leader relies on the promise that it was given, not on the promise that it asked for.
+    /// A leader relies on the promise that it was given, not on the promise that it asked for.
     GivenPromiseBelieved,
-    /// 24. A leader gives up its lease if its disk has lost something or its state differs.
+    /// A leader gives up its lease if its disk has lost something or its state differs.
     LeaseOnlyIfSound,
-    /// 24. After an attempt to hand over, a leader has no lease for the rest of its term.
+    /// After an attempt to hand over, a leader has no lease for the rest of its term.
     LeaseEndsWithTransfer,
-    /// 64. A leader hands over only to a node that has the log, and this node waits for the last entries.
+    /// A leader hands over only to a node that has the log, and this node waits for the last entries.
     SuccessorCurrent,
-    /// 65. A promise outlives the connection to the leader.
+    /// A promise outlives the connection to the leader.
     PromiseOutlivesLink,
-    /// 66. While an old leader has writes of a connection, no later write of this connection goes to the new leader.
+    /// While an old leader has writes of a connection, no later write of this connection goes to the new leader.
     OlderWritesFirst,
 
     // ---- members -----------------------------------------------------------------------------------------------
-    /// 58. The data directory of a removed node is never taken in again.
+    /// The data directory of a removed node is never taken in again.
     RemovedStaysOut,
-    /// 58. After a member has moved, a process that does not know of the move gets no link at its old address.
+    /// After a member has moved, a process that does not know of the move gets no link at its old address.
     MovedCopyRefused,
-    /// 58. A node that was removed does not campaign.
+    /// A node that was removed does not campaign.
     RemovedNeverLeads,
-    /// 59. A node connects to new members as soon as its log names them.
+    /// A node connects to new members as soon as its log names them.
     DialedWhenNamed,
-    /// 60. A learner becomes a voter only when it keeps up with the log.
+    /// A learner becomes a voter only when it keeps up with the log.
     PromotedWhenCurrent,
-    /// 61. When a change of the members is cut from the log, the members before it count again.
+    /// When a change of the members is cut from the log, the members before it count again.
     CutMembersForgotten,
-    /// 62. A leader that is no longer a voter leads until that change is committed, and not longer.
+    /// A leader that is no longer a voter leads until that change is committed, and not longer.
     RemovedLeaderLeaves,
-    /// 63. Nodes form a cluster only if their options name the same members.
+    /// Nodes form a cluster only if their options name the same members.
     SameFounders,
 
     // ---- storage -----------------------------------------------------------------------------------------------
-    /// 30. A new segment's name is made durable.
+    /// A new segment's name is made durable.
     NameSynced,
-    /// 31. A node starts although the log ends in an unfinished write.
+    /// A node starts although the log ends in an unfinished write.
     TornTailAccepted,
-    /// 32. Damage is not treated like a write that never finished.
+    /// Damage is not treated like a write that never finished.
     DamageToldFromTorn,
-    /// 32. A sector with a wrong checksum is refused.
+    /// A sector with a wrong checksum is refused.
     SectorChecked,
-    /// 32. A slot of the term file with a wrong checksum is refused.
+    /// A slot of the term file with a wrong checksum is refused.
     SlotChecked,
-    /// 33. A term file without a sound slot keeps the node from starting.
+    /// A term file without a sound slot keeps the node from starting.
     BadSlotsStop,
-    /// 35. The log is synced.
+    /// The log is synced.
     LogSynced,
-    /// 35. A failed fsync stops the node.
+    /// A failed fsync stops the node.
     SyncErrorStops,
-    /// 35. A failed fsync is not tried again.
+    /// A failed fsync is not tried again.
     SyncTriedOnce,
-    /// 35. A failed or short write is noticed.
+    /// A failed or short write is noticed.
     ShortWriteNoticed,
-    /// 35. After an error, the wal refuses the next batch.
+    /// After an error, the wal refuses the next batch.
     FailureRemembered,
-    /// 36. A node starts even if the disk has no room for another segment.
+    /// A node starts even if the disk has no room for another segment.
     StartWithoutRoom,
-    /// 36. A write that the full disk refused is made again.
+    /// A write that the full disk refused is made again.
     RefusedWriteRepeated,
-    /// 37. A read is answered only after its index is applied.
+    /// A read is answered only after its index is applied.
     ReadAfterApplied,
-    /// 37. A follower answers a read only after it has applied the index that the leader named.
+    /// A follower answers a read only after it has applied the index that the leader named.
     FollowerReadsApplied,
-    /// 38. A sector's checksum covers the place of the sector.
+    /// A sector's checksum covers the place of the sector.
     PlaceSealed,
-    /// 38. Each start uses a new incarnation number.
+    /// Each start uses a new incarnation number.
     IncarnationRaised,
-    /// 39. A damaged node asks its peers for its lost entries.
+    /// A damaged node asks its peers for its lost entries.
     MissingAskedFor,
-    /// 39. When fewer than a majority of the nodes are sound, they elect a leader if all nodes vote.
+    /// When fewer than a majority of the nodes are sound, they elect a leader if all nodes vote.
     EveryVoteElects,
-    /// 39a. Recovery writes again what it has read, which may exist only in the page cache.
+    /// Recovery writes again what it has read, which may exist only in the page cache.
     RecoveryRewrites,
-    /// 39b. The rest of a batch that was cut is removed from the disk.
+    /// The rest of a batch that was cut is removed from the disk.
     CutZeroed,
-    /// 39b. The possible damage is marked before a repair begins.
+    /// The possible damage is marked before a repair begins.
     MarkFirst,
-    /// 39c. A node with another data directory does not count in quorums under its old id.
+    /// A node with another data directory does not count in quorums under its old id.
     StrangerUncounted,
-    /// 39c. A node that has lost the list of the members does not stand for election.
+    /// A node that has lost the list of the members does not stand for election.
     MembersKnown,
-    /// 39c. A log that has disappeared is not treated like a new one.
+    /// A log that has disappeared is not treated like a new one.
     LostLogNoticed,
-    /// 39c. Nodes with empty logs elect a leader only all together.
+    /// Nodes with empty logs elect a leader only all together.
     FormationByAll,
-    /// 39d. An operation that this version does not know stops the node.
+    /// An operation that this version does not know stops the node.
     UnknownStops,
-    /// 39d. A node whose state differs from the majority's stops serving.
+    /// A node whose state differs from the majority's stops serving.
     DigestCompared,
 
-    /// 16. A leader tells a node that it has dropped the entries that the node needs.
+    /// A leader tells a node that it has dropped the entries that the node needs.
     DroppedLogNamed,
-    /// 17. The log stays for a node that answers and still needs it.
+    /// The log stays for a node that answers and still needs it.
     LogKeptForPeers,
-    /// 18. A received snapshot is that of the entry for which it was sent.
+    /// A received snapshot is that of the entry for which it was sent.
     SnapshotOfItsEntry,
-    /// 34. A chunk of a snapshot with a wrong checksum is refused.
+    /// A chunk of a snapshot with a wrong checksum is refused.
     ChunkChecked,
-    /// 34. A damaged snapshot that had replaced the log still says, by its name, which part of the log counts.
+    /// A damaged snapshot that had replaced the log still says, by its name, which part of the log counts.
     ReplacedLogNamed,
-    /// 36. A snapshot for which the full disk has no room is given up, and the node goes on.
+    /// A snapshot for which the full disk has no room is given up, and the node goes on.
     SnapshotGivenUp,
-    /// 37. A start continues after the last entry of the snapshot that it has loaded.
+    /// A start continues after the last entry of the snapshot that it has loaded.
     AppliedIsLoaded,
-    /// 38. After a snapshot has replaced the log, every new batch counts, whatever number it has.
+    /// After a snapshot has replaced the log, every new batch counts, whatever number it has.
     NewBatchesCount,
-    /// 39a. A start makes the head of a snapshot durable before it removes anything that another head needs.
+    /// A start makes the head of a snapshot durable before it removes anything that another head needs.
     HeadsRewritten,
-    /// 48. The names of new and removed snapshots are durable before the log is dropped.
+    /// The names of new and removed snapshots are durable before the log is dropped.
     SnapshotNamesSynced,
-    /// 49. A node takes the parts of a snapshot in order, and only those of one snapshot.
+    /// A node takes the parts of a snapshot in order, and only those of one snapshot.
     SnapshotPartsInOrder,
-    /// 50. The feature level of the cluster is a part of the state in a snapshot.
+    /// The feature level of the cluster is a part of the state in a snapshot.
     LevelRestored,
-    /// 51. A snapshot replaces a log that does not have its last entry.
+    /// A snapshot replaces a log that does not have its last entry.
     OtherLogReplaced,
-    /// 51. A node takes no snapshot that ends before an entry that it needs or has applied.
+    /// A node takes no snapshot that ends before an entry that it needs or has applied.
     SnapshotNotOlder,
-    /// 52. A node says that it has dropped an entry, not that the entry was replaced.
+    /// A node says that it has dropped an entry, not that the entry was replaced.
     DroppedNotReplaced,
-    /// 53. The log stays until a majority has confirmed the state of the snapshot that replaces it.
+    /// The log stays until a majority has confirmed the state of the snapshot that replaces it.
     SnapshotConfirmed,
-    /// 53. A node whose state is wrong sends no snapshot to others.
+    /// A node whose state is wrong sends no snapshot to others.
     WrongStateKept,
-    /// 54. A node acknowledges a snapshot only after its disk has installed it.
+    /// A node acknowledges a snapshot only after its disk has installed it.
     InstallDurable,
-    /// 54. The end of a damaged log stays uncertain when a snapshot replaces the beginning.
+    /// The end of a damaged log stays uncertain when a snapshot replaces the beginning.
     UncertainEndKept,
 
     // ---- damage ------------------------------------------------------------------------------------------------
-    /// Damage. A suspect node's vote does not count like others.
+    /// A suspect node's vote does not count like others.
     SuspectVoteApart,
-    /// Damage. A node with missing entries neither votes nor stands for election.
+    /// A node with missing entries neither votes nor stands for election.
     VoteWithAll,
-    /// Damage. A node does not acknowledge entries that it has lost.
+    /// A node does not acknowledge entries that it has lost.
     AckBeforeMissing,
-    /// Damage. The lost end of a log stays uncertain although an entry of the leader's term is committed. This node may
+    /// The lost end of a log stays uncertain although an entry of the leader's term is committed. This node may
     /// have acknowledged later entries to the same leader.
     EndSettledLate,
-    /// Damage. An entry that replaces a lost one is checked.
+    /// An entry that replaces a lost one is checked.
     RefillChecked,
-    /// Damage. An entry that may have been committed is not cut, even if no node has it.
+    /// An entry that may have been committed is not cut, even if no node has it.
     LostEntryKept,
-    /// Damage. A cluster whose nodes have all lost the end of their logs does not continue as if nothing was lost.
+    /// A cluster whose nodes have all lost the end of their logs does not continue as if nothing was lost.
     SoundNodeElects,
 
     // ---- network and limits ------------------------------------------------------------------------------------
-    /// 40. The net thread accepts no connections while no file descriptor is free.
+    /// The net thread accepts no connections while no file descriptor is free.
     AcceptPauses,
-    /// 41. A client that does not read its answers is disconnected.
+    /// A client that does not read its answers is disconnected.
     SlowReaderClosed,
-    /// 41. A client has a deadline to finish a frame or line.
+    /// A client has a deadline to finish a frame or line.
     SlowSenderClosed,
-    /// 41. The buffers of all connections have a common limit.
+    /// The buffers of all connections have a common limit.
     BufferBounded,
-    /// 42. The announced length of a frame is checked.
+    /// The announced length of a frame is checked.
     FrameLengthChecked,
-    /// 42. Nested elements are counted before they are created.
+    /// Nested elements are counted before they are created.
     NestedCountsChecked,
-    /// 43. A handshake is accepted only from a peer, and only for this node.
+    /// A handshake is accepted only from a peer, and only for this node.
     HelloChecked,
-    /// 43. A peer may send messages only in its own name, and only for this node.
+    /// A peer may send messages only in its own name, and only for this node.
     PeerMessageOfItsOwn,
-    /// 43. A node that is no longer a peer is not heard.
+    /// A node that is no longer a peer is not heard.
     FormerPeerIgnored,
-    /// 44. A failed write to a connection closes only this connection.
+    /// A failed write to a connection closes only this connection.
     BrokenWriteCloses,
-    /// 44. A connection gets no answers that were meant for the previous connection in its slot.
+    /// A connection gets no answers that were meant for the previous connection in its slot.
     GenerationCompared,
-    /// 45. A link whose peer accepts no data is closed.
+    /// A link whose peer accepts no data is closed.
     StalledLinkClosed,
-    /// 45. A heartbeat overtakes the queued entries.
+    /// A heartbeat overtakes the queued entries.
     HeartbeatFirst,
-    /// 45. One turn writes a bounded number of bytes to clients.
+    /// One turn writes a bounded number of bytes to clients.
     TurnBounded,
-    /// 46. A thread raises its sleeping flag before it checks its channel.
+    /// A thread raises its sleeping flag before it checks its channel.
     FlagBeforeLook,
-    /// 46. A socket that a turn had no budget to read is read in a later turn.
+    /// A socket that a turn had no budget to read is read in a later turn.
     UnreadRemembered,
-    /// 47. The lines of an HTTP request are not run as commands.
+    /// The lines of an HTTP request are not run as commands.
     HttpRefused,
 
     // ---- snapshots and levels ----------------------------------------------------------------------------------
-    /// 55. A leader raises the feature level only after every member has announced that it can read it.
+    /// A leader raises the feature level only after every member has announced that it can read it.
     LevelByAll,
-    /// 55. A data directory gets its new format before the first entry that older versions can't read.
+    /// A data directory gets its new format before the first entry that older versions can't read.
     FormatRaisedFirst,
-    /// 56. A restored backup is a cluster of its own.
+    /// A restored backup is a cluster of its own.
     RestoredClusterNew,
-    /// 56. A restored cluster uses no revision that the cluster of the backup may have used.
+    /// A restored cluster uses no revision that the cluster of the backup may have used.
     RestoredRevisionsNew,
-    /// 56. A restored cluster shows no state at a revision of the cluster of the backup.
+    /// A restored cluster shows no state at a revision of the cluster of the backup.
     RestoredPastHidden,
-    /// 57. The leader accepts no more data than every member has memory for.
+    /// The leader accepts no more data than every member has memory for.
     DataBounded,
 
     // ---- transactions, sessions and history --------------------------------------------------------------------
-    /// 25. A session answers a repeated write with the kept result, and does not apply it again.
+    /// A session answers a repeated write with the kept result, and does not apply it again.
     ResendRecognized,
-    /// 25. A client reports an unknown outcome if a write was refused after an earlier attempt got no answer.
+    /// A client reports an unknown outcome if a write was refused after an earlier attempt got no answer.
     ResendStaysUnknown,
-    /// 50. A snapshot includes the sessions and the history.
+    /// A snapshot includes the sessions and the history.
     AnnexInSnapshot,
-    /// 55. A leader proposes transactions and sessions only after the feature level that has them.
+    /// A leader proposes transactions and sessions only after the feature level that has them.
     CommandsAfterLevel,
-    /// 67. Conditions are decided when their entry is applied.
+    /// Conditions are decided when their entry is applied.
     ConditionAtApply,
-    /// 67. Redis's `WATCH` notices a key that was deleted, also if the key was created meanwhile.
+    /// Redis's `WATCH` notices a key that was deleted, also if the key was created meanwhile.
     WatchedDeleteNoticed,
-    /// 68. A write of an unknown session is refused.
+    /// A write of an unknown session is refused.
     UnknownSessionRefused,
-    /// 68. A write whose result the session has forgotten is refused.
+    /// A write whose result the session has forgotten is refused.
     ForgottenNumberRefused,
-    /// 68. Each cluster has its own session ids, also a restored cluster.
+    /// Each cluster has its own session ids, also a restored cluster.
     SessionIdsOfCluster,
-    /// 69. Only a log entry trims the history.
+    /// Only a log entry trims the history.
     TrimByEntry,
-    /// 70. A transaction touches a bounded number of keys.
+    /// A transaction touches a bounded number of keys.
     TransactionKeysBounded,
-    /// 70. The ranges of all transactions count towards the keys of an entry.
+    /// The ranges of all transactions count towards the keys of an entry.
     EntryKeysBounded,
-    /// 70. A turn applies a bounded number of keys in ranges.
+    /// A turn applies a bounded number of keys in ranges.
     TurnKeysBounded,
-    /// 70. The routines that are not applied yet can copy only a bounded amount of values.
+    /// The routines that are not applied yet can copy only a bounded amount of values.
     CopiesBounded,
 
     // ---- expiry, watches and locks -----------------------------------------------------------------------------
-    /// 28. A watch goes on with the revision after its last page, and repeats none.
+    /// A watch goes on with the revision after its last page, and repeats none.
     WatchResumesAfterLast,
-    /// 28. A waiting poll moves past the revisions without a change for it, so a trim of those does not end the watch.
+    /// A waiting poll moves past the revisions without a change for it, so a trim of those does not end the watch.
     PollFollowsRevision,
-    /// 29. While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
+    /// While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
     TimeInLog,
-    /// 29. The leader proposes an expiry as soon as it is due, and not with the next periodic stamp.
+    /// The leader proposes an expiry as soon as it is due, and not with the next periodic stamp.
     ExpiryWhenDue,
-    /// 69. Keys expire by the leader's entry, and never by a member's own clock.
+    /// Keys expire by the leader's entry, and never by a member's own clock.
     ExpiryByEntry,
-    /// 70. One command ends a bounded number of keys.
+    /// One command ends a bounded number of keys.
     ExpiredKeysBounded,
-    /// 71. A follower sets its cluster time to each applied stamp, also backwards.
+    /// A follower sets its cluster time to each applied stamp, also backwards.
     TimeFromLastStamp,
-    /// 71. A new leader uses its cluster time only after it has applied all stamps of earlier terms.
+    /// A new leader uses its cluster time only after it has applied all stamps of earlier terms.
     StampAfterOwnEntry,
-    /// 71. A keep-alive never revives a lease that has begun to lose its keys.
+    /// A keep-alive never revives a lease that has begun to lose its keys.
     EndedLeaseStaysEnded,
-    /// 71. A backup holds the leases and lifetimes, so their keys do not become permanent.
+    /// A backup holds the leases and lifetimes, so their keys do not become permanent.
     ExpiryInBackup,
-    /// 72. A poll for trimmed revisions is refused.
+    /// A poll for trimmed revisions is refused.
     WatchGapReported,
-    /// 72. A watch from now begins at a revision that the leader has confirmed.
+    /// A watch from now begins at a revision that the leader has confirmed.
     WatchNowConfirmed,
-    /// 72. After an install, all waiting polls search the new history.
+    /// After an install, all waiting polls search the new history.
     PollsWokenByInstall,
-    /// 73. A holder counts its lease from the time at which it sent the request.
+    /// A holder counts its lease from the time at which it sent the request.
     LeaseFromSending,
-    /// 73. The fencing number is a revision at which the lock was held.
+    /// The fencing number is a revision at which the lock was held.
     FencingByRevision,
 
     // ---- TLS and HTTP ------------------------------------------------------------------------------------------
-    /// 43. With TLS required, a connection without TLS is neither a client nor a peer.
+    /// With TLS required, a connection without TLS is neither a client nor a peer.
     PlainRefused,
-    /// 47. The HTTP port answers only under its own host names, so a page can't reach it by changing its DNS record.
+    /// The HTTP port answers only under its own host names, so a page can't reach it by changing its DNS record.
     HostChecked,
-    /// 47. The HTTP port refuses requests from the pages of other sites.
+    /// The HTTP port refuses requests from the pages of other sites.
     OriginChecked,
-    /// 47. A write over HTTP needs a header that no form can send.
+    /// A write over HTTP needs a header that no form can send.
     WriteHeaderRequired,
-    /// 74. A connection without a certificate has a deadline.
+    /// A connection without a certificate has a deadline.
     StrangerDeadline,
-    /// 74. The connections without a certificate from one address have a share of the slots.
+    /// The connections without a certificate from one address have a share of the slots.
     StrangerShare,
-    /// 74. A turn of the net thread takes only a few steps of handshakes.
+    /// A turn of the net thread takes only a few steps of handshakes.
     TurnHandshakesBounded,
-    /// 75. A peer's certificate comes from the nodes' authority, and names the id in its hello.
+    /// A peer's certificate comes from the nodes' authority, and names the id in its hello.
     PeerCertified,
-    /// 75. A node that was removed under TLS gets no link, whatever its hello claims.
+    /// A node that was removed under TLS gets no link, whatever its hello claims.
     RetiredIdRefused,
-    /// 76. Input that the TLS layer holds keeps a connection ready.
+    /// Input that the TLS layer holds keeps a connection ready.
     HeldInputRemembered,
-    /// 77. No message repeats a key that was given in place of a file's name.
+    /// No message repeats a key that was given in place of a file's name.
     SecretHidden,
-    /// 78. After a reload, each port checks its open connections again.
+    /// After a reload, each port checks its open connections again.
     OpenConnectionsRechecked,
 }
 

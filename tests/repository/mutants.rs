@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use raftkv::guard;
 
 const TABLE: &str = include_str!("../MUTANTS.md");
 
 struct Row {
-    line: &'static str,
+    bug: &'static str,
     guard: &'static str,
     caught_by: &'static str,
     seeds: [&'static str; 2],
@@ -20,26 +20,28 @@ fn rows() -> Vec<Row> {
     let lines = TABLE.lines().filter(|line| line.starts_with('|')).skip(2);
     let row = |text: &'static str| {
         let cells: Vec<&str> = text.trim_matches('|').split('|').map(str::trim).collect();
-        let [line, _, guard, caught_by, with, without] = cells[..] else { panic!("six cells: {text}") };
-        Row { line, guard: guard.trim_matches('`'), caught_by: caught_by.trim_matches('`'), seeds: [with, without] }
+        let [bug, guard, caught_by, with, without] = cells[..] else { panic!("five cells: {text}") };
+        Row { bug, guard: guard.trim_matches('`'), caught_by: caught_by.trim_matches('`'), seeds: [with, without] }
     };
     lines.map(row).collect()
 }
 
-/// The numbers of the bugs that the table covers: 1 to 70, with 39a to 39d.
-fn list() -> Vec<String> {
-    let with_letters = |number: u32| match number {
-        39 => ["", "a", "b", "c", "d"].map(|letter| format!("39{letter}")).to_vec(),
-        number => vec![number.to_string()],
-    };
-    (1..=78).flat_map(with_letters).collect()
-}
+/// The number of known bugs. It keeps a row from getting lost, also a row that has no guard.
+const BUGS: usize = 189;
 
 #[test]
-fn every_line_of_the_list_has_its_rows_in_order() {
-    let mut lines: Vec<&str> = rows().iter().map(|row| row.line).collect();
-    lines.dedup();
-    assert_eq!(lines, list());
+fn every_known_bug_is_described_once_and_its_rows_stand_together() {
+    let rows = rows();
+    let mut bugs = BTreeSet::new();
+    for (at, row) in rows.iter().enumerate() {
+        if row.bug.starts_with("The same") {
+            assert!(at > 0 && rows[at - 1].guard == row.guard, "{}: the row above has another guard", row.guard);
+        } else {
+            assert!(!row.bug.is_empty(), "{}: the row names no bug", row.guard);
+            assert!(bugs.insert(row.bug), "two rows describe this bug: {}", row.bug);
+        }
+    }
+    assert_eq!(bugs.len(), BUGS);
 }
 
 #[test]
@@ -54,7 +56,7 @@ fn every_guard_has_a_row_and_every_row_its_guard() {
 #[test]
 fn a_row_without_a_guard_says_why() {
     for row in rows().iter().filter(|row| row.guard.is_empty()) {
-        assert!(row.caught_by.starts_with("cannot be taken away: "), "line {}: {:?}", row.line, row.caught_by);
+        assert!(row.caught_by.starts_with("cannot be taken away: "), "{}: {:?}", row.bug, row.caught_by);
     }
 }
 
@@ -74,30 +76,29 @@ fn what_the_simulator_catches_has_its_figures_and_what_a_test_catches_needs_none
 fn every_test_that_is_named_exists() {
     for Row { guard, caught_by, .. } in rows().iter().filter(|row| !row.guard.is_empty()) {
         let words: Vec<&str> = caught_by.split(' ').collect();
-        let (folder, name) = match words[..] {
+        let (folder, path) = match words[..] {
             ["tools/sim"] => continue,
-            ["--lib", name] => ("src".to_string(), name),
-            ["--test", "raft_scenarios", name] if !name.contains("::") => {
-                assert!(Path::new("tests/scenarios/raft").join(format!("{name}.txt")).exists(), "{guard}: {name}");
-                continue;
-            }
-            ["--test", target, name] => (format!("tests/{target}"), name),
+            ["-p", package, "--lib", path] => (package.replace("raftkv-", "src/"), path),
+            ["--test", program, path] => (format!("tests/{program}"), path),
             _ => panic!("{guard}: who is {caught_by:?}?"),
         };
-        let function = format!("fn {}()", name.rsplit("::").next().unwrap());
-        assert!(sources(&folder).any(|source| source.contains(&function)), "{guard}: no {function} in {folder}");
+        let (module, name) = path.rsplit_once("::").expect("each test is in a module");
+        let is_script = folder == "tests/library"
+            && module == "raft"
+            && Path::new("tests/scenarios/raft").join(format!("{name}.txt")).exists();
+        let function = format!("fn {name}()");
+        let is_function = module_source(&folder, module).is_some_and(|source| source.contains(&function));
+        assert!(is_script || is_function, "{guard}: no {path} in {folder}");
     }
 }
 
-/// The sources of a test: the file `of`.rs, and all files in the folder `of`. The tests of `raft_scenarios` are in
-/// `raft`.
-fn sources(of: &str) -> impl Iterator<Item = String> {
-    let of = of.replace("raft_scenarios", "raft");
-    let (mut folders, mut files) = (vec![PathBuf::from(&of)], vec![PathBuf::from(format!("{of}.rs"))]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path()) {
-            if entry.is_dir() { folders.push(entry) } else { files.push(entry) }
-        }
+/// The source of the file that holds `module`. The root of its crate is in `folder`.
+fn module_source(folder: &str, module: &str) -> Option<String> {
+    let path = format!("{folder}/{}", module.replace("::", "/"));
+    let read = |file: String| fs::read_to_string(file).ok();
+    if let Some(source) = read(format!("{path}.rs")).or_else(|| read(format!("{path}/mod.rs"))) {
+        return Some(source);
     }
-    files.into_iter().filter_map(|file| fs::read_to_string(file).ok())
+    let (parent, name) = module.rsplit_once("::")?;
+    module_source(folder, parent).filter(|source| source.contains(&format!("mod {name} {{")))
 }

@@ -1,4 +1,4 @@
-//! SAFETY 56: real clusters that are restored from real backups.
+//! Real clusters that are restored from real backups.
 
 use std::fs;
 use std::io::Write;

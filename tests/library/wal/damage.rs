@@ -1,4 +1,4 @@
-//! SAFETY 32, 33, 38: the node finds and reports damage to durable data, and never repairs it by forgetting. The tests
+//! The node finds and reports damage to durable data, and never repairs it by forgetting. The tests
 //! cover small logs completely: every bit, every sector, every block at every other place.
 
 use raftkv::base::{ClusterId, LogIndex};
@@ -398,7 +398,7 @@ fn a_damaged_mark_says_that_the_end_is_uncertain() {
     }
 }
 
-/// SAFETY 38: the remains of another use of a segment are never read as new data.
+/// The remains of another use of a segment are never read as new data.
 #[test]
 fn a_sector_of_another_segment_or_of_an_earlier_start_is_damage() {
     let truth = Truth::of(disk_with(5, 600));

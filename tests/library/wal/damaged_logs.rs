@@ -1,4 +1,4 @@
-//! SAFETY 32, 39a: a part of the log is damaged or gone, and a snapshot replaces that part.
+//! A part of the log is damaged or gone, and a snapshot replaces that part.
 
 use raftkv::base::LogIndex;
 use raftkv::disk::{DiskOperation, MemoryDisk, SnapshotStep};

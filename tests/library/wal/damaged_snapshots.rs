@@ -1,4 +1,4 @@
-//! SAFETY 34: damaged and missing snapshots never change the state. A start goes on without them, or says what it lacks.
+//! Damaged and missing snapshots never change the state. A start goes on without them, or says what it lacks.
 
 use std::sync::Arc;
 

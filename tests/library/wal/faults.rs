@@ -1,4 +1,4 @@
-//! SAFETY 35, 36: every operation that can fail fails once, at every point. The wal then stays stopped, and the next
+//! Every operation that can fail fails once, at every point. The wal then stays stopped, and the next
 //! start is sound.
 
 use raftkv::base::Random;

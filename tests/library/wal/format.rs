@@ -1,4 +1,4 @@
-//! SAFETY 55: a data directory gets its new format before the first entry that older versions can't read. Otherwise an
+//! A data directory gets its new format before the first entry that older versions can't read. Otherwise an
 //! older version would open the directory, and take that entry for damage.
 
 use raftkv::base::limits::{DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, PEER_PROTOCOL_LEVEL};

@@ -1,4 +1,4 @@
-//! SAFETY 56: backups, and the data directories that are made from them. Damage in a backup is always found, and a restored
+//! Backups, and the data directories that are made from them. Damage in a backup is always found, and a restored
 //! node never passes for a member of the old cluster.
 
 use std::io::ErrorKind;

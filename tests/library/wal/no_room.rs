@@ -1,4 +1,4 @@
-//! SAFETY 35, 36: a full disk can refuse a write even if the file does not grow. The wal repeats such a write at the
+//! A full disk can refuse a write even if the file does not grow. The wal repeats such a write at the
 //! same place before anything else. A full disk ends neither a node nor a start, and nothing is lost if the process
 //! ends meanwhile.
 

@@ -1,4 +1,4 @@
-//! SAFETY 30, 39, 39a: acknowledged data survives any loss of power. So does everything that a start has reported.
+//! Acknowledged data survives any loss of power. So does everything that a start has reported.
 //!
 //! Each fsync that makes data durable exists because of one of these tests.
 
@@ -112,7 +112,7 @@ fn either_slot_alone_holds_an_acknowledged_term() {
     }
 }
 
-/// Mutant: recovery trusts the page cache (SAFETY 39a).
+/// Mutant: recovery trusts the page cache.
 #[test]
 fn what_a_failed_fsync_left_in_the_cache_is_made_durable_before_it_is_believed() {
     use raftkv::disk::DiskOperation::Sync;

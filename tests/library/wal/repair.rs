@@ -1,4 +1,4 @@
-//! SAFETY 39b: a repair can stop at any point. After that, the node is whole, or still knows that it is damaged.
+//! A repair can stop at any point. After that, the node is whole, or still knows that it is damaged.
 
 use raftkv::base::{LogIndex, Random};
 use raftkv::disk::{DiskOperation, MemoryDisk, Offered};

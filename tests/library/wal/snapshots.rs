@@ -1,4 +1,4 @@
-//! SAFETY 18, 48: snapshots replace the beginning of the log, and no crash in between changes the state.
+//! Snapshots replace the beginning of the log, and no crash in between changes the state.
 
 use std::io::ErrorKind;
 

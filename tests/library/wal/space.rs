@@ -1,4 +1,4 @@
-//! SAFETY 36: the node notices a full disk before an append fails. It keeps running, and continues once there is room.
+//! The node notices a full disk before an append fails. It keeps running, and continues once there is room.
 
 use raftkv::base::limits::DISK_LOW_WATER_BYTES;
 use raftkv::disk::{MemoryDisk, OpenedLog, SegmentJob, Space, Wal, WalSettings};

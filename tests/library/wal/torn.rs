@@ -1,4 +1,4 @@
-//! SAFETY 31: an unfinished write never keeps a node from starting, and no part of it stays in the log.
+//! An unfinished write never keeps a node from starting, and no part of it stays in the log.
 
 use raftkv::base::LogIndex;
 use raftkv::disk::{Crash, DiskOperation, Fate, MemoryDisk, Wal, WalSettings};
@@ -169,7 +169,7 @@ fn the_rest_of_a_cut_batch_never_comes_back_behind_a_newer_one() {
     }
 }
 
-/// SAFETY 39b with a cache that misleads: the start that cut the batch failed at its fsync, and the next one reads
+/// A cut batch with a cache that misleads: the start that cut the batch failed at its fsync, and the next one reads
 /// zeros.
 #[test]
 fn a_cut_whose_fsync_failed_is_made_again() {
