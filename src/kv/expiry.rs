@@ -21,7 +21,7 @@ use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX, TRANSACTION_REPLACED_BYT
 use raftkv_base::views::{LeaseCommandView, LifetimeView};
 use raftkv_base::{LeaseCommand, LeaseId, LeaseResult, Lifetime, Revision, SessionId, TimeLeft, whole_ms};
 
-use super::expiry::tables::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
+use self::tables::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
 use super::result::TransactionError;
 use super::store::Store;
 use super::view::View;

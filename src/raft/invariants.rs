@@ -69,13 +69,13 @@ pub(super) fn check(raft: &Raft) {
         RoleState::PreCandidate(_) => assert_eq!(raft.leader, None, "a pre-candidate knows a leader"),
         RoleState::Follower => assert_ne!(raft.leader, Some(raft.config.id), "a follower believes that it leads"),
     }
-    let asks = raft.questions.asks();
+    let asks = raft.read_index_requests.asks();
     let asks_its_leader = asks.is_none_or(|(term, leader)| (term, Some(leader)) == (raft.hard_state.term, raft.leader));
     assert!(
         asks_its_leader && asks.is_none_or(|(_, leader)| leader != raft.config.id),
-        "it sends a read question to {asks:?}, which is not its current leader"
+        "it sends a ReadIndex request to {asks:?}, which is not its current leader"
     );
-    assert!(!raft.questions.waits_in_vain(), "reads wait, but no question is in progress");
+    assert!(!raft.read_index_requests.waits_in_vain(), "reads wait, but no ReadIndex request is in progress");
     let campaigns = matches!(raft.role(), Role::PreCandidate | Role::Candidate);
     assert!(!campaigns || raft.membership.may_lead(raft.commit), "a node campaigns although its vote does not count");
 }

@@ -143,7 +143,7 @@ impl Raft {
 
     /// The end of the lease on this node's clock. Before it, the leader may answer for the log up to `known` without
     /// asking anybody. `None` if there is no lease. For a read on this node, `known` is the last applied entry. For
-    /// another node's question, it is the commit index.
+    /// another node's ReadIndex request, it is the commit index.
     pub fn lease_until(&self, known: LogIndex) -> Option<Moment> {
         let RoleState::Leader(leading) = &self.state else { return None };
         self.config.lease?;

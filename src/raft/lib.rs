@@ -156,7 +156,7 @@ pub struct Raft {
     promised_until: Moment,
     commit: LogIndex,
     delivery: Delivery,
-    questions: ReadIndexRequests,
+    read_index_requests: ReadIndexRequests,
     repair: Repair,
     agreement: Agreement,
     compaction: Compaction,
@@ -208,7 +208,7 @@ impl Raft {
         // Draws from a copy, so that these numbers don't change the sequence of election timeouts.
         let mut numbers = random.clone();
         let repair = Repair::new(recovered.damage, numbers.next());
-        let questions = ReadIndexRequests::new(numbers.next());
+        let read_index_requests = ReadIndexRequests::new(numbers.next());
         // The state of a start is that of a snapshot.
         let newest = log.term(applied).filter(|_| applied > LogIndex::ZERO && !lacks_state);
         let newest = newest.map(|term| EntryId { index: applied, term });
@@ -237,7 +237,7 @@ impl Raft {
             promised_until: Moment::ZERO,
             commit: applied,
             delivery: Delivery::new(applied),
-            questions,
+            read_index_requests,
             repair,
             agreement: Agreement::default(),
             compaction: Compaction::new(newest),
@@ -273,7 +273,7 @@ impl Raft {
             Input::Transfer { to } => self.on_transfer(now, to, None, out),
             Input::Disk(event) => self.on_disk(now, event, out),
         }
-        self.tend_questions(now, out);
+        self.tend_read_index_requests(now, out);
         if self.durability.queued_hard_state() != self.hard_state {
             self.queue_persist(now, Vec::new(), None, out);
         }

@@ -98,8 +98,8 @@ pub enum Body {
     ReadIndex {
         token: u64,
     },
-    /// Answers a question: apply the log up to `index`, which is committed. The sender has proven that it still led
-    /// after the question arrived.
+    /// Answers a ReadIndex request: apply the log up to `index`, which is committed. The sender has proven that it
+    /// still led after the ReadIndex request arrived.
     ReadIndexReply {
         token: u64,
         index: LogIndex,

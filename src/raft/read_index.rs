@@ -1,29 +1,29 @@
 //! Linearizable reads on a node that does not lead (dissertation, section 6.4).
 //!
-//! The node answers such reads from its own state. It only asks its leader a *question*: up to which index must this
-//! node apply the log first? The leader answers as soon as it could answer a read of its own (see `reads`). The index
-//! covers every write that was acknowledged before the question left. So the reads are linearizable once the node has
-//! applied the log up to there.
+//! The node answers such reads from its own state. It only sends its leader a *ReadIndex request*: up to which index
+//! must this node apply the log first? The leader answers as soon as it could answer a read of its own (see `reads`).
+//! The index covers every write that was acknowledged before the request left. So the reads are linearizable once the
+//! node has applied the log up to there.
 //!
 //! ```text
-//! waiting --no question in progress--> asked --answer--> ready, once the index in the answer is applied
-//!    ^                                 |   | no answer for a while: the same question again
+//! waiting --no request in progress---> asked --answer--> ready, once the index in the answer is applied
+//!    ^                                 |   | no answer for a while: the same request again
 //!    +----------- new term ------------+   +-- no leader, too many attempts, or a wrong state: failed
 //! ```
 //!
 //! If this node becomes the leader while reads wait, it confirms them like its own reads.
 //!
-//! At most one question is in progress. It covers all reads that waited when it left. Later reads wait for the next
-//! question, because the leader may have answered the current one before they arrived.
+//! At most one ReadIndex request is in progress. It covers all reads that waited when it left. Later reads wait for the
+//! next request, because the leader may have answered the current one before they arrived.
 //!
-//! An answer counts only if three things match the question:
+//! An answer counts only if three things match the request:
 //! - Its token. After each start, tokens begin at a random number. So an answer from before a restart matches no later
-//!   question.
+//!   request.
 //! - Its term. In a new term, the node asks again for all waiting reads, including later ones. An answer from the old
 //!   leader may be older than these.
 //! - Its sender, which must be the leader of that term.
 //!
-//! Any node may ask, because a question changes nothing on the leader. This includes learners and nodes that count in
+//! Any node may ask, because a request changes nothing on the leader. This includes learners and nodes that count in
 //! no quorum. It also includes nodes that have lost log entries. Such a node has applied only committed entries, in
 //! order, and applies nothing after a missing entry. So its reads wait or fail, but are never wrong. Only a node whose
 //! state is wrong ([`Raft::diverged`]) must not ask.
@@ -40,10 +40,10 @@ use super::{Body, Outputs, Raft, ReadId, ReadReady};
 
 /// The reads of a node that does not lead, oldest first.
 pub(super) struct ReadIndexRequests {
-    /// The token of the question in progress, or of the next one.
+    /// The token of the request in progress, or of the next one.
     token: u64,
     asked: Option<ReadIndexRequest>,
-    /// Reads that came after the question in progress had left.
+    /// Reads that came after the request in progress had left.
     waiting: Vec<ReadId>,
     /// The index in the last answer, and the answer's term.
     named: (Term, LogIndex),
@@ -54,7 +54,7 @@ struct ReadIndexRequest {
     leader: NodeId,
     reads: Vec<ReadId>,
     asked_at: Moment,
-    /// How often the node has sent this question.
+    /// How often the node has sent this request.
     asks: u32,
 }
 
@@ -68,9 +68,9 @@ impl ReadIndexRequests {
         self.asked.is_none() && self.waiting.is_empty()
     }
 
-    /// The term and the receiver of the question in progress.
+    /// The term and the receiver of the request in progress.
     pub fn asks(&self) -> Option<(Term, NodeId)> {
-        self.asked.as_ref().map(|question| (question.term, question.leader))
+        self.asked.as_ref().map(|request| (request.term, request.leader))
     }
 
     /// The last index that the leader of `term` has named as committed.
@@ -78,15 +78,15 @@ impl ReadIndexRequests {
         if self.named.0 == term { self.named.1 } else { LogIndex::ZERO }
     }
 
-    /// Whether reads wait although no question is in progress.
+    /// Whether reads wait although no request is in progress.
     pub fn waits_in_vain(&self) -> bool {
         self.asked.is_none() && !self.waiting.is_empty()
     }
 
-    /// The question in progress has become useless. Its reads wait again, before later ones.
+    /// The request in progress has become useless. Its reads wait again, before later ones.
     fn take_back(&mut self) {
-        if let Some(question) = self.asked.take() {
-            self.waiting.splice(..0, question.reads);
+        if let Some(request) = self.asked.take() {
+            self.waiting.splice(..0, request.reads);
         }
     }
 
@@ -98,86 +98,86 @@ impl ReadIndexRequests {
 
 impl Raft {
     /// Whether a read waits for the leader's answer.
-    pub fn has_question(&self) -> bool {
-        !self.questions.is_idle()
+    pub fn has_read_index_request(&self) -> bool {
+        !self.read_index_requests.is_idle()
     }
 
     /// A read that this node must answer even if it does not lead.
     pub(super) fn on_read_here(&mut self, id: ReadId) {
-        match &mut self.questions.asked {
-            Some(question) if !holds(Guard::ReadAsksAnew) => question.reads.push(id),
-            _ => self.questions.waiting.push(id),
+        match &mut self.read_index_requests.asked {
+            Some(request) if !holds(Guard::ReadAsksAnew) => request.reads.push(id),
+            _ => self.read_index_requests.waiting.push(id),
         }
     }
 
-    /// Runs after each step, because the term or the leader may have changed. Sends the next question if reads wait for
-    /// one.
-    pub(super) fn tend_questions(&mut self, now: Moment, out: &mut Outputs) {
-        if self.questions.is_idle() {
+    /// Runs after each step, because the term or the leader may have changed. Sends the next ReadIndex request if reads
+    /// wait for one.
+    pub(super) fn tend_read_index_requests(&mut self, now: Moment, out: &mut Outputs) {
+        if self.read_index_requests.is_idle() {
             return;
         }
         let leader = self.leader.filter(|_| self.diverged().is_none());
-        let (term, questions) = (self.hard_state.term, &mut self.questions);
-        if questions.asks().is_some_and(|(asked_in, asked)| (asked_in, Some(asked)) != (term, leader)) {
-            questions.take_back();
+        let (term, requests) = (self.hard_state.term, &mut self.read_index_requests);
+        if requests.asks().is_some_and(|(asked_in, asked)| (asked_in, Some(asked)) != (term, leader)) {
+            requests.take_back();
         }
-        if !questions.waits_in_vain() {
+        if !requests.waits_in_vain() {
             return;
         }
-        let reads = std::mem::take(&mut questions.waiting);
+        let reads = std::mem::take(&mut requests.waiting);
         match leader {
             None => {
-                questions.close();
+                requests.close();
                 out.reads_failed.extend(reads);
             }
             Some(leader) if leader == self.config.id => {
-                questions.close();
+                requests.close();
                 self.open_round(reads.into_iter().map(Reader::Own), out);
             }
             Some(leader) => {
-                questions.asked = Some(ReadIndexRequest { term, leader, reads, asked_at: now, asks: 1 });
-                self.send_question(leader, out);
+                requests.asked = Some(ReadIndexRequest { term, leader, reads, asked_at: now, asks: 1 });
+                self.send_read_index_request(leader, out);
             }
         }
     }
 
-    fn send_question(&self, leader: NodeId, out: &mut Outputs) {
-        out.send.push(self.header().message(leader, Body::ReadIndex { token: self.questions.token }));
+    fn send_read_index_request(&self, leader: NodeId, out: &mut Outputs) {
+        out.send.push(self.header().message(leader, Body::ReadIndex { token: self.read_index_requests.token }));
     }
 
-    /// Repeats the question with a tick, because the question or its answer may have been lost. The leader may answer
+    /// Repeats the request with a tick, because the request or its answer may have been lost. The leader may answer
     /// either copy: both left after the reads had arrived.
     pub(super) fn maybe_ask_again(&mut self, now: Moment, out: &mut Outputs) {
-        let Some(question) = &mut self.questions.asked else { return };
-        if now.since(question.asked_at) < self.config.heartbeat {
+        let Some(request) = &mut self.read_index_requests.asked else { return };
+        if now.since(request.asked_at) < self.config.heartbeat {
             return;
         }
-        if question.asks >= READ_QUESTION_ASKS_MAX {
-            let question = self.questions.close();
-            out.reads_failed.extend(question.into_iter().flat_map(|question| question.reads));
+        if request.asks >= READ_QUESTION_ASKS_MAX {
+            let request = self.read_index_requests.close();
+            out.reads_failed.extend(request.into_iter().flat_map(|request| request.reads));
             return;
         }
-        (question.asked_at, question.asks) = (now, question.asks + 1);
-        let leader = question.leader;
-        self.send_question(leader, out);
+        (request.asked_at, request.asks) = (now, request.asks + 1);
+        let leader = request.leader;
+        self.send_read_index_request(leader, out);
     }
 
-    /// The leader has answered. The reads of the question are ready at `index`.
+    /// The leader has answered. The reads of the request are ready at `index`.
     pub(super) fn on_read_index_reply(
         &mut self,
         (from, term): (NodeId, Term),
         (token, index): (u64, LogIndex),
         out: &mut Outputs,
     ) {
-        let questions = &mut self.questions;
-        let is_of_now = questions.asks() == Some((term, from)) || !holds(Guard::ReadIndexOfThisTerm);
-        if token != questions.token || !is_of_now {
+        let requests = &mut self.read_index_requests;
+        let is_of_now = requests.asks() == Some((term, from)) || !holds(Guard::ReadIndexOfThisTerm);
+        if token != requests.token || !is_of_now {
             return;
         }
-        let Some(question) = questions.close() else { return };
-        questions.named = (term, index);
+        let Some(request) = requests.close() else { return };
+        requests.named = (term, index);
         self.commit = self.commit.max(index.min(self.verified));
         let index = if !holds(Guard::FollowerReadsApplied) { LogIndex::ZERO } else { index };
-        out.reads_ready.extend(question.reads.into_iter().map(|id| ReadReady { id, index }));
+        out.reads_ready.extend(request.reads.into_iter().map(|id| ReadReady { id, index }));
     }
 }

@@ -9,10 +9,10 @@
 //!    first entry of the leader's term if that is later. Before that entry is committed, a new leader may not know all
 //!    entries that its predecessor committed.
 //!
-//! Another node may ask the leader for the read index (see `questions`). The leader treats this question like a read,
-//! and sends the index as the answer. With a lease (see `lease`), it answers at once. The driver has sampled `now`
-//! after the question arrived. If the lease covers `now`, no other node led at that time, however late the answer
-//! arrives.
+//! Another node may ask the leader for the read index (see `read_index`). The leader treats this request like a read,
+//! and sends the index as the answer. With a lease (see `leader_lease`), it answers at once. The driver has sampled
+//! `now` after the ReadIndex request arrived. If the lease covers `now`, no other node led at that time, however late
+//! the answer arrives.
 
 use std::collections::VecDeque;
 
@@ -35,7 +35,7 @@ pub(super) struct Pending {
 pub(super) enum Reader {
     /// The driver of this node.
     Own(ReadId),
-    /// Another node, and the token of its question.
+    /// Another node, and the token of its ReadIndex request.
     Peer(NodeId, u64),
 }
 
@@ -69,8 +69,8 @@ impl Raft {
         }
     }
 
-    /// A member asks for the read index. The leader remembers only the latest question of each member. A repeated
-    /// question waits for the round of its first copy.
+    /// A member asks for the read index. The leader remembers only the latest ReadIndex request of each member. A
+    /// repeated request waits for the round of its first copy.
     pub(super) fn on_read_index(&mut self, now: Moment, from: NodeId, token: u64, out: &mut Outputs) {
         let holds_lease = self.lease_until(self.commit).is_some_and(|until| now < until);
         let (reader, header) = (Reader::Peer(from, token), self.header());

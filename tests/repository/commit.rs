@@ -2,6 +2,7 @@
 
 #[path = "../../src/commit/source.rs"]
 mod commit;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

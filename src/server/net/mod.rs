@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `event` | the events into this thread and out of it: the contract with consensus |
 //! | `event_loop` | the order of a turn, deadlines, sockets and their slots |
-//! | `clients` | reading requests and writing answers. `session` and `request_queue` do so without a socket |
+//! | `clients` | reading requests and writing answers. `conversation` and `request_queue` do so without a socket |
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
 //! | `local`, `roster` | connections from the HTTP thread; the members for it |

@@ -7,6 +7,7 @@
 //! | `names` | a host name works if one of its addresses does |
 
 mod bytes;
+
 use crate::common;
 mod full;
 mod names;

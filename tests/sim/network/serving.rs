@@ -1,5 +1,5 @@
-//! The node's end of each client connection. The production `Conversation` decodes the client's bytes, and its requests go
-//! to consensus.
+//! The node's end of each client connection. The production `Conversation` decodes the client's bytes, and its requests
+//! go to consensus.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::super::checkers::{Verdict, memory};
 use super::super::faults::Fault;
 use super::super::node::Actor;
 use super::super::world::{Event, World};
-use super::thread::ClientSession;
+use super::thread::ClientConversation;
 
 impl World {
     /// A client's connection reaches the node.
@@ -30,8 +30,8 @@ impl World {
         net.generations[slot as usize] += 1;
         let conversation =
             Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_server::net::resp_host(0, || 0));
-        let client = ClientSession { generation, conversation, conn, reading: 0, held: BytesMut::new() };
-        net.sessions.insert(slot, client);
+        let client = ClientConversation { generation, conversation, conn, reading: 0, held: BytesMut::new() };
+        net.conversations.insert(slot, client);
         self.conns[conn as usize].server = Some((epoch, ConnectionId { slot, generation }));
     }
 
@@ -41,7 +41,7 @@ impl World {
             return Ok(());
         };
         debug_assert_eq!(epoch, self.nodes[at].epoch);
-        if let Some((conversation, _)) = self.net(at).and_then(|net| net.session(connection)) {
+        if let Some((conversation, _)) = self.net(at).and_then(|net| net.conversation(connection)) {
             if conversation.reading > 0 {
                 conversation.held.extend_from_slice(bytes);
                 return Ok(());
@@ -58,8 +58,8 @@ impl World {
         let (at, server) = (self.conns[conn as usize].at, self.conns[conn as usize].server);
         let Some((_, connection)) = server.filter(|(epoch, _)| *epoch == self.nodes[at].epoch) else { return };
         let Some(net) = self.net(at) else { return };
-        if net.session(connection).is_some() {
-            let gone = net.sessions.remove(&connection.slot).expect("it was just found");
+        if net.conversation(connection).is_some() {
+            let gone = net.conversations.remove(&connection.slot).expect("it was just found");
             net.admission.give_back(gone.conversation.undispatched());
         }
         // Only agents send polls that wait.
@@ -71,7 +71,7 @@ impl World {
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
         net.admission.give_back(1);
-        if let Some((conversation, admission)) = net.session(origin.connection) {
+        if let Some((conversation, admission)) = net.conversation(origin.connection) {
             conversation.conversation.on_reply(origin.sequence, reply, admission);
             if !net.touched.contains(&origin.connection) {
                 net.touched.push(origin.connection);
@@ -79,11 +79,11 @@ impl World {
         }
     }
 
-    /// Runs a session until it has no more work. Sends its requests to consensus and its answers to the client.
+    /// Runs a conversation until it has no more work. Sends its requests to consensus and its answers to the client.
     pub(super) fn advance(&mut self, at: usize, connection: ConnectionId) -> Verdict {
         let (epoch, stands, mut pending) = (self.nodes[at].epoch, self.plan.read_stands, None);
         let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
-        let Some((client, admission)) = actors.net.session(connection) else { return Ok(()) };
+        let Some((client, admission)) = actors.net.conversation(connection) else { return Ok(()) };
         let mut asked: Vec<Asked> = Vec::new();
         let mut output = BytesMut::new();
         loop {
@@ -98,7 +98,7 @@ impl World {
             output.extend_from_slice(&more);
         }
         let looked_up = look_up(&actors.net.served, asked);
-        let client = actors.net.sessions.get_mut(&connection.slot).expect("it was just found");
+        let client = actors.net.conversations.get_mut(&connection.slot).expect("it was just found");
         let is_reading = looked_up.iter().any(|read| read.value.is_some());
         client.reading += usize::from(is_reading);
         if !is_reading {
@@ -109,7 +109,7 @@ impl World {
             pending = Some((delay, event));
         }
         let limits = &actors.net.limits;
-        let (me, client) = (actors.net.me.id, &actors.net.sessions[&connection.slot]);
+        let (me, client) = (actors.net.me.id, &actors.net.conversations[&connection.slot]);
         let bound = 2 * limits.connection_buffered_bytes_max;
         memory::on_held(me, "bytes of a connection", client.conversation.buffered_bytes(), bound)?;
         let (conn, ended) = (client.conn, client.conversation.finished().is_some());
@@ -171,7 +171,7 @@ impl World {
     fn answer(&mut self, at: usize, connection: ConnectionId, replies: Vec<(u64, Reply)>) -> Verdict {
         let Some(net) = self.net(at) else { return Ok(()) };
         net.admission.give_back(replies.len());
-        let Some((client, admission)) = net.session(connection) else { return Ok(()) };
+        let Some((client, admission)) = net.conversation(connection) else { return Ok(()) };
         client.reading -= 1;
         replies.into_iter().for_each(|(sequence, reply)| client.conversation.on_reply(sequence, reply, admission));
         let held = std::mem::take(&mut client.held);

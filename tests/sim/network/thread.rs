@@ -18,7 +18,7 @@ pub struct NodeNet {
     pub me: Me,
     pub limits: Arc<NetLimits>,
     pub admission: Admission,
-    pub sessions: BTreeMap<u32, ClientSession>,
+    pub conversations: BTreeMap<u32, ClientConversation>,
     /// For each slot, the generation of its next connection.
     pub generations: Vec<u32>,
     pub links: BTreeMap<NodeId, Link>,
@@ -29,7 +29,7 @@ pub struct NodeNet {
     pub served: Arc<Served>,
 }
 
-pub struct ClientSession {
+pub struct ClientConversation {
     pub generation: u32,
     pub conversation: Conversation,
     pub conn: u32,
@@ -73,7 +73,7 @@ impl NodeNet {
             me,
             admission: Admission::new(limits.requests_max),
             limits,
-            sessions: BTreeMap::new(),
+            conversations: BTreeMap::new(),
             generations: Vec::new(),
             links,
             inbound: BTreeMap::new(),
@@ -85,17 +85,17 @@ impl NodeNet {
     }
 
     pub fn free_slot(&mut self) -> u32 {
-        let free = (0..).find(|slot| !self.sessions.contains_key(slot)).expect("connections are few");
+        let free = (0..).find(|slot| !self.conversations.contains_key(slot)).expect("connections are few");
         if self.generations.len() <= free as usize {
             self.generations.push(0);
         }
         free
     }
 
-    /// The session of this connection, and the admission limits that all sessions of the node share.
-    pub fn session(&mut self, id: ConnectionId) -> Option<(&mut ClientSession, &mut Admission)> {
+    /// The conversation of this connection, and the admission limits that all conversations of the node share.
+    pub fn conversation(&mut self, id: ConnectionId) -> Option<(&mut ClientConversation, &mut Admission)> {
         let conversation =
-            self.sessions.get_mut(&id.slot).filter(|conversation| conversation.generation == id.generation)?;
+            self.conversations.get_mut(&id.slot).filter(|conversation| conversation.generation == id.generation)?;
         Some((conversation, &mut self.admission))
     }
 }

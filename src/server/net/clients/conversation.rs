@@ -22,8 +22,8 @@ use crate::net::clients::request_queue::{Asked, RequestQueue};
 pub enum OtherSide {
     /// A client, or a side that has not shown its kind yet.
     Client,
-    /// A peer, which has sent this hello. The session is over. [`Conversation::take_rest`] returns the bytes after the
-    /// hello.
+    /// A peer, which has sent this hello. The conversation is over. [`Conversation::take_rest`] returns the bytes after
+    /// the hello.
     Peer(Box<Hello>),
 }
 
@@ -37,7 +37,7 @@ pub struct Conversation {
     requests: RequestQueue,
     /// The other side has ended its output.
     input_ended: bool,
-    /// The session takes no more input. It closes for this reason after the last answer.
+    /// The conversation takes no more input. It closes for this reason after the last answer.
     ending: Option<CloseReason>,
 }
 
@@ -128,7 +128,7 @@ impl Conversation {
         self.protocol.is_watching()
     }
 
-    /// See [`Protocol::cut_watch`]. Don't use the session after a result.
+    /// See [`Protocol::cut_watch`]. Don't use the conversation after a result.
     pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
         self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
     }

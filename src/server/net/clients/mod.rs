@@ -1,8 +1,8 @@
 //! The event loop's work for clients: accepting connections, reading requests, writing answers. Net thread.
 //!
-//! This file moves bytes between sockets and sessions, within the bounds that all connections share. `session` finds
-//! the requests in the bytes, `request_queue` keeps their order, and `admission` counts them. `resp_host` has the state
-//! that the connections in Redis's protocol share.
+//! This file moves bytes between sockets and conversations, within the bounds that all connections share.
+//! `conversation` finds the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
+//! `resp_host` has the state that the connections in Redis's protocol share.
 
 pub(in crate::net) mod admission;
 pub(in crate::net) mod conversation;
@@ -150,9 +150,9 @@ impl Net {
         self.account(id);
     }
 
-    /// Lets the session decode requests, answers some reads on this thread, and passes the other requests to consensus.
-    /// Copied output counts against the budget of the turn. Returns whether an answer may have made room for more
-    /// requests.
+    /// Lets the conversation decode requests, answers some reads on this thread, and passes the other requests to
+    /// consensus. Copied output counts against the budget of the turn. Returns whether an answer may have made room for
+    /// more requests.
     fn advance(&mut self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get_mut(id) else { return false };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return false };

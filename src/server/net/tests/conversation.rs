@@ -1,5 +1,5 @@
-//! Tests of client sessions without a socket: the order of answers, pages of listings, the end of a connection, and
-//! refused requests.
+//! Tests of client conversations without a socket: the order of answers, pages of listings, the end of a connection,
+//! and refused requests.
 
 use std::sync::Arc;
 
@@ -536,7 +536,8 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
 
         let (mut piped, mut store, mut heard) = (talk_within(limits), Store::default(), String::new());
         let mut input = script.concat().into_bytes();
-        // The requests take effect in the order in which the session hands them over. The answers come in any order.
+        // The requests take effect in the order in which the conversation hands them over. The answers come in any
+        // order.
         let mut replies: Vec<(u64, Reply)> = Vec::new();
         loop {
             for asked in piped.asked.drain(..) {

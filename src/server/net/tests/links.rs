@@ -559,12 +559,12 @@ fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_
 fn a_peer_of_an_older_level_is_not_sent_what_it_does_not_know() {
     for (level, knows) in [(1, false), (READ_QUESTIONS_LEVEL, true)] {
         let (node, mut peer) = linked_to(level);
-        let question = Message { body: Body::ReadIndex { token: 7 }, ..heartbeat(1, 2, 1) };
-        let messages = [question.clone(), heartbeat(1, 2, 1)];
+        let read_index = Message { body: Body::ReadIndex { token: 7 }, ..heartbeat(1, 2, 1) };
+        let messages = [read_index.clone(), heartbeat(1, 2, 1)];
         node.mailbox.send_all(&mut messages.map(|message| ToNet::Send { message }).into());
         let mut heard = || raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
         if knows {
-            assert_eq!(heard(), PeerFrame::Raft(question));
+            assert_eq!(heard(), PeerFrame::Raft(read_index));
         }
         assert_eq!(heard(), PeerFrame::Raft(heartbeat(1, 2, 1)), "level {level}");
     }

@@ -204,7 +204,7 @@ fn read_here(rig: &mut Rig, sequence: u64) -> Effects {
     rig.on_net(request)
 }
 
-fn question(effects: &Effects) -> Option<u64> {
+fn read_index_token(effects: &Effects) -> Option<u64> {
     effects.net.iter().find_map(|event| match event {
         ToNet::Send { message: Message { body: Body::ReadIndex { token }, .. } } => Some(*token),
         _ => None,
@@ -215,7 +215,7 @@ fn question(effects: &Effects) -> Option<u64> {
 fn a_node_that_does_not_lead_answers_a_read_once_it_has_applied_what_its_leader_names() {
     let mut rig = following();
     let asked = read_here(&mut rig, 1);
-    let token = question(&asked).expect("it asks node 2");
+    let token = read_index_token(&asked).expect("it asks node 2");
     assert!(replies(&asked).is_empty());
     let told = rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(3) });
     assert!(replies(&told).is_empty(), "entry 3 is not here yet");
@@ -227,14 +227,14 @@ fn a_node_that_does_not_lead_answers_a_read_once_it_has_applied_what_its_leader_
 }
 
 #[test]
-fn reads_of_one_turn_share_a_question_and_later_reads_wait_for_the_next_one() {
+fn reads_of_one_turn_share_a_read_index_request_and_later_reads_wait_for_the_next_one() {
     let mut rig = following();
-    let first = question(&read_here(&mut rig, 1)).unwrap();
-    assert_eq!(question(&read_here(&mut rig, 2)), None, "one question at a time");
-    assert_eq!(question(&read_here(&mut rig, 3)), None);
+    let first = read_index_token(&read_here(&mut rig, 1)).unwrap();
+    assert_eq!(read_index_token(&read_here(&mut rig, 2)), None, "one ReadIndex request at a time");
+    assert_eq!(read_index_token(&read_here(&mut rig, 3)), None);
     let told = rig.receive(2, 2, Body::ReadIndexReply { token: first, index: LogIndex(2) });
     assert_eq!(replies(&told).iter().map(|(sequence, _)| *sequence).collect::<Vec<_>>(), [1]);
-    let second = question(&told).expect("two reads wait");
+    let second = read_index_token(&told).expect("two reads wait");
     assert_ne!(first, second);
     let again = rig.receive(2, 2, Body::ReadIndexReply { token: first, index: LogIndex(2) });
     assert!(replies(&again).is_empty(), "it says the same again");
@@ -245,14 +245,14 @@ fn reads_of_one_turn_share_a_question_and_later_reads_wait_for_the_next_one() {
 #[test]
 fn a_read_that_no_leader_confirms_waits_for_the_next_leader() {
     let mut rig = following();
-    let first = question(&read_here(&mut rig, 1)).unwrap();
+    let first = read_index_token(&read_here(&mut rig, 1)).unwrap();
     let lost = rig.receive(3, 3, Body::Vote { last_index: LogIndex(9), last_term: Term(2), transfer: false });
     assert!(replies(&lost).is_empty(), "it still hears its leader");
     rig.now = rig.now + Duration::from_millis(500);
     rig.receive(3, 3, Body::Vote { last_index: LogIndex(9), last_term: Term(2), transfer: false });
     assert!(replies(&read_here(&mut rig, 2)).is_empty() && !rig.replica.is_idle());
     let led = rig.append(3, 3, (2, 2), vec![noop(3, 3)], 2);
-    let second = question(&led).expect("both reads ask the new leader");
+    let second = read_index_token(&led).expect("both reads ask the new leader");
     assert_ne!(first, second);
     let told = rig.receive(3, 3, Body::ReadIndexReply { token: second, index: LogIndex(2) });
     assert_eq!(replies(&told).iter().map(|(sequence, _)| *sequence).collect::<Vec<_>>(), [1, 2]);
@@ -261,7 +261,7 @@ fn a_read_that_no_leader_confirms_waits_for_the_next_leader() {
 #[test]
 fn a_node_with_a_wrong_state_forwards_reads_and_answers_none() {
     let mut rig = following();
-    let token = question(&read_here(&mut rig, 1)).unwrap();
+    let token = read_index_token(&read_here(&mut rig, 1)).unwrap();
     rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(3) });
     let agreed = Some(StateDigest { index: LogIndex(2), digest: !rig.replica.store().view().digest() });
     let check = Check { asked: LogIndex::ZERO, agreed };

@@ -12,8 +12,8 @@ use raftkv_base::api::{ErrorCode, Reply, Request};
 use raftkv_base::limits::LEADER_AWAITED_MAX;
 use raftkv_base::{Moment, NodeId, Role, Term};
 
+use self::queue::{HeldForward, HeldRequest};
 use super::in_progress::{PendingForward, Waiter};
-use super::leaderless::queue::{HeldForward, HeldRequest};
 use super::reply;
 use crate::node::replica::{Effects, Replica};
 

@@ -9,7 +9,7 @@ use raftkv_raft::{Body, DiskEvent};
 use super::super::testing::{Rig, link_up, node, noop};
 use super::snapshot_requests::following;
 use super::snapshots::without_state;
-use super::{code, question, replies};
+use super::{code, read_index_token, replies};
 use crate::net::{FromNet, ToNet};
 use crate::node::background::NodeRequest;
 use crate::node::replica::{Effects, MemoryUse};
@@ -36,7 +36,7 @@ fn refusal(effects: &Effects) -> (ErrorCode, String) {
 fn an_image_of_a_follower_includes_all_writes_that_the_leader_has_acknowledged() {
     let mut rig = following();
     let asked = ask(&mut rig);
-    let token = question(&asked).expect("it asks node 2");
+    let token = read_index_token(&asked).expect("it asks node 2");
     assert_eq!(begun(&asked), None);
     let told = rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(5) });
     assert_eq!(begun(&told), None, "entry 5 is not here yet");
@@ -84,7 +84,7 @@ fn a_node_that_is_short_of_memory_does_not_even_freeze_its_state() {
     for (memory, begins) in [(Some(MemoryUse { resident: 91, limit: 100 }), false), (None, true)] {
         let mut rig = following();
         rig.replica.on_memory(memory);
-        let token = question(&ask(&mut rig)).expect("it asks node 2");
+        let token = read_index_token(&ask(&mut rig)).expect("it asks node 2");
         let told = rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(4) });
         assert_eq!(begun(&told).is_some(), begins);
         assert!(begins || refusal(&told).0 == ErrorCode::Busy, "{told:?}");
@@ -95,7 +95,7 @@ fn a_node_that_is_short_of_memory_does_not_even_freeze_its_state() {
 #[test]
 fn no_image_is_made_of_a_state_that_has_become_wrong() {
     let mut rig = following();
-    let token = question(&ask(&mut rig)).expect("it asks node 2");
+    let token = read_index_token(&ask(&mut rig)).expect("it asks node 2");
     rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(5) });
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
     let applied = rig.append(2, 2, (4, 2), vec![noop(5, 2)], 5);

@@ -15,7 +15,7 @@ use raftkv_raft::{
 };
 
 use super::super::testing::{Rig, entry, get, members, node, noop, put};
-use super::{question, read_here, replies};
+use super::{read_here, read_index_token, replies};
 use crate::net::ToNet;
 use crate::node::replica::Effects;
 
@@ -256,7 +256,7 @@ fn adopt(rig: &mut Rig) {
 #[test]
 fn a_read_waits_while_a_snapshot_replaces_the_state() {
     let mut rig = following();
-    let token = question(&read_here(&mut rig, 1)).expect("it asks node 2");
+    let token = read_index_token(&read_here(&mut rig, 1)).expect("it asks node 2");
     fall_behind(&mut rig);
     adopt(&mut rig);
     let told = rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(4) });
@@ -272,12 +272,12 @@ fn a_read_waits_while_a_snapshot_replaces_the_state() {
 #[test]
 fn a_later_read_takes_the_waiting_ones_along_to_the_leader() {
     let mut rig = following();
-    question(&read_here(&mut rig, 1)).expect("it asks node 2");
+    read_index_token(&read_here(&mut rig, 1)).expect("it asks node 2");
     fall_behind(&mut rig);
     let forwards =
         |effects: &Effects| effects.net.iter().filter(|event| matches!(event, ToNet::Forward { .. })).count();
     let later = read_here(&mut rig, 2);
-    assert_eq!((question(&later), forwards(&later)), (None, 2));
+    assert_eq!((read_index_token(&later), forwards(&later)), (None, 2));
     assert_eq!(forwards(&read_here(&mut rig, 3)), 1);
     adopt(&mut rig);
     let loaded = rig.turn(|replica, now, effects| replica.on_state_loaded(now, state(), effects));

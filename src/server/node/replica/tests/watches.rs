@@ -75,7 +75,7 @@ fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
     rig.follow();
     rig.append(2, 2, (1, 1), vec![entry(2, 2, EntryKind::Level, EXPIRY_LEVEL.to_be_bytes().to_vec().into())], 2);
     rig.ask(Request::Changes(waiting_poll()));
-    let mut question_after = |index, key: &'static str| {
+    let mut token_after = |index, key: &'static str| {
         let commands = vec![Operation::Put { key: key.into(), value: "v".into() }.into()];
         let data = raftkv_wire::encode_envelope(&raftkv_base::Envelope { version: 1, cluster_time_ms: 1, commands });
         let effects = rig.append(2, 2, (index - 1, 2), vec![entry(index, 2, EntryKind::Commands, data)], 2);
@@ -84,7 +84,7 @@ fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
             _ => None,
         })
     };
-    assert_eq!(question_after(3, "other"), None);
-    let token = question_after(4, "k").expect("the follower asks");
+    assert_eq!(token_after(3, "other"), None);
+    let token = token_after(4, "k").expect("the follower asks");
     assert_eq!(pages(&rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(4) })), [[2]]);
 }

@@ -1,8 +1,8 @@
 //! A follower asks for the commit of entries that its watchers wait for.
 //!
 //! The leader sends its commit index only with the next append or heartbeat. That would delay an event by up to one heartbeat.
-//! The answer to a read question has the index too. So the follower sends a question without reads after its own
-//! acknowledgement. Entries for other keys cause no question, so idle watchers cost no messages.
+//! The answer to a ReadIndex request has the index too. So the follower sends a ReadIndex request without reads after
+//! its own acknowledgement. Entries for other keys cause no ReadIndex request, so idle watchers cost no messages.
 
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use raftkv_base::{Command, CommandKind, Entry, EntryKind, LeaseCommand, LogIndex
 use crate::node::replica::requests::in_progress::ConfirmedBy;
 use crate::node::replica::{Effects, Replica};
 
-/// The commit may need a slower disk than this node's. After so many questions, the follower waits for the heartbeat.
-const QUESTIONS_MAX: u32 = 16;
+/// The commit may need a slower disk than this node's. After so many ReadIndex requests, the follower waits for the
+/// heartbeat.
+const READ_INDEX_REQUESTS_MAX: u32 = 16;
 /// A watcher has no poll in this node while it takes a page. For this long after a page, all entries count as watched.
 const NEXT_POLL_WITHIN: Duration = Duration::from_millis(50);
 
@@ -21,7 +22,7 @@ const NEXT_POLL_WITHIN: Duration = Duration::from_millis(50);
 pub(crate) struct WatchedEntries {
     /// The last appended entry that may change a watched key.
     last: LogIndex,
-    questions_left: u32,
+    requests_left: u32,
     all_watched_until: Moment,
 }
 
@@ -49,11 +50,11 @@ impl Replica {
         }
         let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
         if let Some(entry) = appended.rfind(|entry| are_all || self.is_watched(entry)) {
-            (self.watched.last, self.watched.questions_left) = (entry.index, QUESTIONS_MAX);
+            (self.watched.last, self.watched.requests_left) = (entry.index, READ_INDEX_REQUESTS_MAX);
         }
-        let WatchedEntries { last, questions_left, .. } = self.watched;
-        if view.commit < last && last <= view.durable && questions_left > 0 && !self.raft.has_question() {
-            self.watched.questions_left -= 1;
+        let WatchedEntries { last, requests_left, .. } = self.watched;
+        if view.commit < last && last <= view.durable && requests_left > 0 && !self.raft.has_read_index_request() {
+            self.watched.requests_left -= 1;
             self.wait_for_reads(now, Vec::new(), ConfirmedBy::Leader, &mut effects.raft);
         }
     }
