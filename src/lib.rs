@@ -89,27 +89,29 @@
 //! (`threads/inbox.rs`). `RUST_LOG=raftkv::steps=trace` logs the steps of each request (`base::Step`), and a test
 //! counts them. Every node measures the time between them (`base::Stage`).
 //!
+//! The folders `net`, `node`, `reads` and `threads` are in `src/server`. All other paths begin in `src`.
+//!
 //! | # | step | function | file | thread |
 //! |---|---|---|---|---|
 //! | 1 | read the bytes | `serve_client` | `net/clients/mod.rs` | net |
-//! | | find the requests in the bytes | `Session::advance` | `net/clients/session.rs` | net |
+//! | | find the requests in the bytes | `Conversation::advance` | `net/clients/conversation.rs` | net |
 //! | 2 | decode and check the request | `Protocol::next` | `wire/protocol/` | net |
 //! | | keep the order of the connection's requests | `RequestQueue::dispatch` | `net/clients/request_queue.rs` | net |
 //! | | pass the request to consensus | `answer_or_deliver` | `net/clients/mod.rs` | net |
 //! | | take the events of a turn | `Consensus::turn` | `node/consensus.rs` | consensus |
 //! | 3 | admit it: propose, read, forward, hold or refuse | `Replica::on_net` | `node/replica.rs` | consensus |
 //! | 4 | encode all writes of the turn, once | `propose_writes` | `node/replica/writes.rs` | consensus |
-//! | | check that all members know sessions | `prepare_commands` | `node/replica/commands.rs` | consensus |
-//! | | refuse those for which the members have no memory | `refuse_growth` | `node/replica/budget.rs` | consensus |
+//! | | check the feature level | `prepare_commands` | `node/replica/writes/commands.rs` | consensus |
+//! | | refuse writes that exceed the memory budget | `refuse_growth` | `node/replica/writes/budget.rs` | consensus |
 //! | | append them to the log as entries | `on_propose` | `raft/replication.rs` | consensus |
 //! | | pass the entries to the wal and to the peers | `Consensus::pass_on` | `node/consensus.rs` | consensus |
 //! | 5 | write the entries to disk | `WalWork::persist` | `node/wal.rs` | wal |
 //! | | at the same time, send them to the followers | `on_send` | `net/peers/links/sending.rs` | net |
 //! | | each follower appends them, and writes them to disk | `on_append` | `raft/follow.rs` | consensus |
 //! | 6 | commit them when any majority has them on disk | `maybe_advance_commit` | `raft/commit.rs` | consensus |
-//! | 7 | apply them, and find the requests that wait for them | `apply_committed` | `node/replica/writes.rs` | consensus |
+//! | 7 | apply them, and find the waiting requests | `apply_committed` | `node/replica/writes.rs` | consensus |
 //! | | change the state | `Store::apply_all` | `kv/store.rs` | consensus |
-//! | 8 | build the answer | `of_write` | `node/reply.rs` | consensus |
+//! | 8 | build the answer | `of_write` | `node/replica/requests/reply.rs` | consensus |
 //! | | give the answer to its connection | `on_reply` | `net/clients/mod.rs` | net |
 //! | 9 | encode the answers in the order of the requests | `Protocol::answer` | `wire/protocol/` | net |
 //! | | write the bytes | `finish_client` | `net/clients/mod.rs` | net |
@@ -120,32 +122,50 @@
 //! |---|---|---|---|
 //! | leader with a lease | the clock; the net thread reads the value itself | `Served::look_up` | `reads/served.rs` |
 //! | leader without a lease | a majority confirms that this node still leads | `on_read` | `raft/reads.rs` |
-//! | follower | the leader says how far to apply the log | `on_read_here` | `raft/questions.rs` |
+//! | follower | the leader says how far to apply the log | `on_read_here` | `raft/read_index.rs` |
 //!
 //! In the last two cases, the GET also takes step 3. The replica then answers it in `answer_reads`
 //! (`node/replica/reads.rs`). A follower answers reads only for clients that allow any node to answer. It forwards all
 //! other requests to the leader, or refuses them.
 //!
 //! Most commands of Redis and etcd become a *routine* (`base/routine.rs`). It takes the way of a GET if it only reads, and
-//! otherwise that of a PUT. Before step 4, it may wait for room (`node/replica/copies.rs`).
+//! otherwise that of a PUT. Before step 4, it may wait for room (`node/replica/writes/copies.rs`).
 //!
-//! `holds(Guard::...)` is always true in a normal build. `guard.rs` explains how tests use it.
+//! `holds(Guard::...)` is always true in a normal build. `base/guard.rs` explains how tests use it.
 //!
-//! A file imports only from lower layers, and `tests/layers.rs` checks this:
+//! # For maintainers: the crates
 //!
-//! | layer | folders |
-//! |---|---|
-//! | 0 | `base`, `manual` |
-//! | 1 | `api`, `raft`, `kv`, `threads`, `tls` |
-//! | 2 | `wire`, `disk`, `metrics` |
-//! | 3 | `reads`, `json` |
-//! | 4 | `net`, `client` |
-//! | 5 | `node`, `http` |
-//! | 6 | `cli` |
+//! The crate `raftkv-NAME` is in `src/NAME`. This crate only re-exports the others. A crate depends only on lower
+//! layers, and `tests/repository/layers.rs` checks this.
 //!
-//! `base`, `api`, `raft`, `kv` and `wire` are pure: they do no input or output, and their callers pass in the time and
-//! the random numbers. Some files of `net` and `node` are pure too; the test lists them. `guard` has no layer, because
-//! all layers use it.
+//! | layer | crate | content |
+//! |---|---|---|
+//! | 0 | `base` | ids, limits, guards, requests and replies, and their protobuf encoding |
+//! | 0 | `commit` | the macro that finds the commit for `raftkv --version` |
+//! | 0 | `manual` | the pages of the manual |
+//! | 1 | `clock` | the clock of nodes and clients |
+//! | 1 | `kv` | the key-value state machine |
+//! | 1 | `raft` | consensus |
+//! | 1 | `tls` | certificates and TLS sessions |
+//! | 2 | `client` | the client library |
+//! | 2 | `disk` | the log, snapshots and backups on disk |
+//! | 2 | `wire` | the frames of peers, the line protocol and Redis's protocol |
+//! | 3 | `args` | the arguments that `raftkv` shares with the tools |
+//! | 5 | `server` | a node: its threads and its replica. Its modules have the layers 3 to 5 |
+//! | 6 | `http` | the HTTP port, with the gateway for etcd's clients |
+//! | 7 | `cli` | the command line |
+//!
+//! `base`, `raft`, `kv` and `wire` are pure: they do no input or output, and their callers pass in the time and the
+//! random numbers. Some files of `server` are pure too; the test lists them.
+//!
+//! Follow these rules when you add a feature:
+//!
+//! - In another crate, match on `value.view()` of a released enum (`base/views.rs`). A wildcard arm would hide a new
+//!   variant.
+//! - Describe a request once, in `base/api/description.rs`. Other code asks the description, and does not classify
+//!   requests itself.
+//! - Make a new command a routine (`base/routine.rs`). It then needs no new kind of request or entry.
+//! - Put a new limit beside the code that enforces it. A change of `base/limits.rs` rebuilds every crate.
 //!
 //! This page shows only the modules that programs use. The others are public for tests and tools, and may change at any
 //! time.

@@ -1,4 +1,5 @@
-//! Lifetimes of keys, and clients' leases. A leader's lease for reads is another matter: see `raft::lease`.
+//! Lifetimes of keys, and clients' leases. A leader's lease for reads is another matter: see
+//! `src/raft/leader_lease.rs`.
 
 use std::time::Duration;
 

@@ -8,8 +8,8 @@
 //! - [`api`]: requests and replies
 //! - `protobuf`: their encoding. It stays beside them, so that the compiler checks that it covers every variant.
 //!
-//! Nothing here uses a clock, a thread, a socket or a file. A change here rebuilds every crate, so add only what several
-//! crates need.
+//! Nothing here uses a clock, a thread, a socket or a file. A change here rebuilds every crate, so add only what
+//! several crates need.
 
 #[doc(hidden)]
 pub mod address;

@@ -1,7 +1,7 @@
 //! The limits and times that decide how a node treats its clients, its peers and its disk.
 //!
-//! Some constants are not here but beside the only code that uses them. Examples are the layout of files and messages,
-//! socket options, and the valid ranges of settings.
+//! Put a new limit beside the code that enforces it, because a change of this file rebuilds every crate. The layout of
+//! files and messages, socket options, and the valid ranges of settings are beside their code, too.
 //!
 //! Nodes use *format constants* to decode, recover or apply data. A node with other values could refuse data that the
 //! other nodes accept, so a change needs a new format version. Only the levels of the peer protocol may differ between
@@ -97,7 +97,8 @@ pub const TRANSACTION_REPLACED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most bytes that the reads of a transaction return: keys, values, and [`FOUND_OVERHEAD_BYTES`] for each key. A session's
 /// copy of the answer must fit a chunk of a snapshot. Reached: `result_too_large`.
 pub const TRANSACTION_ANSWER_BYTES_MAX: usize = VALUE_BYTES_MAX + 16 * 1024;
-/// Most instructions and claims of a routine, and the deepest nesting of its branches. Reached: `transaction_too_large`.
+/// Most instructions and conditions of a routine, and the deepest nesting of its branches. Reached:
+/// `transaction_too_large`.
 pub const ROUTINE_PARTS_MAX: usize = ENVELOPE_OPERATIONS_MAX;
 pub const ROUTINE_DEPTH_MAX: usize = 16;
 /// Most bytes that the reads of a routine return. Reached: `result_too_large`.

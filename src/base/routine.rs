@@ -3,7 +3,7 @@
 //! A routine differs from a [`Transaction`](super::Transaction) in these ways:
 //!
 //! - Its branches nest, and some conditions see the changes of earlier instructions.
-//! - An instruction can yield an [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
+//! - An instruction can return an [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
 //! - A routine without a writing instruction is a read, and needs no log entry.
 //! - It has no session, and is no part of the interface for programs.
 

@@ -22,7 +22,7 @@ pub struct Transaction {
     pub otherwise: Vec<Action>,
 }
 
-/// A claim about one key.
+/// A test on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     pub key: Bytes,

@@ -1,8 +1,8 @@
 //! Exhaustive views of the released enums.
 //!
-//! The released enums are `non_exhaustive`, so a `match` in another crate needs a wildcard arm. That arm would hide a new
-//! variant from `apply` and from the codecs. Such code matches on `value.view()` instead. A new variant then fails to
-//! compile here, and after that in every `match` on the view.
+//! The released enums are `non_exhaustive`, so a `match` in another crate needs a wildcard arm. That arm would hide a
+//! new variant from `apply` and from the codecs. Such code matches on `value.view()` instead. A new variant then fails
+//! to compile here, and after that in every `match` on the view.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,6 +5,9 @@
 //! | `copy` | gets an image from a node, and checks it |
 //! | `service` | `--every`: makes backups for as long as it runs |
 //! | `names` | the names of the service's files |
+//!
+//! `verify` and `restore` hold the commands with these names. `file` opens a backup for them, and `crypt` has the keys
+//! of encrypted backups.
 
 mod copy;
 pub(crate) mod crypt;

@@ -1,4 +1,4 @@
-//! Layer 6: the command line. Parses the arguments, runs the command, and returns the exit status.
+//! The command line. Parses the arguments, runs the command, and returns the exit status.
 //!
 //! | status | a client command | a node |
 //! |---|---|---|
@@ -12,32 +12,19 @@
 //! | 7 | `raftkv lock` has lost its lock | |
 //! | 10, 11, 12 | | configuration, damaged data, input or output |
 //!
-//! | file | content |
+//! | module | content |
 //! |---|---|
-//! | `usage`, `common`, `peers` | parsing the arguments; options that several commands share; addresses |
-//! | `oneshot`, `write_args` | `raftkv put`, `get`, `delete`, `add` and `session`; their conditions |
-//! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
-//! | `lease`, `watch`, `lock` | the commands with these names, and `raftkv expiry` |
-//! | `user_command`, `watchdog` | starts the command of a watch or a lock; ends it before the lock is lost |
-//! | `results` | prints the results of transactions, scans, leases and watches |
-//! | `repl`, `interpreter` | `raftkv client`, and the commands that it runs |
-//! | `terminal`, `completion`, `hints` | the prompt of `raftkv client` |
-//! | `script`, `lines`, `encoding` | `raftkv client` without a terminal, and its input |
-//! | `status`, `storage`, `latency` | `raftkv status`: the nodes, what they store, and the time of each stage |
-//! | `safe_to_stop` | `raftkv status --safe-to-stop`: whether the cluster goes on without a node |
-//! | `member`, `transfer` | shows and changes the members of the cluster; lets another node lead |
-//! | `scrub`, `snapshot`, `support`, `manual` | the commands with these names |
-//! | `backup`, `verify`, `restore`, `recover` | the commands with these names |
-//! | `backup_file`, `crypt` | opens a backup for the commands that read it; encrypts and decrypts backups |
-//! | `export`, `import` | keys and values as text |
-//! | `writes` | sends consecutive writes together, for `client` and `import` |
-//! | `inspect` | `raftkv inspect`, which reads the data directory of a stopped node |
-//! | `node`, `node_args`, `memory_args`, `http_args`, `signals` | `raftkv node` |
-//! | `config` | a node's options from variables and a file; `raftkv config` |
-//! | `certs`, `tls_args` | `raftkv certs`; the options for certificates |
-//! | `demo`, `nodes` | `raftkv demo`, and the node processes that it starts |
-//! | `new_file`, `interrupt`, `progress` | for long commands: files that appear when complete; Ctrl-C; progress |
-//! | `output`, `table`, `utc` | the form of all answers; tables; dates |
+//! | `arguments` | parses the arguments; the options that all client commands share |
+//! | `keys` | `put`, `get`, `delete`, `add`, `session`, `list`, `txn`, `export` and `import` |
+//! | `coordination` | `lease`, `expiry`, `watch` and `lock` |
+//! | `prompt` | `client`: the prompt, and scripts |
+//! | `cluster` | `status`, `member`, `transfer`, `scrub`, `snapshot` and `support` |
+//! | `backup` | `backup`, `verify` and `restore` |
+//! | `data_dir` | `inspect` and `recover`, on the data directory of a stopped node |
+//! | `node` | `node` and `config` |
+//! | `certs`, `demo`, `manual` | the commands with these names |
+//! | `input` | lines of text in any encoding, and Ctrl-C |
+//! | `output` | the form of all answers, tables, progress and new files |
 //! | `exit` | the exit statuses |
 
 use std::ffi::OsString;

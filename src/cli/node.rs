@@ -1,4 +1,10 @@
 //! `raftkv node`: checks the options, runs the node, and reports why it ended.
+//!
+//! | file | content |
+//! |---|---|
+//! | `args`, `http_args`, `memory_args` | the options of a node |
+//! | `config` | the options from variables and a file; `raftkv config` |
+//! | `signals` | how a node reacts to signals |
 
 pub mod args;
 pub mod config;

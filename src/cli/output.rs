@@ -1,4 +1,11 @@
 //! Prints answers: as text like the line protocol, as bytes, or as JSON.
+//!
+//! | file | content |
+//! |---|---|
+//! | `results` | prints the results of transactions, scans, leases and watches |
+//! | `table`, `utc` | tables; dates |
+//! | `progress`, `new_file` | for long commands: progress; files that appear when complete |
+//! | `log_filter` | reads the filters of `RUST_LOG` |
 
 pub(crate) mod log_filter;
 pub(crate) mod new_file;

@@ -1,4 +1,10 @@
 //! `raftkv client`: its options, and the prompt. [`script`] handles input that is not a terminal.
+//!
+//! | file | content |
+//! |---|---|
+//! | `interpreter` | runs the commands |
+//! | `terminal`, `completion`, `hints` | the prompt on a terminal |
+//! | `script` | input that is not a terminal |
 
 pub(crate) mod completion;
 pub(crate) mod hints;

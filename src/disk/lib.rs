@@ -1,4 +1,4 @@
-//! Layer 2: durable data. It consists of the log in its segments, the snapshots of the state, the term and vote in their
+//! Durable data. It consists of the log in its segments, the snapshots of the state, the term and vote in their
 //! slots, and the identity of the data directory.
 //!
 //! Disks fail in more ways than they report:

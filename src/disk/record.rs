@@ -25,8 +25,8 @@
 //! A record's header has its own checksum. So a record with damaged data keeps its index, its term and the checksum of
 //! its data. They identify the entry that the node must fetch from a peer.
 //!
-//! A record of kind *placeholder* is never an entry. It takes the place of an entry whose content is lost. Nobody needs that
-//! content, because a later batch has replaced the entry. The data of a placeholder is zeros.
+//! A record of kind *placeholder* is never an entry. It takes the place of an entry whose content is lost. Nobody needs
+//! that content, because a later batch has replaced the entry. The data of a placeholder is zeros.
 
 use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, WAL_BATCH_BYTES_MAX};
 use raftkv_base::{Entry, EntryKind, LogIndex, Term};

@@ -377,8 +377,8 @@ pub(super) fn brand(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     window.segment.file.sync_data()
 }
 
-/// Writes the batch as it was, with `found` for lost entries and placeholders for dead ones. Then reads it again to prove that
-/// it is there. `found` must contain all lost entries that are live.
+/// Writes the batch as it was, with `found` for lost entries and placeholders for dead ones. Then reads it again to
+/// prove that it is there. `found` must contain all lost entries that are live.
 pub(super) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<LogIndex, Entry>) -> io::Result<()> {
     let (mut window, before) = read_blocks(disk, batch)?;
     let place = SectorPlace { segment: batch.place.segment, offset: batch.place.offset };

@@ -101,8 +101,8 @@ impl Payload {
         self.sectors[sectors].iter().all(|state| *state != SectorState::Lost)
     }
 
-    /// Returns one result for each record of the batch, in order. A placeholder counts as lost, because it is unknown here
-    /// whether the batch that replaced the entry still exists.
+    /// Returns one result for each record of the batch, in order. A placeholder counts as lost, because it is unknown
+    /// here whether the batch that replaced the entry still exists.
     pub fn salvage(&self, run: &Run) -> Vec<Salvaged> {
         let mut salvaged = Vec::with_capacity(run.records);
         let mut at = BATCH_HEADER_BYTES;

@@ -1,4 +1,4 @@
-//! Layer 5: the HTTP port. One thread serves it with its own poll and its own limits.
+//! The HTTP port. One thread serves it with its own poll and its own limits.
 //!
 //! Each HTTP connection is a client of the node, over a socket pair to the net thread. So this thread never waits for
 //! consensus, and never locks the state. It repeats no request, and speaks only HTTP/1.

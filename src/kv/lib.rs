@@ -1,4 +1,4 @@
-//! Layer 1: the key-value state machine. [`Store::apply`] and [`Store::apply_all`] change the state, and
+//! The key-value state machine. [`Store::apply`] and [`Store::apply_all`] change the state, and
 //! [`Store::view`] reads it. [`Store::freeze`] gives a copy that another thread can read, and [`StoreBuilder`] makes a
 //! store from such a copy. [`Store::on_level`] and [`Store::on_time`] apply the level and the time of an entry.
 //!
@@ -15,7 +15,7 @@
 //! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
 //! | `view`, `ranges` | read keys and ranges |
 //! | `history`, `changes` | the past versions of keys, and the pages of watches |
-//! | `expiry`, `expiries` | leases and lifetimes: their rules, and their tables |
+//! | `expiry` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
 //! | `frozen`, `builder`, `annex` | the way into a snapshot, and back |
 //! | `digest`, `size` | the checksum and the memory of the state |

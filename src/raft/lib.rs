@@ -1,10 +1,10 @@
-//! Layer 1: the Raft consensus algorithm, without I/O.
+//! The Raft consensus algorithm, without I/O.
 //!
 //! A [`Raft`] is the consensus state of one node. [`Raft::step`] takes one [`Input`], such as a message or a tick, and
 //! appends requests to [`Outputs`], such as messages to send or entries to write. The driver, which is the consensus
 //! thread in a real node, carries them out. `io.rs` describes this contract on one page.
 //!
-//! This layer uses no clock, thread, socket, file or global randomness. The same inputs always give the same outputs,
+//! This crate uses no clock, thread, socket, file or global randomness. The same inputs always give the same outputs,
 //! so tests can replay every run.
 //!
 //! Comments cite two texts. "The paper" is Ongaro and Ousterhout, "In search of an understandable consensus algorithm",
@@ -40,7 +40,7 @@
 //! | `replication.rs`, `progress.rs` | the leader's side of the log; its knowledge of each peer |
 //! | `follow.rs` | the follower's side of the log |
 //! | `commit.rs` | which entries are committed, and how they reach the state machine |
-//! | `reads.rs`, `questions.rs`, `lease.rs` | linearizable reads: on the leader, elsewhere, and without a round trip |
+//! | `reads.rs`, `read_index.rs`, `leader_lease.rs` | linearizable reads: on the leader, elsewhere, and by lease |
 //! | `repair.rs` | a node whose disk has lost part of the log |
 //! | `install.rs` | a node that gets its state from another node |
 //! | `compaction.rs` | when snapshots replace the beginning of the log |
@@ -69,7 +69,7 @@
 //!
 //! # Limits
 //!
-//! This layer interprets only the entries that name members, and never repeats a proposal. The node above it orders
+//! This crate interprets only the entries that name members, and never repeats a proposal. The node above it orders
 //! each client's reads after its writes, and answers clients.
 
 mod agreement;

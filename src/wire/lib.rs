@@ -1,9 +1,10 @@
-//! Layer 2: bytes to values and back. The functions here are pure. The net thread calls most of them. The consensus
+//! Bytes to values and back. The functions here are pure. The net thread calls most of them. The consensus
 //! thread encodes and decodes log entries.
 //!
-//! | folder | format | starts with |
+//! | file or folder | format | starts with |
 //! |---|---|---|
-//! | `protobuf/` | frames of clients and peers, and the data of log entries | the byte 00 or 01 |
+//! | `src/base/protobuf/`, re-exported here | frames of clients, and the data of log entries | the byte 00 or 01 |
+//! | `hello.rs`, `peer.rs` | frames of peers: the handshake, and the later messages | the byte 00 or 01 |
 //! | `line/` | the line protocol: one command a line, for people and scripts | a printable character |
 //! | `protocol/resp/` | Redis's protocol | `*` |
 //!

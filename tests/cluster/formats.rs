@@ -5,7 +5,7 @@
 //!
 //! A new format needs directories that its first release has made: with two snapshots, one of them from another node, and a
 //! log that no longer goes back to the first entry. Stop the nodes, remove the prepared segments, and run
-//! `RAFTKV_GOLDEN=DIR cargo test --test formats -- --ignored --nocapture`.
+//! `RAFTKV_GOLDEN=DIR cargo test --test cluster formats:: -- --ignored --nocapture`.
 //!
 //! | file | content |
 //! |---|---|

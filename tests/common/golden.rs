@@ -1,4 +1,4 @@
-//! Makes the data directories in `tests/golden`; `tests/formats.rs` describes their form.
+//! Makes the data directories in `tests/golden`; `tests/cluster/formats.rs` describes their form.
 
 use std::fs;
 use std::path::Path;

@@ -18,7 +18,6 @@ use std::path::Path;
 use std::{env, fs};
 
 use mutator::Shape;
-// `src/wire/testing/mod.rs`, which `corpus` includes, expects these modules at the root of the crate.
 use raftkv::base::Random;
 
 struct Target {

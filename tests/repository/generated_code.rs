@@ -7,7 +7,7 @@ use std::path::Path;
 
 const HEADER: &str = "\
 //! The messages of `proto/raftkv.proto`, as prost makes them. Not written by hand: after a change of that file run
-//! `RAFTKV_REGENERATE=1 cargo test --test generated_code`.
+//! `RAFTKV_REGENERATE=1 cargo test --test repository generated_code`.
 
 ";
 

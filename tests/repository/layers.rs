@@ -1,6 +1,6 @@
-//! Checks the layers of `src`, which lib.rs describes: a crate or a module of the server imports only from lower layers.
-//! The compiler only rules out cycles between crates. Also checks that pure code uses no clock, thread, socket, file,
-//! unordered collection or global state.
+//! Checks the layers of `src`, which lib.rs describes: a crate or a module of the server imports only from lower
+//! layers. The compiler only rules out cycles between crates. Also checks that pure code uses no clock, thread, socket,
+//! file, unordered collection or global state.
 //!
 //! The test reads the source as tokens, and writes out each path in full. So it finds every form of an import:
 //! `use crate::{a::B, c}` over several lines, `super::super::a`, or a path in the middle of an expression.

@@ -8,7 +8,7 @@ use regex_syntax::hir::{Class, HirKind};
 
 const HEADER: &str = "\
 //! Sets of characters, as ranges in ascending order. Not written by hand: after an update of `regex-syntax` run
-//! `RAFTKV_REGENERATE=1 cargo test --test unicode_tables`.
+//! `RAFTKV_REGENERATE=1 cargo test --test repository unicode_tables`.
 ";
 
 /// Characters that are invisible or blank, have no glyph, or change the order of their neighbours. Three blank

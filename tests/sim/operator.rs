@@ -185,8 +185,8 @@ impl World {
         self.schedule(delay, Event::Ask { who: who as u8, wake });
     }
 
-    /// A node with an empty directory has started. It asks until the cluster takes it in, like `node::joining`. Some nodes
-    /// wait for the operator.
+    /// A node with an empty directory has started. It asks until the cluster takes it in, like `node::start::joining`.
+    /// Some nodes wait for the operator.
     pub fn ask_to_join(&mut self, at: usize) {
         if self.operator.random.below(4) > 0 {
             self.ask_after(1 + at, MILLI);

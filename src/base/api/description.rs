@@ -1,7 +1,7 @@
 //! The one table that describes each request: who handles it, which keys it touches, its feature level and its cost.
 //!
-//! [`Request::describe`] and the matches here have no wildcard arm, so the compiler asks for a row for each new request.
-//! Other code asks the description, and does not classify requests itself.
+//! [`Request::describe`] and the matches here have no wildcard arm, so the compiler asks for a row for each new
+//! request. Other code asks the description, and does not classify requests itself.
 
 use std::time::Duration;
 
@@ -115,7 +115,8 @@ impl Request {
         }
     }
 
-    /// Describes the write in a [`Request::Once`]. A recursive call would keep [`Request::describe`] from being inlined.
+    /// Describes the write in a [`Request::Once`]. A recursive call would keep [`Request::describe`] from being
+    /// inlined.
     #[inline(never)]
     fn describe_carried(&self) -> Description<'_> {
         self.describe()

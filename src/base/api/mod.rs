@@ -1,4 +1,4 @@
-//! Layer 1: requests and replies, independent of any protocol.
+//! Requests and replies, independent of any protocol.
 //!
 //! A client sends a [`Request`], and gets a [`Reply`]. Frames, lines, the client library and the embedded cluster all
 //! use these types, and `wire` encodes them. This module is pure: it uses no clock, thread or socket.

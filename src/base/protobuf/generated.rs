@@ -1,5 +1,5 @@
 //! The messages of `proto/raftkv.proto`, as prost makes them. Not written by hand: after a change of that file run
-//! `RAFTKV_REGENERATE=1 cargo test --test generated_code`.
+//! `RAFTKV_REGENERATE=1 cargo test --test repository generated_code`.
 
 /// A frame from or to a client. The fields below 16 belong to the original program, so its clients still work: they send
 /// a text command in `command`, and get a text in `value`. New clients send typed requests, which use the fields from 16
@@ -403,7 +403,7 @@ pub struct WatchPoll {
     #[prost(bool, tag = "6")]
     pub with_leases: bool,
 }
-/// A command of Redis or etcd, as a node has translated it. Only nodes send it; src/wire/protobuf/routines.rs has the format.
+/// A command of Redis or etcd, as a node has translated it. Only nodes send it; src/base/protobuf/routines.rs has the format.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskRoutine {
     #[prost(bytes = "bytes", tag = "1")]

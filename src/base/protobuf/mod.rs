@@ -1,4 +1,5 @@
-//! The messages of `proto/raftkv.proto`: frames of clients and peers, and the data of log entries.
+//! The messages of `proto/raftkv.proto`: frames of clients, and the data of log entries. The frames of peers need
+//! the types of consensus, so `src/wire/hello.rs` and `src/wire/peer.rs` convert them.
 //!
 //! | message | file | fast path | encode | decode |
 //! |---|---|---|---|---|
@@ -6,9 +7,6 @@
 //! | the answer to a request | `client.rs` | PUT, DELETE, GET, simple transactions | [`encode_reply`] | [`take_reply`] |
 //! | a text command of the original program | `legacy.rs` | | | [`take_request`] |
 //! | the answer to a text command | `legacy.rs` | | [`encode_reply`] | |
-//! | a peer's first frame | `hello.rs` | | [`encode_hello`] | [`take_first`] |
-//! | the answer to that frame | `hello.rs` | | [`encode_hello_reply`] | [`decode_hello_reply`] |
-//! | a peer's later frames | `peer.rs` | | [`encode_peer`] | [`decode_peer`] |
 //! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_envelope`] | [`decode_envelope`] |
 //! | a routine or its result, within these | `routines.rs` | | | |
 //!
@@ -21,7 +19,7 @@
 //! # Two paths through the codec
 //!
 //! ```text
-//! all messages        bytes <-> generated.rs (prost's structs) <-> convert.rs, peer.rs, ... <-> the program's types
+//! all messages        bytes <-> generated.rs (prost's structs) <-> convert.rs and others    <-> the program's types
 //! frequent messages   bytes <------------- fast.rs, with the fields in fields.rs -------------> the program's types
 //! ```
 //!
@@ -33,21 +31,24 @@
 //!
 //! # How to add a field or a message
 //!
-//! 1. Add it to `proto/raftkv.proto`, and run `RAFTKV_REGENERATE=1 cargo test --test generated_code`.
+//! 1. Add it to `proto/raftkv.proto`, and run `RAFTKV_REGENERATE=1 cargo test --test repository generated_code`.
 //! 2. Convert it in the file that the table names. For requests and answers, this is `convert.rs`, `transactions.rs`,
-//!    `leases.rs`, `watches.rs` or `reports.rs`.
+//!    `leases.rs`, `watches.rs`, `members.rs` or `reports.rs`.
 //! 3. Limit each repeated field before prost allocates memory for it. The functions that call `check_counts` hold these
-//!    limits, and `tests/decoder_memory.rs` tests them.
-//! 4. Add random values of it to `wire/testing.rs`. The tests of the codec and the fuzz targets use these values.
+//!    limits, and `tests/fuzz/decoder_memory.rs` tests them.
+//! 4. Add random values of it to `src/base/testing/`, or to `src/wire/testing.rs` for a message of peers. The tests of
+//!    the codec and the fuzz targets use these values.
 //! 5. Add a field of a frequent message to `fast.rs`, too. The comparison with prost fails until then.
+//! 6. Give a new request its row in `src/base/api/description.rs`, and a new variant its view (`src/base/views.rs`).
 //!
 //! Older versions may run in the same cluster, and as clients:
 //!
 //! - They skip a new field. So a request or message without the field must keep its old meaning.
 //! - A node closes the link to a peer that sends an unknown kind of message, or forwards an unknown request. So raise
-//!   `PEER_PROTOCOL_LEVEL`, and send the new kind only to peers of that level (`Link::knows` in `net/peers/links.rs`).
+//!   `PEER_PROTOCOL_LEVEL`, and send the new kind only to peers of that level (`Link::knows` in
+//!   `src/server/net/peers/links.rs`).
 //! - A new kind of entry or file reaches members that are down, too. So use it only once the applied feature level allows
-//!   it (`node/replica/levels.rs`).
+//!   it (`src/server/node/replica/members/levels.rs`).
 //! - Every change to the data of log entries needs a new version in `Command::version`. A node that skipped the new part would
 //!   have another state than the others.
 

@@ -3,7 +3,8 @@
 //! prost could not limit the elements of nested branches before it allocates them, so this codec is written by hand.
 //!
 //! ```text
-//! instruction  | 0 if | list of conditions | list of instructions | list of instructions |      | 1 refuse | sentence |
+//! instruction  | 0 if | list of conditions | list of instructions | list of instructions |
+//!              | 1 refuse | sentence |
 //!              | 2 get, 3 length, 4 time left, 14 delete | key |      | 5 count keys, 18 leases |
 //!              | 6 scan, 7 page | scan | option: revision |      | 8 put | key | value | end |      | 9 retime | key | end |
 //!              | 10 copy, 20 move | from | to |      | 11 splice | key | option: offset | bytes |      | 12 add | key | amount |
@@ -13,9 +14,10 @@
 //! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
 //! attribute    | 0 | value |      | 1 version, 2 created, 3 modified, 4 lease | number |
-//! result       | revision before | oldest revision | yield |
-//! yield        | 0 done, 1 nothing |      | 2 | number |      | 3 | value |      | 4 | fault, one byte |
-//!              | 5 branch | held, one byte | list of results |      | 6 | page | list of: option: lease |
+//! result       | revision before | oldest revision | instruction result |
+//! instruction result
+//!              | 0 done, 1 nothing |      | 2 | number |      | 3 | value |      | 4 | fault, one byte |
+//!              | 5 branch | held, one byte | list of instruction results |      | 6 | page | list of: option: lease |
 //!              | 7 lease | ms left | time to live in ms | list of keys |      | 8 | list of leases |
 //! ```
 

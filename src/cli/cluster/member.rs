@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | this one | the arguments, and the changes |
-//! | `waiting` | the wait until a new node votes |
+//! | `promotion` | the wait until a new node votes |
 //! | `listing` | the table and the JSON |
 
 use std::sync::Arc;

@@ -1,4 +1,10 @@
 //! The commands that show and operate a running cluster.
+//!
+//! | file | content |
+//! |---|---|
+//! | `status` | `raftkv status`: the nodes, what they store, and the time of each stage |
+//! | `member`, `transfer` | shows and changes the members; lets another node lead |
+//! | `scrub`, `snapshot`, `support` | the commands with these names |
 
 pub(crate) mod member;
 pub(crate) mod scrub;

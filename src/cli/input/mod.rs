@@ -1,4 +1,9 @@
 //! Input from the user: lines of text in any encoding, and Ctrl-C.
+//!
+//! | file | content |
+//! |---|---|
+//! | `lines`, `encoding` | the lines of standard input or of a file; their encoding |
+//! | `interrupt` | Ctrl-C during a long command |
 
 pub(crate) mod encoding;
 pub(crate) mod interrupt;

@@ -1,4 +1,11 @@
 //! The commands that read and write keys.
+//!
+//! | file | content |
+//! |---|---|
+//! | `single`, `write_args` | `raftkv put`, `get`, `delete`, `add` and `session`; their conditions |
+//! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
+//! | `export`, `import` | keys and values as text |
+//! | `batched_writes` | sends consecutive writes together, for scripts and imports |
 
 pub(crate) mod batched_writes;
 pub(crate) mod export;

@@ -1,4 +1,4 @@
-//! Layer 3: answers as JSON, for the command line and for HTTP. The names of the fields are a promise to programs. Pure.
+//! Answers as JSON, for the command line and for HTTP. The names of the fields are a promise to programs. Pure.
 
 pub mod hex;
 mod reports;

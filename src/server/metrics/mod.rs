@@ -1,7 +1,8 @@
-//! Layer 2: measurements and counters of a node, without locks. `raftkv status --latency` shows the measured times.
+//! Measurements and counters of a node, without locks. `raftkv status --latency` shows the measured times.
 //!
 //! Each figure has one writer thread, and any thread may read it. The callers pass in the clock. The types of the
-//! answers are in `api` ([`raftkv_base::api::Latency`]), because clients read them too. `base` names the measured stages.
+//! answers are in `api` ([`raftkv_base::api::Latency`]), because clients read them too. `base` names the measured
+//! stages.
 //!
 //! | file | content |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Layer 4: all sockets of a node and all limits on connections, on one thread.
+//! All sockets of a node and all limits on connections, on one thread.
 //!
 //! One port serves clients and peers. The first byte of a connection decides its protocol: frames, lines or RESP. A peer
 //! sends frames too, and its first frame is a hello. Clients' requests go to consensus through one callback

@@ -2,6 +2,13 @@
 //! state after a start. It writes snapshots, and gets those of other nodes. It also records the cluster id, checks the
 //! disk for damage, restores entries that a damaged disk has lost, watches the memory of the process, and answers some
 //! requests of clients about this node.
+//!
+//! | file | content |
+//! |---|---|
+//! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
+//! | `scrubbing` | the schedule of the scrub |
+//! | `images` | gives clients images of the state |
+//! | `storage`, `report` | which data this node stores; facts for a support archive |
 
 pub(crate) mod images;
 pub(crate) mod installing;

@@ -54,6 +54,7 @@ pub enum Storage {
 /// The settings of an embedded cluster. The default is three nodes without a disk:
 ///
 /// ```
+/// # use raftkv_server as raftkv;
 /// # use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 /// let cluster = EmbeddedCluster::start(EmbeddedSettings { nodes: 5, ..EmbeddedSettings::default() })?;
 /// # Ok::<(), raftkv::node::EmbeddedError>(())

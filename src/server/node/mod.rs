@@ -4,7 +4,7 @@
 //!
 //! # For maintainers
 //!
-//! Layer 5: the replica, the threads that pass events to it, and the start and stop of a node. `replica` is a node
+//! The replica, the threads that pass events to it, and the start and stop of a node. `replica` is a node
 //! without threads, and does no input or output. Each thread consists of a plain struct and a loop. The loop takes
 //! events from the thread's inbox, calls the struct, and passes the results on. `start` connects the threads to the
 //! real network and disk. `embedded` connects the threads of all nodes in one process.
@@ -17,27 +17,16 @@
 //!
 //! A node that joins a cluster also has the thread `join`, until the cluster has taken it in.
 //!
-//! | file | content |
+//! | module | content |
 //! |---|---|
 //! | `start`, `core` | the start and the end of a node; its threads, and the channels between them |
 //! | `consensus`, `wal`, `background` | the three threads in the table above |
-//! | `scrubbing` | the schedule of the scrub, for the background thread |
-//! | `snapshotting`, `installing` | writes snapshots of this node's state; installs those of other nodes |
-//! | `images` | gives clients images of the state |
 //! | `exits`, `end` | the ways from a thread to the others; the reason why a node ends |
-//! | `replica` | a node without threads: writes, reads, peers, the budget for data, and problems |
-//! | `member_change`, `joining` | the members after a change; how a new node asks a cluster to take it in |
-//! | `admit`, `waiting` | decides about a request; keeps the requests that wait for their answers |
-//! | `held` | keeps the requests that wait for a leader |
-//! | `polls`, `watch_index` | keeps the polls of watches that wait for a change; finds those of a changed key |
-//! | `apply`, `reply` | applies an entry; builds the answers |
-//! | `journal`, `link_lines` | the log lines for the operator |
-//! | `settings`, `checks` | the settings, and the rules for them |
-//! | `listen`, `descriptors`, `memory` | the listening address; the limits on open files and on memory |
-//! | `reloading` | the thread `certificates`, which follows changes of the files for TLS |
-//! | `storage` | answers which data this node stores |
+//! | `replica` | a node without threads: requests, writes, reads, watches, members and problems |
+//! | `settings` | the settings, and the rules for them |
+//! | `logging` | the log lines for the operator |
+//! | `host` | facts and limits of the machine and of this process |
 //! | `survivor` | loads everything that a stopped node has, for `raftkv recover` |
-//! | `report`, `latest_lines`, `machine` | for a support archive: facts about this node, its log and its machine |
 //! | `embedded` | a whole cluster in one process |
 
 #[doc(hidden)]

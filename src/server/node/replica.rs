@@ -7,28 +7,16 @@
 //! A turn consists of any number of events and one [`Replica::end_turn`]. `end_turn` proposes the collected writes,
 //! applies committed entries, and answers requests.
 //!
-//! | file | topic |
+//! | module | content |
 //! |---|---|
-//! | `requests` | where each request goes |
-//! | `writes` | a write's way into the log, and its answer |
-//! | `commands` | when transactions, sessions and leases may enter the log |
-//! | `trimming` | how much history stays |
-//! | `expiring` | when keys and leases end |
-//! | `watches`, `watched_entries` | the polls of watches; how a follower learns early of their changes |
-//! | `holding` | requests across a change of the leader |
-//! | `handover` | how this node hands over the lead |
+//! | `requests` | where each request goes, where it waits, and its answer |
+//! | `writes` | a write's way into the log and into the state; the budget for data |
 //! | `reads` | a read's confirmation, and its answer |
-//! | `peers` | the addresses and connections of the other members |
-//! | `members` | changes of the members |
-//! | `levels` | which new features all members can read |
-//! | `budget` | how far the data may grow |
-//! | `copies` | how much the routines in the log may copy |
-//! | `freeze` | the state for a snapshot, and the state of one |
-//! | `snapshots` | clients' requests for a snapshot |
-//! | `node_requests` | clients' requests for images of the state, and about this node |
+//! | `watches` | the polls of watches |
+//! | `time` | cluster time, expiry, and trims of the history |
+//! | `members` | changes of the members, their connections, the feature level, and the hand-over |
+//! | `snapshots` | clients' requests for a snapshot; the state for a snapshot |
 //! | `problems` | sentences about the problems of this node |
-//! | `status` | the answer to a status request |
-//! | `cluster_clock` | the time in log entries |
 
 mod members;
 pub(super) mod problems;

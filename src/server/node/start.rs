@@ -1,4 +1,10 @@
 //! Starts and stops a real node, with its data directory, log, listener and threads.
+//!
+//! | file | content |
+//! |---|---|
+//! | `listen` | binds the listening address |
+//! | `joining` | the thread `join`, which asks a cluster to take in this new node |
+//! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
 
 pub(crate) mod certificate_reload;
 pub(crate) mod joining;

@@ -1,4 +1,4 @@
-//! Layer 3: reads of the applied state. `answer` answers one read from a view of the store. Consensus uses it, and
+//! Reads of the applied state. `answer` answers one read from a view of the store. Consensus uses it, and
 //! `served` lets other threads use it while this node holds a lease. `refusals` has the sentences for the store's errors.
 
 mod answer;

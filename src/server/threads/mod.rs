@@ -1,8 +1,7 @@
-//! Layer 1: the tools of all threads of a node: a clock, inboxes, and waiting for events.
+//! The tools of all threads of a node: inboxes, and waiting for events.
 //!
 //! | file | content |
 //! |---|---|
-//! | `clock` | the node's clock, and dates |
 //! | `inbox` | the way into a thread |
 //! | `sleeper` | the flag that saves the wake of a thread that is awake |
 //! | `spin` | polling for a short time before a thread sleeps |
@@ -13,7 +12,8 @@ mod sleeper;
 mod spin;
 pub mod wake_cost;
 
-// `sleeper` imports `atomic` and `guard` from its parent module, because `tests/library/sleeping_flag.rs` replaces `atomic`.
+// `sleeper` imports `atomic` and `guard` from its parent module, because `tests/library/sleeping_flag.rs` replaces
+// `atomic`.
 use std::sync::atomic;
 
 pub use inbox::{Gone, Inbox, InboxSender, Parked, Wake, WokenBy, inbox, inbox_with};

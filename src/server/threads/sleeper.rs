@@ -1,7 +1,8 @@
 //! The sleeping flag of a thread. Senders wake the thread only while the flag is set, so that a send to a thread that
 //! is awake needs no system call.
 //!
-//! This file contains nothing else, because `tests/library/sleeping_flag.rs` compiles it alone and tries every interleaving.
+//! This file contains nothing else, because `tests/library/sleeping_flag.rs` compiles it alone and tries every
+//! interleaving.
 //!
 //! ```text
 //! receiving thread                         a sender

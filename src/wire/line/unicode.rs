@@ -1,5 +1,5 @@
 //! Sets of characters, as ranges in ascending order. Not written by hand: after an update of `regex-syntax` run
-//! `RAFTKV_REGENERATE=1 cargo test --test unicode_tables`.
+//! `RAFTKV_REGENERATE=1 cargo test --test repository unicode_tables`.
 
 pub const HIDDEN: &[(char, char)] = &[
     ('\u{0}', '\u{1f}'), ('\u{7f}', '\u{a0}'), ('\u{ad}', '\u{ad}'), ('\u{34f}', '\u{34f}'), ('\u{378}', '\u{379}'),

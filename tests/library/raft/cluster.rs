@@ -9,7 +9,8 @@
 //!   the old ones and one of the new ones.
 //! - No message promises anything that its sender's disk does not hold.
 //!
-//! The cluster takes no snapshots. `node::tests` and the simulator test how a log is dropped, and how a node gets a snapshot.
+//! The cluster takes no snapshots. `node::replica::tests` and the simulator test how a log is dropped, and how a node
+//! gets a snapshot.
 //!
 //! A disk may also lose durable entries, or the end of its log. It then has the mark, and reports the lost entries.
 

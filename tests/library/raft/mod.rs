@@ -1,8 +1,9 @@
 //! Tests of consensus by scripts and by random runs.
 //!
 //! Each file in tests/scenarios/raft is a script: commands, then `---`, then their expected output. The first command
-//! creates the cluster. `UPDATE_GOLDENFILES=1 cargo test --test raft_scenarios` replaces the expected output with the
-//! current one. `RAFT_SCRIPT=FILE cargo test --test raft_scenarios -- --ignored` runs a script that is not in the list yet.
+//! creates the cluster. `UPDATE_GOLDENFILES=1 cargo test --test library raft::` replaces the expected output with the
+//! current one. `RAFT_SCRIPT=FILE cargo test --test library raft:: -- --ignored` runs a script that is not in the list
+//! yet.
 
 mod cluster;
 mod describe;

@@ -1,4 +1,9 @@
 //! Facts and limits of the machine and of this process.
+//!
+//! | file | content |
+//! |---|---|
+//! | `descriptors`, `memory` | the limits on open files and on memory |
+//! | `machine` | facts about the machine, for a support archive |
 
 pub mod descriptors;
 #[doc(hidden)]

@@ -1,4 +1,9 @@
 //! The log lines for the operator.
+//!
+//! | file | content |
+//! |---|---|
+//! | `journal`, `link_lines` | the lines about this node; the lines about its links to peers |
+//! | `latest_lines` | keeps the latest lines, for a support archive |
 
 pub(crate) mod journal;
 #[doc(hidden)]

@@ -10,6 +10,13 @@
 //!
 //! A *new* directory belongs to no cluster yet. Only members get the log, and with it the id of the cluster. So a removed
 //! directory that has data is never new, and never counts again.
+//!
+//! | file | content |
+//! |---|---|
+//! | `change` | the members after a change |
+//! | `peers` | the addresses and connections of the other members |
+//! | `levels` | which new features all members can read |
+//! | `handover` | how this node hands over the lead |
 
 pub(crate) mod change;
 pub(crate) mod handover;

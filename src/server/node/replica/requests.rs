@@ -1,4 +1,12 @@
 //! Step 3: where each request goes. This node takes it, forwards it, holds it or refuses it.
+//!
+//! | file | content |
+//! |---|---|
+//! | `admit` | decides whether the node proposes, reads, forwards or refuses a request |
+//! | `in_progress` | keeps the requests that wait for their answers |
+//! | `leaderless` | holds requests across a change of the leader |
+//! | `about_node` | requests for images of the state, and about this node |
+//! | `reply`, `status` | build the answers; the answer to a status request |
 
 pub(crate) mod about_node;
 pub(crate) mod admit;

@@ -1,7 +1,12 @@
-//! Answers the polls of watches. `node::polls` keeps those that wait.
+//! Answers the polls of watches. `polls` keeps those that wait.
 //!
 //! A waiting poll needs no leader: every applied change is committed, and all nodes apply the same changes in the same
 //! order. So such a poll does not notice a change of the leader. All other polls are confirmed like reads.
+//!
+//! | file | content |
+//! |---|---|
+//! | `polls`, `index` | keeps the waiting polls; finds the polls of a changed key |
+//! | `watched_entries` | how a follower learns early of the changes that its watchers wait for |
 
 pub(crate) mod index;
 pub(crate) mod polls;

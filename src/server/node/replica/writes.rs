@@ -1,4 +1,11 @@
 //! Writes: proposes them to the log, and answers them when their entries are applied.
+//!
+//! | file | content |
+//! |---|---|
+//! | `commands` | when transactions, sessions and leases may enter the log |
+//! | `budget` | how far the data may grow |
+//! | `copies` | how much the routines in the log may copy |
+//! | `apply` | applies a committed entry to the state |
 
 pub(crate) mod apply;
 pub(crate) mod budget;

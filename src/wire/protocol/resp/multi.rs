@@ -1,4 +1,4 @@
-//! Transactions. `WATCH` reads the revision, and `EXEC` conditions that no later revision has changed a watched key.
+//! Transactions. `WATCH` reads the revision, and `EXEC` checks that no later revision has changed a watched key.
 //!
 //! | state | command | next state |
 //! |---|---|---|

@@ -29,11 +29,11 @@ impl CommandPlan {
 #[derive(Debug)]
 pub enum Shape {
     Fixed(RespValue),
-    /// The yield itself. A branch is an array.
+    /// The result itself. A branch is an array.
     Plain,
     /// The first answer if the conditions of the branch held, and otherwise the second.
     Either(Box<[RespValue; 2]>),
-    /// The first yield of a branch.
+    /// The first result of a branch.
     First,
     /// The number of results that are 1, or branches that held.
     Count,

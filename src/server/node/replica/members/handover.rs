@@ -1,5 +1,5 @@
 //! How this node hands over the lead: at an operator's request, and before its process stops. `raft::transfer` does the work;
-//! `holding` keeps the requests that come meanwhile.
+//! `requests::leaderless` keeps the requests that come meanwhile.
 
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::limits::MEMBER_CHANGES_LEVEL;

@@ -1,5 +1,5 @@
 //! Requests across a change of the leader: this node holds them while there is none, and sends them to the new one in
-//! their order. `node::held` has the rules.
+//! their order. `queue` has the rules.
 //!
 //! A request is repeated only if the other node certainly did nothing, and can't accept later requests of the same
 //! connection for its term any more.
