@@ -1,10 +1,10 @@
-//! Layer 1: the Raft consensus algorithm, without I/O.
+//! The Raft consensus algorithm, without I/O.
 //!
 //! A [`Raft`] is the consensus state of one node. [`Raft::step`] takes one [`Input`], such as a message or a tick, and
 //! appends requests to [`Outputs`], such as messages to send or entries to write. The driver, which is the consensus
 //! thread in a real node, carries them out. `io.rs` describes this contract on one page.
 //!
-//! This layer uses no clock, thread, socket, file or global randomness. The same inputs always give the same outputs,
+//! This crate uses no clock, thread, socket, file or global randomness. The same inputs always give the same outputs,
 //! so tests can replay every run.
 //!
 //! Comments cite two texts. "The paper" is Ongaro and Ousterhout, "In search of an understandable consensus algorithm",
@@ -40,7 +40,7 @@
 //! | `replication.rs`, `progress.rs` | the leader's side of the log; its knowledge of each peer |
 //! | `follow.rs` | the follower's side of the log |
 //! | `commit.rs` | which entries are committed, and how they reach the state machine |
-//! | `reads.rs`, `questions.rs`, `lease.rs` | linearizable reads: on the leader, elsewhere, and without a round trip |
+//! | `reads.rs`, `read_index.rs`, `leader_lease.rs` | linearizable reads: on the leader, elsewhere, and by lease |
 //! | `repair.rs` | a node whose disk has lost part of the log |
 //! | `install.rs` | a node that gets its state from another node |
 //! | `compaction.rs` | when snapshots replace the beginning of the log |
@@ -69,7 +69,7 @@
 //!
 //! # Limits
 //!
-//! This layer interprets only the entries that name members, and never repeats a proposal. The node above it orders
+//! This crate interprets only the entries that name members, and never repeats a proposal. The node above it orders
 //! each client's reads after its writes, and answers clients.
 
 mod agreement;
@@ -156,7 +156,7 @@ pub struct Raft {
     promised_until: Moment,
     commit: LogIndex,
     delivery: Delivery,
-    questions: ReadIndexRequests,
+    read_index_requests: ReadIndexRequests,
     repair: Repair,
     agreement: Agreement,
     compaction: Compaction,
@@ -208,7 +208,7 @@ impl Raft {
         // Draws from a copy, so that these numbers don't change the sequence of election timeouts.
         let mut numbers = random.clone();
         let repair = Repair::new(recovered.damage, numbers.next());
-        let questions = ReadIndexRequests::new(numbers.next());
+        let read_index_requests = ReadIndexRequests::new(numbers.next());
         // The state of a start is that of a snapshot.
         let newest = log.term(applied).filter(|_| applied > LogIndex::ZERO && !lacks_state);
         let newest = newest.map(|term| EntryId { index: applied, term });
@@ -237,7 +237,7 @@ impl Raft {
             promised_until: Moment::ZERO,
             commit: applied,
             delivery: Delivery::new(applied),
-            questions,
+            read_index_requests,
             repair,
             agreement: Agreement::default(),
             compaction: Compaction::new(newest),
@@ -273,7 +273,7 @@ impl Raft {
             Input::Transfer { to } => self.on_transfer(now, to, None, out),
             Input::Disk(event) => self.on_disk(now, event, out),
         }
-        self.tend_questions(now, out);
+        self.tend_read_index_requests(now, out);
         if self.durability.queued_hard_state() != self.hard_state {
             self.queue_persist(now, Vec::new(), None, out);
         }

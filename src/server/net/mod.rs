@@ -1,4 +1,4 @@
-//! Layer 4: all sockets of a node and all limits on connections, on one thread.
+//! All sockets of a node and all limits on connections, on one thread.
 //!
 //! One port serves clients and peers. The first byte of a connection decides its protocol: frames, lines or RESP. A peer
 //! sends frames too, and its first frame is a hello. Clients' requests go to consensus through one callback
@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `event` | the events into this thread and out of it: the contract with consensus |
 //! | `event_loop` | the order of a turn, deadlines, sockets and their slots |
-//! | `clients` | reading requests and writing answers. `session` and `request_queue` do so without a socket |
+//! | `clients` | reading requests and writing answers. `conversation` and `request_queue` do so without a socket |
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
 //! | `local`, `roster` | connections from the HTTP thread; the members for it |

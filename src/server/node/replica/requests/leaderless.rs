@@ -1,5 +1,5 @@
 //! Requests across a change of the leader: this node holds them while there is none, and sends them to the new one in
-//! their order. `node::held` has the rules.
+//! their order. `queue` has the rules.
 //!
 //! A request is repeated only if the other node certainly did nothing, and can't accept later requests of the same
 //! connection for its term any more.
@@ -12,8 +12,8 @@ use raftkv_base::api::{ErrorCode, Reply, Request};
 use raftkv_base::limits::LEADER_AWAITED_MAX;
 use raftkv_base::{Moment, NodeId, Role, Term};
 
+use self::queue::{HeldForward, HeldRequest};
 use super::in_progress::{PendingForward, Waiter};
-use super::leaderless::queue::{HeldForward, HeldRequest};
 use super::reply;
 use crate::node::replica::{Effects, Replica};
 
