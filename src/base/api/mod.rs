@@ -30,7 +30,7 @@ pub use into_bytes::IntoBytes;
 pub use latency::{Latency, Percentiles, StageLatency};
 pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
 #[doc(hidden)]
-pub use paged_scan::PagedScan;
+pub use paged_scan::{ListingRestarts, PagedScan};
 pub use reports::{Report, StoredData, StoredSnapshot, TakenBackup};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
 #[doc(hidden)]

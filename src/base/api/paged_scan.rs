@@ -1,7 +1,8 @@
-//! A scan of any length, as a series of requests. The line protocol and the clients share it.
+//! A scan of any length, as a series of requests. The protocols and the clients share it.
 
-use super::{Request, Scan, ScanPage};
+use super::{Error, Request, Scan, ScanPage};
 use crate::Revision;
+use crate::limits::LISTING_RESTARTS_MAX;
 
 /// The part of a scan that is still to be read. All pages after the first ask for the first page's revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,5 +19,20 @@ impl PagedScan {
     /// The part that is left after `page`, which was read at `revision`.
     pub fn rest(&self, revision: Revision, page: &ScanPage) -> Option<PagedScan> {
         Some(PagedScan { scan: self.scan.rest(page)?, revision: Some(revision) })
+    }
+}
+
+/// How often a listing has begun again because the history has dropped the revision of its first page.
+#[derive(Debug, Default)]
+pub struct ListingRestarts(u32);
+
+impl ListingRestarts {
+    /// Counts one more restart. After [`LISTING_RESTARTS_MAX`] restarts, returns the error for the client instead.
+    pub fn try_another(&mut self) -> Result<(), Error> {
+        if self.0 == LISTING_RESTARTS_MAX {
+            return Err(Error::listing_overtaken());
+        }
+        self.0 += 1;
+        Ok(())
     }
 }

@@ -70,10 +70,14 @@ fn ask(request: Request, then: impl FnOnce(Result<Outcome, Error>, &Site) -> Gat
 }
 
 fn run(root: Instruction, then: impl FnOnce(RoutineResult, &Site) -> GatewayStep + 'static) -> GatewayStep {
-    ask(root.into(), |outcome, site| match outcome? {
-        Outcome::Routine(result) => then(*result, site),
+    ask(root.into(), |outcome, site| then(routine_result(outcome)?, site))
+}
+
+fn routine_result(outcome: Result<Outcome, Error>) -> Result<RoutineResult, GatewayError> {
+    match outcome? {
+        Outcome::Routine(result) => Ok(*result),
         _ => Err(GatewayError::unexpected()),
-    })
+    }
 }
 
 fn read_revisions(then: impl FnOnce(RoutineResult, &Site) -> GatewayStep + 'static) -> GatewayStep {

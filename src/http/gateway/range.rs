@@ -8,15 +8,15 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use raftkv_base::api::{Error, ErrorCode, Found, KeyRange, Order, Outcome, Scan, ScanContent};
-use raftkv_base::limits::{GATEWAY_RANGE_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX, LISTING_RESTARTS_MAX};
+use raftkv_base::api::{Error, ErrorCode, Found, KeyRange, ListingRestarts, Order, Scan, ScanContent};
+use raftkv_base::limits::{GATEWAY_RANGE_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX};
 use raftkv_base::{Instruction, InstructionResult, LeaseId, Revision, RoutineResult};
 
 use super::super::routes::Site;
 use super::error::GatewayError;
 use super::message::JsonMessage;
 use super::object::JsonObject;
-use super::{GatewayStep, ask, history, run};
+use super::{GatewayStep, ask, history, routine_result, run};
 
 pub struct LeasedPair {
     key: Bytes,
@@ -164,7 +164,7 @@ struct PagedRange {
     revision: Option<Revision>,
     /// The range and the content of the first page.
     first: (KeyRange, ScanContent),
-    restarts: u32,
+    restarts: ListingRestarts,
 }
 
 struct GatheredShare {
@@ -201,7 +201,13 @@ pub fn serve(message: JsonMessage, site: &Site) -> GatewayStep {
 impl PagedRange {
     fn new(read: RangeRead, site: &Site) -> PagedRange {
         let share = GatheredShare { bytes: 0, total: site.gathered_bytes.clone() };
-        PagedRange { first: (read.scan.range.clone(), read.scan.content), read, share, revision: None, restarts: 0 }
+        PagedRange {
+            first: (read.scan.range.clone(), read.scan.content),
+            read,
+            share,
+            revision: None,
+            restarts: ListingRestarts::default(),
+        }
     }
 
     fn page(&self) -> Instruction {
@@ -210,21 +216,16 @@ impl PagedRange {
 
     fn read_on(self) -> GatewayStep {
         ask(self.page().into(), |outcome, site| match outcome {
-            Ok(Outcome::Routine(result)) => self.on_page(*result, site),
-            Ok(_) => Err(GatewayError::unexpected()),
             Err(Error { code: ErrorCode::RevisionCompacted, .. }) if self.read.at.is_none() => self.restart(),
-            Err(error) => Err(error.into()),
+            other => self.on_page(routine_result(other)?, site),
         })
     }
 
     fn restart(mut self) -> GatewayStep {
-        if self.restarts == LISTING_RESTARTS_MAX {
-            return Err(Error::listing_overtaken().into());
-        }
+        self.restarts.try_another()?;
         let RangeRead { scan, pairs, pairs_bytes, count, .. } = &mut self.read;
         (scan.range, scan.content) = self.first.clone();
         (*pairs, *pairs_bytes, *count, self.revision) = Default::default();
-        self.restarts += 1;
         self.read_on()
     }
 
@@ -252,6 +253,7 @@ impl PagedRange {
 #[cfg(test)]
 mod tests {
     use raftkv_base::api::Request;
+    use raftkv_base::limits::LISTING_RESTARTS_MAX;
 
     use super::super::super::routes::HttpStep;
     use super::*;

@@ -8,8 +8,8 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{Error, ErrorCode, KeyRange, Order, Outcome, Request, Scan, ScanPage};
-use raftkv_base::limits::{FRAME_BYTES_MAX, LISTING_RESTARTS_MAX, WRITES_MAX};
+use raftkv_base::api::{Error, ErrorCode, KeyRange, ListingRestarts, Order, Outcome, Request, Scan, ScanPage};
+use raftkv_base::limits::{FRAME_BYTES_MAX, WRITES_MAX};
 use raftkv_base::{Operation, Revision};
 
 use super::glob::Glob;
@@ -26,7 +26,7 @@ pub struct Sweep {
     /// The keys that are listed or deleted so far.
     count: usize,
     listed: BytesMut,
-    restarts: u32,
+    restarts: ListingRestarts,
 }
 
 type SweepStep = ControlFlow<RespValue, Request>;
@@ -71,10 +71,11 @@ impl Sweep {
     }
 
     fn restart(&mut self) -> SweepStep {
-        if self.restarts == LISTING_RESTARTS_MAX {
-            return Break((&Error::listing_overtaken()).into());
+        if let Err(error) = self.restarts.try_another() {
+            return Break((&error).into());
         }
-        (self.restarts, self.count, self.listed) = (self.restarts + 1, 0, BytesMut::new());
+        self.count = 0;
+        self.listed = BytesMut::new();
         Continue(self.page_from(&[], None))
     }
 
@@ -113,6 +114,8 @@ impl Sweep {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_base::limits::LISTING_RESTARTS_MAX;
+
     use super::*;
 
     #[test]
