@@ -52,11 +52,11 @@ impl Exposition {
     }
 
     fn consensus(&mut self, status: &Status) {
-        let (name, id) = status.cluster.split_once(' ').unwrap_or((&status.cluster, ""));
+        let (name, id) = status.cluster_name_and_id();
         let about = [
             label("id", status.id),
             label("cluster_name", name),
-            label("cluster_id", id),
+            label("cluster_id", id.unwrap_or(Status::UNFORMED)),
             label("version", &status.version),
         ];
         self.family("node_info", "The node, its cluster and its version.", [(about.join(","), 1)]);

@@ -337,6 +337,13 @@ impl Status {
     /// Stands for the id in [`Status::cluster`] while the node knows none.
     #[doc(hidden)]
     pub const UNFORMED: &str = "(not formed yet)";
+
+    /// The two parts of [`Status::cluster`]. The id is `None` while the node knows none.
+    #[doc(hidden)]
+    pub fn cluster_name_and_id(&self) -> (&str, Option<&str>) {
+        let (name, id) = self.cluster.split_once(' ').unwrap_or((&self.cluster, ""));
+        (name, Some(id).filter(|id| !id.ends_with(Status::UNFORMED)))
+    }
 }
 
 /// The progress of the node's search for damage in its log and its snapshots.
