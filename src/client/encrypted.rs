@@ -45,8 +45,8 @@ impl Dialer for TlsDialer {
     ) -> io::Result<(Box<dyn Channel>, Reply)> {
         let race = Race::new(address.to_socket_addrs()?, Some(greeting), step_timeout, patience);
         let dial = || -> io::Result<Box<dyn Encryption>> {
-            let (certificates, trust) = (self.0.clone(), self.0.reloaded_trust());
-            Ok(Box::new(DialedSession { session: certificates.dial(address)?, certificates, trust }))
+            let trust = self.0.reloaded_trust();
+            Ok(Box::new(DialedSession { session: trust.dial_address(address)?, certificates: self.0.clone(), trust }))
         };
         race.encrypted(&dial).greet()
     }

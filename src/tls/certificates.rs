@@ -62,7 +62,7 @@ impl Certificates {
     /// Begins a client's session with the node at `HOST:PORT`.
     #[doc(hidden)]
     pub fn dial(&self, address: &str) -> io::Result<TlsSession> {
-        self.reloaded_trust().dial(address.rsplit_once(':').map_or(address, |(host, _)| host))
+        self.reloaded_trust().dial_address(address)
     }
 
     /// For a client, which has no thread that follows the files.

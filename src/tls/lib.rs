@@ -3,7 +3,7 @@
 //!
 //! # For maintainers
 //!
-//! Layer 1. Nothing here opens a socket or starts a thread.
+//! Nothing here opens a socket or starts a thread.
 //!
 //! | file | content |
 //! |---|---|
@@ -25,7 +25,7 @@ pub use files::{CertificateError, TlsFiles};
 pub use {
     files::check_file_name,
     session::TlsSession,
-    trust::{AUTHORITY_NAME, Anonymous, NODE_DOMAIN, Trust, node_name},
+    trust::{AUTHORITY_NAME, Anonymous, ListSummary, NODE_DOMAIN, Trust, node_name},
 };
 
 /// The connections that a node with certificates accepts.

@@ -25,6 +25,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig, ServerConnection};
 use x509_parser::extensions::GeneralName;
 use x509_parser::num_bigint::BigUint;
+use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::files::{PemFile, PemFiles};
 use super::reasons::{reason, refusal};
@@ -122,6 +123,11 @@ impl Trust {
         Ok(TlsSession::new(connection.map_err(|error| refusal(&error))?.into()))
     }
 
+    /// Begins a client's session with the node at `HOST:PORT`.
+    pub fn dial_address(&self, address: &str) -> io::Result<TlsSession> {
+        self.dial(address.rsplit_once(':').map_or(address, |(host, _)| host))
+    }
+
     /// Checks the certificate of the other side as that of `node`, or else of a client.
     pub fn check(&self, session: &TlsSession, node: Option<NodeId>) -> io::Result<()> {
         self.verify(session.chain(), node).map_err(|error| refusal(&error))
@@ -166,10 +172,30 @@ fn check_exact_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), 
 /// The lists by the names of their authorities, in DER.
 type Issuers = BTreeMap<Vec<u8>, ListSummary>;
 
-struct ListSummary {
-    number: Option<BigUint>,
+/// The facts of a revocation list that decide whether it may replace another list.
+pub struct ListSummary {
+    /// The name of the authority, in DER.
+    pub issuer: Vec<u8>,
+    pub number: Option<BigUint>,
     /// The serial numbers.
     revoked: BTreeSet<BigUint>,
+}
+
+impl ListSummary {
+    /// Reads the first PEM block of `text`. `None`: the block is no revocation list.
+    pub fn from_pem(text: &str) -> Option<ListSummary> {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
+        let (_, list) = x509_parser::parse_x509_crl(&pem.contents).ok()?;
+        Some(ListSummary::of(&list))
+    }
+
+    fn of(list: &CertificateRevocationList<'_>) -> ListSummary {
+        ListSummary {
+            issuer: list.issuer().as_raw().to_vec(),
+            number: list.crl_number().cloned(),
+            revoked: list.iter_revoked_certificates().map(|entry| entry.serial().clone()).collect(),
+        }
+    }
 }
 
 /// rustls reads only the first list of each authority, so a second one would silently have no effect.
@@ -179,9 +205,8 @@ fn revocation_lists(file: &PemFile) -> Result<(Vec<CertificateRevocationListDer<
         if list.extensions().is_empty() {
             return Err(file.error("a list needs version 2 and a number; set crlnumber for openssl ca"));
         }
-        let revoked = list.iter_revoked_certificates().map(|entry| entry.serial().clone()).collect();
-        let summary = ListSummary { number: list.crl_number().cloned(), revoked };
-        if issuers.insert(list.issuer().as_raw().to_vec(), summary).is_some() {
+        let summary = ListSummary::of(&list);
+        if issuers.insert(summary.issuer.clone(), summary).is_some() {
             return Err(file.error("it has two lists of one authority; keep only the newer list"));
         }
     }

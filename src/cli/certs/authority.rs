@@ -16,12 +16,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use raftkv_http::json::hex;
-use raftkv_tls::AUTHORITY_NAME;
+use raftkv_tls::{AUTHORITY_NAME, ListSummary};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
 };
-use x509_parser::num_bigint::BigUint;
 
 use crate::output::new_file::{IfExists, NewFile};
 
@@ -90,7 +89,7 @@ impl Authority {
 
     /// An older copy of `issued.txt` would lift revocations, and use serial numbers again. The folders' lists expose it.
     fn check_current(&self) -> io::Result<()> {
-        let own = ListHead::of(&self.revocations()?).expect("rcgen writes valid lists");
+        let own = ListSummary::from_pem(&self.revocations()?).expect("rcgen writes valid lists");
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path().join("crl.pem");
             if lists_in(&read_or_empty(&path)?).any(|(list, _)| list.issuer == own.issuer && list.number > own.number) {
@@ -216,29 +215,16 @@ fn read_or_empty(path: &Path) -> io::Result<String> {
 
 /// Keeps the revocation lists of other authorities.
 fn replace_list(path: &Path, list: &str) -> io::Result<()> {
-    let (own, before) = (ListHead::of(list).expect("rcgen writes valid lists"), read_or_empty(path)?);
+    let (own, before) = (ListSummary::from_pem(list).expect("rcgen writes valid lists"), read_or_empty(path)?);
     let others: String =
         lists_in(&before).filter(|(other, _)| other.issuer != own.issuer).map(|(_, text)| text).collect();
     write(path, &(others + list))
 }
 
-struct ListHead {
-    issuer: Vec<u8>,
-    number: Option<BigUint>,
-}
-
-impl ListHead {
-    fn of(text: &str) -> Option<ListHead> {
-        let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
-        let (_, list) = x509_parser::parse_x509_crl(&pem.contents).ok()?;
-        Some(ListHead { issuer: list.issuer().as_raw().to_vec(), number: list.crl_number().cloned() })
-    }
-}
-
 /// The readable revocation lists in a file, each with its text.
-fn lists_in(file: &str) -> impl Iterator<Item = (ListHead, String)> {
+fn lists_in(file: &str) -> impl Iterator<Item = (ListSummary, String)> {
     let texts = file.split_inclusive("-----END X509 CRL-----").map(|text| format!("{}\n", text.trim()));
-    texts.filter_map(|text| Some((ListHead::of(&text)?, text)))
+    texts.filter_map(|text| Some((ListSummary::from_pem(&text)?, text)))
 }
 
 /// The parser's own error may quote the key.
