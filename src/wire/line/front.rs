@@ -40,18 +40,25 @@ impl Front {
         let (mut front, mut after) = (Front::default(), *rest);
         while let Some(word) = take_verb(&mut after) {
             let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
+            let extent = match word {
+                _ if is("PREFIX") => Some(Extent::Prefix),
+                _ if is("RANGE") => Some(Extent::Range),
+                _ if is("KEY") => Some(Extent::Key),
+                _ => None,
+            };
             let is_repeated = match word {
                 [b'@', id @ ..] => front.id.replace(parse_id(id)?).is_some(),
                 _ if is("ANY") => replace(&mut front.is_any, true),
                 _ if is("REVERSE") => replace(&mut front.is_reverse, true),
                 _ if is("AT") => front.at.replace(Revision(take_number("AT", &mut after)?)).is_some(),
                 _ if is("CONFIRM") => front.confirmed.replace(take_number("CONFIRM", &mut after)?).is_some(),
-                _ if (is("PREFIX") || is("RANGE") || is("KEY")) && front.extent.is_some() => {
-                    return Err(bad_arguments("use only one of KEY, PREFIX and RANGE"));
+                _ if extent.is_some() => {
+                    if front.extent.is_some() {
+                        return Err(bad_arguments("use only one of KEY, PREFIX and RANGE"));
+                    }
+                    front.extent = extent;
+                    false
                 }
-                _ if is("PREFIX") => front.extent.replace(Extent::Prefix).is_some(),
-                _ if is("RANGE") => front.extent.replace(Extent::Range).is_some(),
-                _ if is("KEY") => front.extent.replace(Extent::Key).is_some(),
                 _ if is("PREVIOUS") => replace(&mut front.with_previous, true),
                 _ if (is("TTL") || is("LEASE")) && front.lifetime.is_some() => {
                     return Err(bad_arguments("a key has either one TTL or one LEASE"));
