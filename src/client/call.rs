@@ -7,24 +7,18 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{
-    Applied, ErrorCode, Found, IfNotLeading, IntoBytes, Leader, Outcome, ReadBy, Reply, Request, Status,
-};
+use raftkv_base::api::{Applied, ErrorCode, Found, IntoBytes, Leader, Outcome, ReadBy, Reply, Request, Status};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{NodeId, Operation, Random, Revision};
+use raftkv_base::{Operation, Random, Revision};
 
 use super::addresses::Addresses;
+use super::connecting::CurrentNode;
 use super::connection::Tcp;
 use super::error::why;
+use super::retry::{Failure, Pacing, retry};
 use super::session::OwnSession;
-use super::{Channel, Dialer, Error, Page, Pages, Patience, Tried};
+use super::{Dialer, Error, Page, Pages, Patience, Tried};
 
-/// The limit of the pause between two attempts begins at the minimum, and doubles up to the maximum. Each pause is
-/// random, between half of the limit and the limit.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(200);
-/// A client asks its node for the members again after this time.
-const LEARN_AGAIN: Duration = Duration::from_secs(30);
 /// Callers write `Duration::MAX` for "no timeout". Such a time can't be added to the system's clock.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -66,48 +60,17 @@ impl ClientSettings {
 /// A client of one cluster. The [module](crate) describes when the client repeats a request.
 #[derive(Debug)]
 pub struct Client {
-    settings: ClientSettings,
-    dialer: Arc<dyn Dialer>,
-    addresses: Addresses,
-    link: Option<CurrentNode>,
+    pub(super) settings: ClientSettings,
+    pub(super) dialer: Arc<dyn Dialer>,
+    pub(super) addresses: Addresses,
+    pub(super) link: Option<CurrentNode>,
     random: Random,
     pub(super) session: OwnSession,
-}
-
-/// The connection to the node that the client currently uses.
-#[derive(Debug)]
-struct CurrentNode {
-    address: String,
-    /// The node's id, from its answer to the greeting.
-    node: NodeId,
-    /// [`Status::cluster`] of the node.
-    cluster: String,
-    channel: Box<dyn Channel>,
-    /// When the node last named the members.
-    learned_at: Instant,
 }
 
 // After a panic in the middle of a call, the next call opens a new connection. Callers rely on these two traits.
 impl UnwindSafe for Client {}
 impl RefUnwindSafe for Client {}
-
-/// How one attempt failed.
-pub(super) enum Failure {
-    /// Another attempt would be unsafe or useless.
-    Final(Error),
-    /// Another attempt is safe. If there is no time for one, the call returns this error.
-    Again(Error),
-    /// The request was certainly not applied, and this node would refuse it again. The client asks each other node
-    /// once.
-    Elsewhere(Error),
-}
-
-impl Failure {
-    pub(super) fn error(&self) -> &Error {
-        let (Failure::Final(error) | Failure::Again(error) | Failure::Elsewhere(error)) = self;
-        error
-    }
-}
 
 /// Whether it matters to the caller if the request took effect without an answer. An unused session does no harm.
 fn has_effect(request: &Request) -> bool {
@@ -197,27 +160,6 @@ impl Client {
         Pages::new(self, prefix.into_bytes(), after, limit)
     }
 
-    /// Connects to a node, unless the client is connected already. Afterwards, [`Client::server`] returns this node,
-    /// and [`Client::leader`] returns the leader if the node knows it.
-    pub fn connect(&mut self) -> Result<(), Error> {
-        self.with_retries(Client::connected)
-    }
-
-    /// The address and the id of the connected node.
-    pub fn server(&self) -> Option<(&str, Option<NodeId>)> {
-        self.link.as_ref().map(|link| (link.address.as_str(), Some(link.node)))
-    }
-
-    /// The name and the id of the connected node's cluster. `None`: the node knows no id, or the connection has broken.
-    /// Asks the node again if it knew no id, which can take the client's timeout.
-    pub(super) fn cluster(&mut self) -> Option<&str> {
-        let is_unformed = |link: &CurrentNode| link.cluster.ends_with(Status::UNFORMED);
-        if let Some(link) = self.link.take_if(|link| is_unformed(link)) {
-            self.learn_again(link, self.settings.clone().patience());
-        }
-        self.link.as_ref().filter(|link| !is_unformed(link)).map(|link| link.cluster.as_str())
-    }
-
     /// The leader that an answer has named last.
     pub fn leader(&self) -> Option<&Leader> {
         self.addresses.leader()
@@ -253,40 +195,26 @@ impl Client {
         self.with_retries(|client, patience| client.attempt(request, patience))
     }
 
+    /// Repeats `attempt` with backoff, within the client's timeout.
     pub(super) fn with_retries<T>(
         &mut self,
         mut attempt: impl FnMut(&mut Client, Patience<'_>) -> Result<T, Failure>,
     ) -> Result<T, Error> {
-        let interrupt = self.settings.interrupt.clone();
-        let patience = Patience { until: Instant::now() + self.settings.timeout, interrupt: interrupt.as_deref() };
-        let mut backoff = BACKOFF_MIN;
-        let (mut nodes_that_refuse, mut earlier) = (0, None);
-        loop {
-            let error = match attempt(self, patience) {
-                Ok(done) => return Ok(done),
-                Err(Failure::Final(error)) => return Err(error),
-                Err(Failure::Again(error)) => error,
-                Err(Failure::Elsewhere(error)) => {
-                    nodes_that_refuse += 1;
-                    if nodes_that_refuse >= self.addresses.known().len() {
-                        return Err(error);
-                    }
-                    error
-                }
-            };
-            let pause = self.random.between(backoff / 2, backoff);
-            if patience.is_interrupted() {
-                return Err(Error::Interrupted);
+        let settings = self.settings.clone();
+        let patience = settings.patience();
+        // Each attempt borrows the whole client, so the pauses draw from a copy of the generator.
+        let mut random = self.random.clone();
+        let mut nodes_that_refuse = 0;
+        let result = retry(patience, Pacing::Backoff(&mut random), || match attempt(self, patience) {
+            Err(Failure::Elsewhere(error)) => {
+                nodes_that_refuse += 1;
+                let has_asked_all = nodes_that_refuse >= self.addresses.known().len();
+                Err(if has_asked_all { Failure::Final(error) } else { Failure::Again(error) })
             }
-            if Instant::now() + pause >= patience.until {
-                // An attempt that the deadline has cut short would hide the cause, such as a revoked certificate.
-                let is_cut_short = Instant::now() >= patience.until && matches!(error, Error::Unreachable { .. });
-                return Err(earlier.filter(|_| is_cut_short).unwrap_or(error));
-            }
-            earlier = Some(error).filter(|error| matches!(error, Error::Unreachable { .. }));
-            patience.pause(pause);
-            backoff = (backoff * 2).min(BACKOFF_MAX);
-        }
+            other => other,
+        });
+        self.random = random;
+        result
     }
 
     pub(super) fn attempt(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
@@ -378,122 +306,6 @@ impl Client {
             ErrorKind::TimedOut => Failure::Again(Error::Timeout { address, after: self.settings.timeout }),
             _ => Failure::Again(unreachable_at(&address, error)),
         }
-    }
-
-    /// Lends the connection to `converse`, for several requests. `converse` returns the leader that the last answer
-    /// named. If it fails, the client drops the connection.
-    pub(super) fn over_one_connection(
-        &mut self,
-        patience: Patience<'_>,
-        converse: impl FnOnce(&mut dyn Channel) -> io::Result<Option<Leader>>,
-    ) {
-        if self.connected(patience).is_err() {
-            return;
-        }
-        let Some(mut link) = self.link.take() else { return };
-        match converse(link.channel.as_mut()) {
-            Ok(leader) => {
-                self.addresses.on_leader(leader.as_ref());
-                self.link = Some(link);
-            }
-            Err(_) => self.addresses.on_failure(&link.address),
-        }
-    }
-
-    pub(super) fn leave(&mut self) {
-        if let Some(link) = self.link.take() {
-            self.addresses.avoid(&link.address, Instant::now());
-            self.addresses.on_failure(&link.address);
-        }
-    }
-
-    /// Makes sure that there is a working connection. Prefers the leader, unless any node may answer reads.
-    pub(super) fn connected(&mut self, patience: Patience<'_>) -> Result<(), Failure> {
-        self.link.take_if(|link| !link.channel.is_quiet());
-        self.maybe_learn_again(patience.half());
-        self.maybe_move_to_leader(patience.half());
-        if self.link.is_some() {
-            return Ok(());
-        }
-        let candidates = self.addresses.candidates(self.settings.read_by, Instant::now());
-        let mut failures: Vec<(String, Error)> = Vec::new();
-        for (at, address) in candidates.iter().enumerate() {
-            let is_last = at + 1 == candidates.len();
-            match self.dial(address, if is_last { patience } else { patience.half() }) {
-                Ok(()) => return Ok(()),
-                Err(Error::Interrupted) => return Err(Failure::Final(Error::Interrupted)),
-                Err(error) => failures.push((address.clone(), error)),
-            }
-            if Instant::now() >= patience.until {
-                break;
-            }
-        }
-        let is_shut_out = failures.iter().all(|(_, error)| error.is(ErrorCode::TlsRequired));
-        let error = Error::nobody_serves(failures);
-        Err(if candidates.is_empty() || is_shut_out { Failure::Final(error) } else { Failure::Again(error) })
-    }
-
-    /// The members may change while the client stays with one node. It asks this node for them now and then, so that it still
-    /// knows living nodes when this one fails.
-    fn maybe_learn_again(&mut self, patience: Patience<'_>) {
-        if let Some(link) = self.link.take_if(|link| link.learned_at.elapsed() >= LEARN_AGAIN) {
-            self.learn_again(link, patience);
-        }
-    }
-
-    /// Keeps `link` only if its node answers.
-    fn learn_again(&mut self, mut link: CurrentNode, patience: Patience<'_>) {
-        link.channel.queue(&Request::Status, IfNotLeading::Refuse);
-        let answer = link.channel.flush(patience).and_then(|()| link.channel.receive(patience));
-        if let Ok((_, Reply { result: Ok(Outcome::Status(status)), .. })) = answer {
-            self.addresses.on_status(&status);
-            self.link = Some(CurrentNode { learned_at: Instant::now(), cluster: status.cluster, ..link });
-        }
-    }
-
-    fn maybe_move_to_leader(&mut self, patience: Patience<'_>) {
-        let Some(link) = self.link.as_ref().filter(|_| self.settings.read_by == ReadBy::Leader) else { return };
-        let Some(address) = self.addresses.better_than(&link.address, link.node, Instant::now()) else { return };
-        // If this fails, the client keeps its current connection.
-        let _ = self.dial(&address, patience);
-    }
-
-    /// Connects to `address`, and replaces the current connection if this succeeds. The greeting shows that the node is
-    /// alive and has room for this client, before the client sends it a write.
-    fn dial(&mut self, address: &str, patience: Patience<'_>) -> Result<(), Error> {
-        let greeted = self.greet(address, &Request::Status, patience).and_then(|(channel, answer)| {
-            match answer.result.map_err(Error::Refused)? {
-                Outcome::Status(status) if channel.is_quiet() => Ok((channel, status)),
-                Outcome::Status(_) => Err(unreachable_at(address, &ErrorKind::ConnectionAborted.into())),
-                other => Err(another_answer(address, &other)),
-            }
-        });
-        let (channel, status) = greeted.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;
-        self.addresses.on_status(&status);
-        let learned_at = Instant::now();
-        self.link = Some(CurrentNode {
-            address: address.to_string(),
-            node: status.id,
-            cluster: status.cluster,
-            channel,
-            learned_at,
-        });
-        Ok(())
-    }
-
-    /// Connects to `address`, sends a first request and waits for its answer.
-    pub(super) fn greet(
-        &self,
-        address: &str,
-        request: &Request,
-        patience: Patience<'_>,
-    ) -> Result<(Box<dyn Channel>, Reply), Error> {
-        let greeted = self.dialer.greet(address, request, self.settings.dial_timeout, patience);
-        greeted.map_err(|error| match error.kind() {
-            _ if patience.is_interrupted() => Error::Interrupted,
-            ErrorKind::InvalidData => Error::BadAnswer { address: address.to_string(), why: error.to_string() },
-            _ => unreachable_at(address, &error),
-        })
     }
 
     pub(super) fn unexpected(&mut self, request: &Request, outcome: &Outcome) -> Error {

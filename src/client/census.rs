@@ -6,16 +6,14 @@
 //! died, until their election timeout. So the client believes them only after the named leader has confirmed a read.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
-use raftkv_base::api::{ErrorCode, Leader, Reply, Request, Status};
+use raftkv_base::api::{ErrorCode, Leader, Request, Status};
 use raftkv_base::{NodeId, Role, is_same_address};
 
+use super::retry::{Failure, Pacing, retry};
 use super::{Client, Error, Patience};
-
-/// Pause before the client asks a busy node again.
-const PAUSE: Duration = Duration::from_millis(20);
 
 /// The result for one address.
 #[derive(Clone, Debug)]
@@ -112,14 +110,16 @@ impl Client {
         let until = Instant::now() + settings.timeout.min(settings.dial_timeout);
         let patience = Patience { until, interrupt: settings.interrupt.as_deref() };
         let read = Request::Get { key: Bytes::from_static(b"\0"), revision: None };
-        loop {
-            match self.greet(address, &read, patience).ok()? {
-                (_, Reply { result: Ok(_), leader }) => return leader,
+        let confirmed = retry(patience, Pacing::SteadyUntilDeadline, || {
+            let (_, reply) = self.greet(address, &read, patience).map_err(Failure::Final)?;
+            match reply.result {
+                Ok(_) => Ok(reply.leader),
                 // The node may soon have room, and may be the only one that knows the leader.
-                (_, Reply { result: Err(error), .. }) if error.code == ErrorCode::Busy => patience.pause(PAUSE),
-                _ => return None,
+                Err(error) if error.code == ErrorCode::Busy => Err(Failure::Again(Error::Refused(error))),
+                Err(error) => Err(Failure::Final(Error::Refused(error))),
             }
-        }
+        });
+        confirmed.ok().flatten()
     }
 
     fn ask_all(&self, addresses: &[String]) -> Vec<Seen> {

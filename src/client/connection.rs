@@ -27,7 +27,7 @@ pub struct Connection {
 impl std::panic::UnwindSafe for Connection {}
 impl std::panic::RefUnwindSafe for Connection {}
 
-/// The methods of `tls::TlsSession`, which exists only with the feature `tls`.
+/// The methods of `raftkv_tls::TlsSession`, which exists only with the feature `tls`.
 pub(super) trait Encryption: std::fmt::Debug + Send + Sync {
     fn read(&mut self, stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize>;
     fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize>;

@@ -19,7 +19,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{LeaseId, Moment, api, time_text};
 
-use super::call::Failure;
+use super::retry::Failure;
 use super::{Client, ClientSettings, Error};
 
 const KEEP_ALIVES_PER_TTL: u32 = 5;
@@ -189,7 +189,7 @@ impl HeldLease {
     /// Whether somebody has ended the lease or deleted its required key, while it had time left. The last check counts.
     #[doc(hidden)]
     pub fn is_broken(&self) -> bool {
-        self.time_left().is_zero() && self.deadline.is_broken.load(Ordering::Relaxed)
+        self.deadline.is_broken.load(Ordering::Relaxed)
     }
 
     /// Waits for a keep-alive if little time is left. Returns whether the lease is still held.

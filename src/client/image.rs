@@ -7,17 +7,15 @@
 //! While the caller stores a chunk, the node already makes the next one.
 
 use std::io::{self, ErrorKind};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use raftkv_base::api::{IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Revision};
 
-use super::call::{Failure, another_answer, unreachable_at};
+use super::call::{another_answer, unreachable_at};
+use super::retry::{Failure, Pacing, retry};
 use super::{Channel, Client, Error, Patience};
-
-/// Pause before the client asks for the same chunk again.
-const PAUSE: Duration = Duration::from_millis(20);
 
 /// An image of the data at one revision, which a node holds while the cluster goes on.
 ///
@@ -208,16 +206,10 @@ impl Image {
     fn fetch(&mut self) -> Result<ImageChunk, Error> {
         let settings = self.client.settings().clone();
         let patience = settings.patience();
-        loop {
-            let error = match self.attempt(patience) {
-                Ok(chunk) => return Ok(chunk),
-                Err(error) => error,
-            };
-            if !may_pass(&error) || Instant::now() + PAUSE >= patience.until {
-                return Err(error);
-            }
-            patience.pause(PAUSE);
-        }
+        retry(patience, Pacing::Steady, || {
+            self.attempt(patience)
+                .map_err(|error| if may_pass(&error) { Failure::Again(error) } else { Failure::Final(error) })
+        })
     }
 
     fn attempt(&mut self, patience: Patience<'_>) -> Result<ImageChunk, Error> {

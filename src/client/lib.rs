@@ -1,4 +1,4 @@
-//! Layer 4: the client library. Each call blocks the caller's thread. [`Client::census`] and [`Client::leading`]
+//! The client library. Each call blocks the caller's thread. [`Client::census`] and [`Client::leading`]
 //! start threads, to ask several nodes at once. Each [`HeldLease`] and each [`Lock`] has a thread for its keep-alives.
 //!
 //! A [`Client`] needs the address of one node, and learns the others from it. Each new connection begins with a
@@ -37,6 +37,7 @@ mod batch;
 mod call;
 mod census;
 mod channel;
+mod connecting;
 mod connection;
 mod election;
 #[cfg(feature = "tls")]
@@ -53,6 +54,7 @@ mod pages;
 mod patience;
 mod pipeline;
 mod race;
+mod retry;
 mod session;
 mod snapshot;
 mod transactions;

@@ -17,7 +17,7 @@ use raftkv_base::api::{ErrorCode, Outcome, Request, WriteId};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
 
-use super::call::Failure;
+use super::retry::Failure;
 use super::{Client, Error, Patience};
 
 /// After a cluster has refused a session, the client writes without one for this long.

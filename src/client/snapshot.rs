@@ -10,12 +10,11 @@ use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Revision};
 
 use super::call::{TIMEOUT_MAX, another_answer, unreachable_at};
+use super::retry::{Failure, Pacing, retry};
 use super::{Client, Error, Patience};
 
 /// After this time without an answer, the client asks whether the node is alive.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// Pause before the client sends the request again.
-const PAUSE: Duration = Duration::from_millis(20);
 
 /// A durable snapshot of a node's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,22 +39,19 @@ impl Client {
         let interrupt = self.settings().interrupt.clone();
         let until = Instant::now() + timeout.min(TIMEOUT_MAX);
         let patience = Patience { until, interrupt: interrupt.as_deref() };
-        let late = Error::Timeout { address: address.to_string(), after: timeout };
+        let late = || Error::Timeout { address: address.to_string(), after: timeout };
         let mut at_least = at_least;
         let mut has_asked = false;
-        loop {
-            match self.ask_for_snapshot(address, &mut at_least, patience) {
-                Ok(Some(taken)) => return Ok(taken),
-                Ok(None) => has_asked = true,
-                // The time was too short for another attempt, which says nothing about the node.
-                Err(Error::Unreachable { .. }) if has_asked && Instant::now() >= until => return Err(late),
-                Err(error) => return Err(error),
+        retry(patience, Pacing::SteadyUntilDeadline, || match self.ask_for_snapshot(address, &mut at_least, patience) {
+            Ok(Some(taken)) => Ok(taken),
+            Ok(None) => {
+                has_asked = true;
+                Err(Failure::Again(late()))
             }
-            if Instant::now() >= until {
-                return Err(late);
-            }
-            patience.pause(PAUSE);
-        }
+            // The time was too short for another attempt, which says nothing about the node.
+            Err(Error::Unreachable { .. }) if has_asked && Instant::now() >= until => Err(Failure::Final(late())),
+            Err(error) => Err(Failure::Final(error)),
+        })
     }
 
     /// `None`: the node is still writing the snapshot. Replaces 0 in `at_least` with the last entry that the node has

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use raftkv_base::api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor, WatchPoll};
 use raftkv_base::{Revision, api};
 
-use super::call::{Failure, TIMEOUT_MAX};
+use super::call::TIMEOUT_MAX;
+use super::retry::Failure;
 use super::{Client, Error, Patience};
 
 /// The longest wait of one poll. A watcher notices a frozen node only after this time.
