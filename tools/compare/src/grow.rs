@@ -22,8 +22,10 @@ mod stages;
 
 pub use idle::hold;
 use restart::Restart;
+pub use restart::{FIRST_ANSWER, RESIDENT};
 use results::Results;
 use stages::Stage;
+pub use stages::fill;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

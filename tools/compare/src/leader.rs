@@ -90,16 +90,16 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     ends.store(true, Ordering::Relaxed);
     let settings =
         format!("3 nodes, defaults; {} clients of all nodes, each with one write of 128 bytes", arguments.connections);
-    println!("{}\n", facts(&[&programs.raftkv], directory.path(), &settings).join("\n"));
-    println!(
-        "| in ms | until the next write is acknowledged | longest wait of a client | failed writes |\n|---|---|---|---|"
-    );
+    let mut text = facts(&[&programs.raftkv], directory.path(), &settings).join("\n");
+    text += "\n\n| in ms | until the next write is acknowledged | longest wait of a client | failed writes |\n";
+    text += "|---|---|---|---|\n";
     for (name, noticed) in
         [("leader killed", &killed), ("leader hands over", &handed_over), ("no change, for comparison", &quiet)]
     {
-        println!("| {name} | {} |", row(noticed));
+        text += &format!("| {name} | {} |\n", row(noticed));
     }
-    Ok(())
+    print!("{text}");
+    arguments.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("leader.md"), &text))
 }
 
 fn row(noticed: &[Noticed]) -> String {

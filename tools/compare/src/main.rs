@@ -4,7 +4,7 @@
 //!
 //! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `soak` compares the minutes of
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
-//! `watch` measures the delay of events and the cost of watchers.
+//! `watch` measures the delay of events and the cost of watchers. `page` runs a selection and writes bench/README.md.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +21,7 @@ mod grow;
 mod leader;
 mod machine;
 mod operation;
+mod page;
 mod plot;
 mod programs;
 mod soak;
@@ -32,7 +33,7 @@ mod workload;
 use programs::Programs;
 use systems::{Running, System};
 use table::Rounds;
-use workload::WORKLOADS;
+use workload::{WORKLOADS, Workload};
 
 /// Compares raftkv with the machine's limit, and with etcd and Redis if they are installed
 #[derive(Parser, Debug)]
@@ -50,6 +51,7 @@ Examples:
   compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
   compare leader --times 100               what clients notice when the leader is killed or hands over
   compare watch --out results              the delay of events, and the cost of idle watchers
+  compare page                             all figures of bench/README.md, written into that page
 
 Data goes to a new directory in --directory: choose a real disk, never a tmpfs. The table goes to standard output. With
 --out, the table also goes to results.md in that directory, with plots and all figures as JSON."
@@ -78,6 +80,8 @@ enum Command {
     Operation(operation::Arguments),
     /// redis-benchmark on raftkv and on Redis; puts through the JSON gateways of raftkv and of etcd
     Foreign(foreign::Arguments),
+    /// Measures every figure of bench/README.md, and rewrites its tables and plots
+    Page(page::Arguments),
     /// Holds idle connections for `grow`
     #[command(hide = true)]
     Hold { address: std::net::SocketAddr, count: usize },
@@ -155,9 +159,18 @@ enum Without {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let done = match &arguments.command {
-        None => run(&arguments),
+    match dispatch(&Arguments::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("compare: {error}");
+            ExitCode::from(1)
+        }
+    }
+}
+
+fn dispatch(arguments: &Arguments) -> io::Result<()> {
+    match &arguments.command {
+        None => run(arguments),
         Some(Command::Grow(grow)) => grow::run(grow),
         Some(Command::Soak(soak)) => soak::run(soak),
         Some(Command::Leader(leader)) => leader::run(leader),
@@ -165,13 +178,7 @@ fn main() -> ExitCode {
         Some(Command::Operation(operation)) => operation::run(operation),
         Some(Command::Foreign(foreign)) => foreign::run(foreign),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("compare: {error}");
-            ExitCode::from(1)
-        }
+        Some(Command::Page(page)) => page::run(page),
     }
 }
 
@@ -186,7 +193,8 @@ fn run(arguments: &Arguments) -> io::Result<()> {
         workload::fill(&started, &programs)?;
         running.push(started);
     }
-    let rounds = measure(common, &programs, &running)?;
+    let rounds_of = |load: &Workload| if common.wants(load.name) { common.rounds } else { 0 };
+    let rounds = measure(rounds_of, common.duration(), &programs, &running)?;
     let versions = [Some(&programs.raftkv), programs.etcd.as_ref(), programs.redis.as_ref()];
     let versions: Vec<&Path> = versions.into_iter().flatten().map(PathBuf::as_path).collect();
     let settings = "3 nodes each of raftkv and etcd, defaults except etcd's quota of 8 GiB; one Redis with \
@@ -211,25 +219,31 @@ fn is_wanted(system: System, arguments: &Arguments, programs: &Programs) -> bool
     is_wanted && is_there
 }
 
-/// Runs each load on all systems in turns. Each round starts with another system.
-fn measure(common: &Common, programs: &Programs, running: &[Running]) -> io::Result<Rounds> {
+/// Runs each load on all systems in turns, for as many rounds as `rounds_of` gives it. Each round starts with another
+/// system.
+fn measure(
+    rounds_of: impl Fn(&Workload) -> u32,
+    duration: Duration,
+    programs: &Programs,
+    running: &[Running],
+) -> io::Result<Rounds> {
     let mut rounds = Rounds::new();
-    for round in 0..common.rounds {
+    for round in 0..WORKLOADS.iter().map(&rounds_of).max().unwrap_or(0) {
         for (at, workload) in WORKLOADS.iter().enumerate() {
             let mut systems: Vec<&Running> =
                 running.iter().filter(|it| workload.systems.contains(&it.system)).collect();
-            if !common.wants(workload.name) || systems.is_empty() {
+            if round >= rounds_of(workload) || systems.is_empty() {
                 continue;
             }
             let first = round as usize % systems.len();
             systems.rotate_left(first);
             for on in systems {
-                let figures = workload::run(workload, on, programs, common.duration())?;
+                let figures = workload::run(workload, on, programs, duration)?;
                 let rate = figures[table::part(workload)]["per_second"].as_f64().unwrap_or(0.0);
                 eprintln!(
                     "round {} of {}: {}: {}: {rate:.0}/s",
                     round + 1,
-                    common.rounds,
+                    rounds_of(workload),
                     workload.name,
                     on.system.name()
                 );

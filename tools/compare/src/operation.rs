@@ -25,7 +25,6 @@ const LOADS: [Workload; 4] = [
     closed("read, 1 client", 1, 1, 1.0, &[]),
     closed("read, 64 clients", 64, 1, 1.0, &[]),
 ];
-const IDLE_CONNECTIONS: usize = 5000;
 const NEW_CONNECTIONS: u32 = 1000;
 const PAGES: usize = 10;
 /// The requests of a page in each second, while its keys change.
@@ -36,11 +35,14 @@ const PAGE: [&str; 3] = ["/v1/status", "/v1/keys?values&limit=20", "/v1/watch?be
 pub struct Arguments {
     #[command(flatten)]
     common: Common,
+    /// Number of idle connections whose memory is measured
+    #[arg(long, value_name = "COUNT", default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..=5000))]
+    connections: u64,
 }
 
-pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
+pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
     common.check(&["tls", "http"])?;
-    allow_connections(IDLE_CONNECTIONS as u64, "the idle connections")?;
+    allow_connections(*connections, "the idle connections")?;
     let (programs, directory) = (Programs::find(common.place.raftkv.clone())?, common.place.data_directory()?);
     let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
@@ -50,7 +52,7 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
     ];
     let mut text = crate::heading(common, &[&programs.raftkv], directory.path(), "3 nodes; loopback; 128-byte values");
     text += "\n| figure | without | with | ratio in the same round |\n|---|---|---|---|\n";
-    text += &row("TLS: bytes of an idle connection", 1, |variant| idle_bytes(&clusters[variant]))?;
+    text += &row("TLS: bytes of an idle connection", 1, |variant| idle_bytes(&clusters[variant], *connections))?;
     clusters.iter().try_for_each(|on| workload::fill(on, &programs))?;
     let figure = |load: &Workload, on: &Running, name: &str| {
         let report = workload::run(load, on, &programs, Duration::from_secs(common.seconds))?;
@@ -107,11 +109,11 @@ fn connected(on: &Running) -> io::Result<Client> {
     client.connect().map_err(io::Error::other).map(|()| client)
 }
 
-fn idle_bytes(on: &Running) -> io::Result<f64> {
+fn idle_bytes(on: &Running, connections: u64) -> io::Result<f64> {
     let resident = || on.resident_bytes_of(0).ok_or_else(|| io::Error::other("the memory of a process is unknown"));
     let before = resident()?;
-    let _idle = (0..IDLE_CONNECTIONS).map(|_| connected(on)).collect::<io::Result<Vec<_>>>()?;
-    Ok((resident()? - before) / IDLE_CONNECTIONS as f64)
+    let _idle = (0..connections).map(|_| connected(on)).collect::<io::Result<Vec<_>>>()?;
+    Ok((resident()? - before) / connections as f64)
 }
 
 fn connection_rate(on: &Running) -> io::Result<f64> {

@@ -2,7 +2,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+
+use serde_json::Value;
+
+/// The programs must land beside this program, so they need its profile.
+const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
 
 pub struct Programs {
     pub raftkv: PathBuf,
@@ -18,10 +24,8 @@ pub struct Programs {
 impl Programs {
     /// Builds the programs of this repository, and looks for Redis. `with_etcd` adds etcd.
     pub fn find(raftkv_arguments: Vec<String>) -> io::Result<Programs> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        // The programs must land beside this program, so they need its profile.
-        let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
-        cargo(&root, &["build", "--profile", profile, "--locked", "-p", "raftkv", "-p", "limit"])?;
+        let root = repository();
+        cargo(&root, &["build", "--profile", PROFILE, "--locked", "-p", "raftkv", "-p", "limit"])?;
         let own = std::env::current_exe()?;
         let beside = |name: &str| own.with_file_name(name);
         Ok(Programs {
@@ -38,16 +42,43 @@ impl Programs {
     pub fn with_etcd(self) -> io::Result<Programs> {
         let etcd = installed("etcd");
         if etcd.is_some() {
-            let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-            cargo(&root.join("tools/compare-etcd"), &["build", "--release", "--locked"])?;
+            cargo(&repository().join("tools/compare-etcd"), &["build", "--release", "--locked"])?;
         }
         Ok(Programs { etcd, ..self })
     }
 }
 
+pub fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// Runs each build once in this process. `page` changes files of the repository, and must not build between its sections.
 fn cargo(directory: &Path, arguments: &[&str]) -> io::Result<()> {
-    let status = Command::new("cargo").args(arguments).current_dir(directory).status()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("cargo {} failed", arguments.join(" ")))) }
+    static DONE: Mutex<Vec<(PathBuf, String)>> = Mutex::new(Vec::new());
+    let mut done = DONE.lock().expect("a build does not panic");
+    let build = (directory.to_path_buf(), arguments.join(" "));
+    if done.contains(&build) {
+        return Ok(());
+    }
+    if !Command::new("cargo").args(arguments).current_dir(directory).status()?.success() {
+        return Err(io::Error::other(format!("cargo {} failed", build.1)));
+    }
+    done.push(build);
+    Ok(())
+}
+
+/// Builds a benchmark of the product, and returns its program.
+pub fn build_benchmark(name: &str) -> io::Result<PathBuf> {
+    let mut command = Command::new("cargo");
+    command.args(["bench", "--no-run", "--profile", PROFILE, "--locked", "-p", "raftkv", "--bench", name]);
+    command.arg("--message-format=json-render-diagnostics").current_dir(repository()).stderr(Stdio::inherit());
+    let output = command.output()?;
+    let program = |line: &str| {
+        let message: Value = line.parse().ok()?;
+        message["executable"].as_str().filter(|_| message["target"]["name"] == name).map(PathBuf::from)
+    };
+    let program = String::from_utf8_lossy(&output.stdout).lines().find_map(program);
+    program.ok_or_else(|| io::Error::other(format!("cargo bench --bench {name} failed")))
 }
 
 /// Looks for a program in the search path.

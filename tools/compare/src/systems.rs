@@ -101,6 +101,19 @@ impl Running {
         Ok(())
     }
 
+    /// Starts a further node, which listens at `address`.
+    pub fn add(&mut self, command: Command, address: String, log: PathBuf) -> io::Result<()> {
+        self.spawn(command, log)?;
+        self.addresses.push(address);
+        Ok(())
+    }
+
+    /// Kills node `at` for good. The later nodes move up by one position.
+    pub fn remove(&mut self, at: usize) {
+        self.members.remove(at);
+        self.addresses.remove(at);
+    }
+
     pub fn client(&self) -> Client {
         Client::with_tls(self.addresses.clone(), ClientSettings::default(), self.certificates.clone())
     }
