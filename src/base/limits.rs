@@ -490,6 +490,7 @@ pub const TURN_APPLIED_KEYS_MAX: u64 = 8192;
 pub const KEY_WORK_BYTES: usize = 4096;
 /// Bytes of committed entries that a follower collects while no request waits for them. Reached: the follower applies
 /// them. Each tick and each heartbeat applies them, too.
+/// 256 KiB gains at most 5 % of the rate, and two equal clusters differ by 4 %.
 pub const APPLY_DEFERRED_BYTES_MAX: usize = 32 * 1024;
 /// Where it is slow to wake a thread, threads poll for the next event before they sleep: for this many times the cost
 /// of a wake, and for [`SPIN_MAX`] at most. Polling gives 1.08 to 1.14 times the rate. Of 20 to 800 us, 200 us is the

@@ -1,5 +1,5 @@
-//! Certificates for clients and nodes. Both sides of a connection show one, over TLS 1.3. See the
-//! [manual](raftkv_manual::tls).
+//! Certificates for clients and nodes. Both sides of a connection show one, over TLS 1.3. See the page `tls` of the
+//! manual.
 //!
 //! # For maintainers
 //!

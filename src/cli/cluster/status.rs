@@ -159,7 +159,7 @@ fn one_cluster(census: &Census) -> Exit {
     let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for status in census.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
         // A node that belongs to no cluster yet may join this one.
-        if !status.cluster.ends_with("(not formed yet)") {
+        if status.cluster_name_and_id().1.is_some() {
             clusters.entry(&status.cluster).or_default().push(status.id.to_string());
         }
     }

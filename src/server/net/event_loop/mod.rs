@@ -17,6 +17,9 @@
 //!            make connections ready that waited for memory or credit, if there is enough now
 //! ```
 //!
+//! Other orders gain at most 5 % of the write rate: answers before requests, appends between two clients, or a wake of
+//! consensus after each 16 KiB of requests.
+//!
 //! | file | content |
 //! |---|---|
 //! | `lanes` | the lists of connections with work to do, peers first |
