@@ -25,6 +25,8 @@ pub struct Description<'a> {
     pub subject: Subject<'a>,
     /// The lowest feature level with this kind of request. The subject may need a higher level.
     level: u32,
+    /// The memory of the request without its subject.
+    overhead_bytes: usize,
 }
 
 /// Which node handles a request, and how.
@@ -79,7 +81,8 @@ impl Request {
     #[inline(always)]
     pub fn describe(&self) -> Description<'_> {
         use Handling::*;
-        let row = |handling, subject, level| Description { handling, subject, level };
+        let row =
+            |handling, subject, level| Description { handling, subject, level, overhead_bytes: REQUEST_OVERHEAD_BYTES };
         match self {
             Request::Write(operation) => row(Write, Subject::Operation(operation), 0),
             Request::Writes(operations) => row(Write, Subject::Operations(operations), 0),
@@ -88,7 +91,9 @@ impl Request {
             Request::OpenSession => row(UnnumberedWrite, Subject::NoKey, TRANSACTIONS_LEVEL),
             Request::Once { write, .. } => {
                 let Description { subject, level, .. } = write.describe_carried();
-                row(UnnumberedWrite, subject, level.max(TRANSACTIONS_LEVEL))
+                let numbered = row(UnnumberedWrite, subject, level.max(TRANSACTIONS_LEVEL));
+                // The write is a second request, in a box.
+                Description { overhead_bytes: 2 * REQUEST_OVERHEAD_BYTES, ..numbered }
             }
             Request::Routine(routine) => row(handling_of(routine.demands()), Subject::Routine(routine), ROUTINES_LEVEL),
 
@@ -185,10 +190,11 @@ impl<'a> Description<'a> {
     /// only do short reads.
     #[inline]
     pub fn is_short_read(self) -> bool {
-        if let Subject::List { limit, revision, .. } = self.subject {
-            return (1..=SHORT_READ_KEYS_MAX).contains(&limit) && revision.is_none();
+        if self.handling != Handling::Read {
+            return false;
         }
-        self.handling == Handling::Read
+        let Subject::List { limit, revision, .. } = self.subject else { return true };
+        (1..=SHORT_READ_KEYS_MAX).contains(&limit) && revision.is_none()
     }
 
     /// Whether the answer comes from a scan, which may visit many more keys than it returns.
@@ -248,7 +254,7 @@ impl<'a> Description<'a> {
                 routine.demands().cost_bytes + routine.demands().parts * size_of::<Instruction>()
             }
         };
-        held + REQUEST_OVERHEAD_BYTES
+        held + self.overhead_bytes
     }
 
     /// The request's share of the [`TURN_REQUESTS_MAX`] requests in a turn of consensus. Each write of a list and each
@@ -298,13 +304,21 @@ mod tests {
     }
 
     #[test]
-    fn a_numbered_write_costs_as_much_as_its_write_and_needs_sessions() {
+    fn a_read_with_a_number_is_no_short_read() {
+        let list = Request::List { prefix: "a".into(), after: None, limit: 1, revision: None };
+        assert!(list.describe().is_short_read());
+        assert!(!list.numbered(Some(ID)).describe().is_short_read());
+    }
+
+    #[test]
+    fn a_numbered_write_has_the_costs_of_its_write_and_needs_sessions() {
         let put = Request::Write(Operation::Put { key: "key".into(), value: "value".into() });
         let lifetime = Lifetime::Ttl(Duration::from_secs(1));
         let expiring = Transaction::new().then(Action::put_expiring("a", "b", lifetime)).then(Action::get("a"));
         for (write, level) in [(put, TRANSACTIONS_LEVEL), (expiring.into(), EXPIRY_LEVEL)] {
             let numbered = write.clone().numbered(Some(ID));
-            let costs = |it: Description<'_>| (it.memory_bytes(), it.answer_bytes_max(), it.turn_share());
+            let costs = |it: Description<'_>| (it.answer_bytes_max(), it.turn_share());
+            assert_eq!(numbered.describe().memory_bytes(), write.describe().memory_bytes() + REQUEST_OVERHEAD_BYTES);
             assert_eq!(costs(numbered.describe()), costs(write.describe()));
             assert_eq!(numbered.describe().level(), level);
             assert!(numbered.is_write() && write.describe().fits_session() && !numbered.describe().fits_session());
