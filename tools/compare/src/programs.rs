@@ -42,7 +42,10 @@ impl Programs {
     pub fn with_etcd(self) -> io::Result<Programs> {
         let etcd = installed("etcd");
         if etcd.is_some() {
-            cargo(&repository().join("tools/compare-etcd"), &["build", "--release", "--locked"])?;
+            cargo(
+                &repository().join("tools/compare-etcd"),
+                &["build", "--release", "--locked", "--target-dir", "target"],
+            )?;
         }
         Ok(Programs { etcd, ..self })
     }

@@ -11,8 +11,9 @@ use crate::table::{Rounds, Spread, number, part, ratio, spread};
 use crate::workload::{self, WORKLOADS, Workload};
 
 /// Each load's name in `WORKLOADS`, and its name on the page.
-const LOADS: [(&str, &str); 9] = [
+const LOADS: [(&str, &str); 10] = [
     ("write, 1 client", "durable write, 1 client"),
+    ("write, 16 clients", "durable write, 16 clients"),
     ("write, 64 clients", "durable write, 64 clients"),
     ("write, 256 clients", "durable write, 256 clients"),
     ("write, 16 clients, 32 deep", "durable write, 16 clients, 32 deep"),
@@ -32,7 +33,12 @@ pub fn measure(setup: &Setup<'_>) -> io::Result<String> {
     let (mut rates, mut latencies, mut headlines) = (Vec::new(), Vec::new(), Vec::new());
     for (name, label) in LOADS {
         let load = Load { rounds: &rounds, at: position(name) };
-        let Some((rate, latency)) = load.figure("per_second").zip(load.latencies()) else { continue };
+        let Some((rate, latency)) = load.figure("per_second").zip(load.latencies()) else {
+            if setup.arguments.quick {
+                continue;
+            }
+            return Err(io::Error::other(format!("the load {name:?} gave no figures")));
+        };
         rates.push(format!("{label} | {} | {}", rate.text(), load.ratios(&["per_second"])));
         latencies.push(format!("{label} | {latency} | {}", load.ratios(&["p50_us", "p99_us"])));
         if HEADLINES.contains(&name) {
