@@ -40,8 +40,12 @@ impl From<&raftkv_client::Error> for Exit {
         match error {
             raftkv_client::Error::Refused(_) => Exit::Refused,
             raftkv_client::Error::OutcomeUnknown { .. } => Exit::OutcomeUnknown,
-            // The other errors say that no node gave a usable answer.
-            _ => Exit::Unreachable,
+            raftkv_client::Error::Unreachable { .. }
+            | raftkv_client::Error::Timeout { .. }
+            | raftkv_client::Error::BadAnswer { .. }
+            | raftkv_client::Error::Interrupted => Exit::Unreachable,
+            // A new kind of error must not claim that a write had no effect.
+            _ => Exit::OutcomeUnknown,
         }
     }
 }

@@ -61,6 +61,7 @@ use coordination::{lease, lock, watch};
 use data_dir::{inspect, recover};
 pub use exit::Exit;
 use keys::{export, import, list, single, transaction};
+// The released versions had these paths.
 pub use node::{args as node_args, config};
 pub use raftkv_args::{addresses as peers, tls as tls_args};
 use raftkv_base::limits::DATA_FORMAT_VERSION;

@@ -31,7 +31,7 @@ use raftkv_base::limits::SEGMENTS_READY;
 
 use super::disk::{Disk, is_full};
 use super::prepare::{
-    PreparedSegment, SegmentClaim, SegmentJob, TakenOver, check_room, prepare_at_once, remove_prepared,
+    PreparedSegment, SegmentJob, SegmentPreparation, TakenOver, check_room, prepare_at_once, remove_prepared,
 };
 use super::sector::SectorPlace;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
@@ -45,8 +45,8 @@ pub(super) struct SegmentAllocator {
     offset: u64,
     /// Prepared segments after the active one, ascending.
     ready: VecDeque<Segment>,
-    /// The claim of the job that prepares the next segment.
-    claim: Option<Arc<SegmentClaim>>,
+    /// The preparation of the job that prepares the next segment.
+    preparation: Option<Arc<SegmentPreparation>>,
     /// Some entries do not fit, and wait for room.
     is_waiting: bool,
 }
@@ -62,8 +62,8 @@ impl SegmentAllocator {
         // If the disk is full at start, the node must know it before the background thread has tried to prepare a
         // segment.
         let is_full = check_room(&*disk, segment_bytes).is_err();
-        let claim = is_full.then(|| Arc::new(SegmentClaim::placeholder()));
-        SegmentAllocator { disk, segment_bytes, active, offset, ready, claim, is_waiting: false }
+        let preparation = is_full.then(|| Arc::new(SegmentPreparation::placeholder()));
+        SegmentAllocator { disk, segment_bytes, active, offset, ready, preparation, is_waiting: false }
     }
 
     // ---- space for batches -----------------------------------------------------------------------------------
@@ -129,7 +129,7 @@ impl SegmentAllocator {
 
     /// Whether the latest attempts to prepare the next segment have failed.
     pub fn is_short(&self) -> bool {
-        self.claim.as_ref().is_some_and(|claim| claim.is_failing())
+        self.preparation.as_ref().is_some_and(|preparation| preparation.is_failing())
     }
 
     // ---- preparing segments ----------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ impl SegmentAllocator {
             Ok(segment) => self.ready.push_back(segment),
             Err(error) if is_full(&error) => {
                 log::warn!("{error}; new entries wait for room");
-                self.claim = Some(Arc::new(SegmentClaim::placeholder()));
+                self.preparation = Some(Arc::new(SegmentPreparation::placeholder()));
             }
             Err(error) => return Err(error),
         }
@@ -150,8 +150,8 @@ impl SegmentAllocator {
     /// Prepares the next segment here. If the background job is already preparing it, the wal waits for that job
     /// instead.
     fn make_segment(&mut self, sequence: u64) -> io::Result<Segment> {
-        if let Some(claim) = self.claim.take()
-            && let TakenOver::Made = claim.take_over()
+        if let Some(preparation) = self.preparation.take()
+            && let TakenOver::Made = preparation.take_over()
         {
             return Ok(Segment::open(&*self.disk, sequence)?);
         }
@@ -165,24 +165,24 @@ impl SegmentAllocator {
     pub fn wants_segment(&mut self) -> Option<SegmentJob> {
         let job = self.next_job();
         if self.is_pressed()
-            && let Some(claim) = &self.claim
+            && let Some(preparation) = &self.preparation
         {
-            claim.hurry();
+            preparation.hurry();
         }
         job
     }
 
     fn next_job(&mut self) -> Option<SegmentJob> {
-        let on_its_way = self.claim.as_ref().is_some_and(|claim| !claim.is_placeholder());
+        let on_its_way = self.preparation.as_ref().is_some_and(|preparation| !preparation.is_placeholder());
         // While entries wait, one more segment shows that there is room again. `Wal::fitting` then prepares as many as
         // it needs.
         let enough = self.ready.len() >= SEGMENTS_READY && !(self.is_waiting && self.is_short());
         if on_its_way || enough {
             return None;
         }
-        let claim = Arc::new(SegmentClaim::after(self.claim.take().as_deref()));
-        self.claim = Some(claim.clone());
-        Some(SegmentJob { sequence: self.last_sequence() + 1, bytes: self.segment_bytes, claim, draft: None })
+        let preparation = Arc::new(SegmentPreparation::after(self.preparation.take().as_deref()));
+        self.preparation = Some(preparation.clone());
+        Some(SegmentJob { sequence: self.last_sequence() + 1, bytes: self.segment_bytes, preparation, draft: None })
     }
 
     /// The active segment is more than half full, and no other is ready: entries arrive faster than a job that rests
@@ -197,19 +197,19 @@ impl SegmentAllocator {
         let Some(segment) = prepared.segment else { return };
         if segment.sequence == self.last_sequence() + 1 {
             self.ready.push_back(segment);
-            self.claim = None;
+            self.preparation = None;
         }
     }
 
     /// Removes the last prepared segment, to free its space. The disk counts as full until another segment can be
     /// prepared.
     pub fn give_up_segment(&mut self) {
-        if let Some(claim) = &self.claim
-            && let TakenOver::Made = claim.take_over()
+        if let Some(preparation) = &self.preparation
+            && let TakenOver::Made = preparation.take_over()
         {
             return; // the segment is on its way here, and the next call can remove it
         }
-        self.claim = Some(Arc::new(SegmentClaim::placeholder()));
+        self.preparation = Some(Arc::new(SegmentPreparation::placeholder()));
         if let Some(segment) = self.ready.pop_back() {
             remove_prepared(&*self.disk, segment.sequence);
         }

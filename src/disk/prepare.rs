@@ -44,13 +44,13 @@ impl Pace {
 }
 
 /// Decides who gives the next segment its name: the background job or the wal, whichever comes first. Without the
-/// claim, a late job could rename its zeros over a segment that already holds entries.
+/// preparation, a late job could rename its zeros over a segment that already holds entries.
 ///
 /// If entries arrive faster than a job that rests prepares segments, the wal catches up with the job. The job then
 /// hurries, and the wal waits for the rest of it. If the wal began a segment of its own instead, writes would wait
 /// for a whole segment each time.
 #[derive(Debug, Default)]
-pub(super) struct SegmentClaim {
+pub(super) struct SegmentPreparation {
     standing: Mutex<Standing>,
     /// Notified when the job is no longer under way.
     ended: Condvar,
@@ -59,12 +59,12 @@ pub(super) struct SegmentClaim {
 
 #[derive(Debug, Default)]
 struct Standing {
-    state: ClaimState,
+    state: PreparationState,
     is_under_way: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum ClaimState {
+enum PreparationState {
     #[default]
     Open,
     /// The job failed, and may be tried again.
@@ -75,20 +75,23 @@ enum ClaimState {
     Placeholder,
 }
 
-impl SegmentClaim {
-    /// The claim of the next job. If the `earlier` job failed, the next one counts as failing until it succeeds.
-    pub fn after(earlier: Option<&SegmentClaim>) -> SegmentClaim {
-        let failing = earlier.is_some_and(SegmentClaim::is_failing);
-        SegmentClaim::at(if failing { ClaimState::Failing } else { ClaimState::Open })
+impl SegmentPreparation {
+    /// The preparation of the next job. If the `earlier` job failed, the next one counts as failing until it succeeds.
+    pub fn after(earlier: Option<&SegmentPreparation>) -> SegmentPreparation {
+        let failing = earlier.is_some_and(SegmentPreparation::is_failing);
+        SegmentPreparation::at(if failing { PreparationState::Failing } else { PreparationState::Open })
     }
 
-    /// A claim without a job, for a disk that has no room.
-    pub fn placeholder() -> SegmentClaim {
-        SegmentClaim::at(ClaimState::Placeholder)
+    /// A preparation without a job, for a disk that has no room.
+    pub fn placeholder() -> SegmentPreparation {
+        SegmentPreparation::at(PreparationState::Placeholder)
     }
 
-    fn at(state: ClaimState) -> SegmentClaim {
-        SegmentClaim { standing: Mutex::new(Standing { state, is_under_way: false }), ..SegmentClaim::default() }
+    fn at(state: PreparationState) -> SegmentPreparation {
+        SegmentPreparation {
+            standing: Mutex::new(Standing { state, is_under_way: false }),
+            ..SegmentPreparation::default()
+        }
     }
 
     /// Tells the job to rest no more.
@@ -108,34 +111,34 @@ impl SegmentClaim {
         while standing.is_under_way {
             self.ended.wait(&mut standing);
         }
-        if standing.state == ClaimState::Made {
+        if standing.state == PreparationState::Made {
             return TakenOver::Made;
         }
-        standing.state = ClaimState::Placeholder;
+        standing.state = PreparationState::Placeholder;
         TakenOver::Nothing
     }
 
     pub fn is_placeholder(&self) -> bool {
-        self.standing.lock().state == ClaimState::Placeholder
+        self.standing.lock().state == PreparationState::Placeholder
     }
 
     /// Whether the next segment could not be made so far.
     pub fn is_failing(&self) -> bool {
-        matches!(self.standing.lock().state, ClaimState::Failing | ClaimState::Placeholder)
+        matches!(self.standing.lock().state, PreparationState::Failing | PreparationState::Placeholder)
     }
 
     /// Returns false if the wal makes the segment itself.
     fn begin(&self) -> bool {
         let mut standing = self.standing.lock();
-        standing.is_under_way = standing.state != ClaimState::Placeholder;
+        standing.is_under_way = standing.state != PreparationState::Placeholder;
         standing.is_under_way
     }
 
     fn end(&self, has_failed: bool) {
         let mut standing = self.standing.lock();
         standing.is_under_way = false;
-        if has_failed && standing.state == ClaimState::Open {
-            standing.state = ClaimState::Failing;
+        if has_failed && standing.state == PreparationState::Open {
+            standing.state = PreparationState::Failing;
         }
         self.ended.notify_all();
     }
@@ -144,8 +147,8 @@ impl SegmentClaim {
     fn give_up(&self) {
         let mut standing = self.standing.lock();
         standing.is_under_way = false;
-        if standing.state != ClaimState::Made {
-            standing.state = ClaimState::Placeholder;
+        if standing.state != PreparationState::Made {
+            standing.state = PreparationState::Placeholder;
         }
         self.ended.notify_all();
     }
@@ -162,7 +165,7 @@ pub(super) enum TakenOver {
 pub struct SegmentJob {
     pub(super) sequence: u64,
     pub(super) bytes: u64,
-    pub(super) claim: Arc<SegmentClaim>,
+    pub(super) preparation: Arc<SegmentPreparation>,
     /// The unfinished file, and the offset up to which it is written.
     pub(super) draft: Option<(Arc<dyn DiskFile>, u64)>,
 }
@@ -186,14 +189,14 @@ impl SegmentJob {
             let _ = disk.remove(&self.draft_name());
         }
         if !matches!(stepped, Ok(None)) {
-            self.claim.end(stepped.is_err());
+            self.preparation.end(stepped.is_err());
         }
         stepped
     }
 
     /// Whether the job must not rest, whatever its pace, because no segment is ready after the active one.
     pub fn is_hurried(&self) -> bool {
-        self.claim.is_hurried()
+        self.preparation.is_hurried()
     }
 
     pub fn is_begun(&self) -> bool {
@@ -217,15 +220,15 @@ impl SegmentJob {
             return Ok(None);
         }
         file.sync_data()?;
-        let mut standing = self.claim.standing.lock();
+        let mut standing = self.preparation.standing.lock();
         let file = publish(disk, &self.draft_name(), self.sequence)?;
-        standing.state = ClaimState::Made;
+        standing.state = PreparationState::Made;
         self.draft = None;
         Ok(Some(PreparedSegment { segment: Some(Segment::new(file, self.sequence, self.bytes)) }))
     }
 
     fn begin(&mut self, disk: &dyn Disk) -> io::Result<Option<PreparedSegment>> {
-        if !self.claim.begin() {
+        if !self.preparation.begin() {
             return Ok(Some(PreparedSegment { segment: None }));
         }
         check_room(disk, self.bytes)?;
@@ -238,7 +241,7 @@ impl SegmentJob {
 
 impl Drop for SegmentJob {
     fn drop(&mut self) {
-        self.claim.give_up();
+        self.preparation.give_up();
     }
 }
 
@@ -303,42 +306,42 @@ mod tests {
 
     #[test]
     fn the_wal_waits_for_a_job_that_is_under_way_and_hurries_it() {
-        let claim = Arc::new(SegmentClaim::default());
-        claim.begin();
+        let preparation = Arc::new(SegmentPreparation::default());
+        preparation.begin();
         let wal = std::thread::spawn({
-            let claim = claim.clone();
-            move || claim.take_over()
+            let preparation = preparation.clone();
+            move || preparation.take_over()
         });
-        while !claim.is_hurried() {
+        while !preparation.is_hurried() {
             std::thread::yield_now();
         }
         {
-            let mut standing = claim.standing.lock();
-            assert_eq!(standing.state, ClaimState::Open, "the job keeps its claim");
-            standing.state = ClaimState::Made;
+            let mut standing = preparation.standing.lock();
+            assert_eq!(standing.state, PreparationState::Open, "the job keeps its preparation");
+            standing.state = PreparationState::Made;
         }
-        claim.end(false);
+        preparation.end(false);
         assert!(matches!(wal.join().unwrap(), TakenOver::Made));
     }
 
     /// After a panic of the job, the wal would wait for it, and the node could not stop.
     #[test]
     fn a_job_that_is_dropped_in_the_middle_is_waited_for_no_longer() {
-        let claim = Arc::new(SegmentClaim::default());
-        let job = SegmentJob { sequence: 1, bytes: 1 << 20, claim: Arc::clone(&claim), draft: None };
-        claim.begin();
+        let preparation = Arc::new(SegmentPreparation::default());
+        let job = SegmentJob { sequence: 1, bytes: 1 << 20, preparation: Arc::clone(&preparation), draft: None };
+        preparation.begin();
         drop(job);
-        assert!(!claim.standing.lock().is_under_way);
-        assert!(matches!(claim.take_over(), TakenOver::Nothing));
+        assert!(!preparation.standing.lock().is_under_way);
+        assert!(matches!(preparation.take_over(), TakenOver::Nothing));
     }
 
     #[test]
     fn what_a_job_leaves_undone_is_taken_over() {
-        let claim = SegmentClaim::default();
-        claim.begin();
-        claim.end(true);
-        assert!(claim.is_failing());
-        assert!(matches!(claim.take_over(), TakenOver::Nothing));
-        assert!(claim.is_placeholder(), "a late job makes nothing");
+        let preparation = SegmentPreparation::default();
+        preparation.begin();
+        preparation.end(true);
+        assert!(preparation.is_failing());
+        assert!(matches!(preparation.take_over(), TakenOver::Nothing));
+        assert!(preparation.is_placeholder(), "a late job makes nothing");
     }
 }

@@ -177,7 +177,12 @@ impl Survey {
 
     /// Continues in one segment, from `offset` to the window's end. Stops early at the head of a later batch, or of the
     /// expected batch if that lies at another place. The stamps of wrong sectors go into `claims`.
-    pub fn go_on(&mut self, window: &mut Window, offset: u64, claims: &mut Claims) -> io::Result<Option<Head>> {
+    pub fn go_on(
+        &mut self,
+        window: &mut Window,
+        offset: u64,
+        claims: &mut MisplacedBatches,
+    ) -> io::Result<Option<Head>> {
         let segment = window.segment.sequence;
         let (mut next, end) = (offset, window.end());
         while next < end {
@@ -207,7 +212,7 @@ impl Survey {
         !own && head.stamp.batch >= self.expected && head.stamp.incarnation >= self.incarnation_min
     }
 
-    fn take(&mut self, place: SectorPlace, found: Sector, claims: &mut Claims) {
+    fn take(&mut self, place: SectorPlace, found: Sector, claims: &mut MisplacedBatches) {
         let what = match found {
             Sector::Zero => return,
             Sector::HalfWritten if self.is_within(place) => {
@@ -274,19 +279,19 @@ impl Survey {
 /// The batches that wrong sectors claim to belong to. If the disk writes a batch to a wrong place, the batch is missing
 /// at the right place, and the log seems to end there. The sectors at the wrong place still name the batch.
 #[derive(Debug, Default)]
-pub(super) struct Claims {
+pub(super) struct MisplacedBatches {
     /// The highest batch of each incarnation. If there are too many incarnations, only the lowest ones are kept.
     batches: BTreeMap<u32, u64>,
 }
 
-impl Claims {
+impl MisplacedBatches {
     const INCARNATIONS_MAX: usize = 1024;
 
     pub fn note(&mut self, stamp: Option<Stamp>) {
         let Some(Stamp { incarnation, batch }) = stamp else { return };
         let highest = self.batches.entry(incarnation).or_default();
         *highest = batch.max(*highest);
-        if self.batches.len() > Claims::INCARNATIONS_MAX {
+        if self.batches.len() > MisplacedBatches::INCARNATIONS_MAX {
             self.batches.pop_last();
         }
     }

@@ -25,7 +25,7 @@ use raftkv_base::{HardState, NodeId, Term};
 
 use super::disk::{Disk, DiskFile, replace_small};
 use super::error::{Damage, OpenError};
-use super::scan::Claims;
+use super::scan::MisplacedBatches;
 use super::sector::{BLOCK_BYTES, SECTOR_BYTES, SectorPlace, be_u32, be_u64, is_zero};
 use super::window::read_around_damage;
 
@@ -139,7 +139,7 @@ impl SlotsFound {
     }
 
     /// Notes the batches that were written here by mistake.
-    pub fn note_claims(&self, claims: &mut Claims) {
+    pub fn note_claims(&self, claims: &mut MisplacedBatches) {
         self.bad.iter().for_each(|block| claims.note_all(block, NO_PLACE));
     }
 

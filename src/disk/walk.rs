@@ -30,7 +30,8 @@ use super::map::{BatchPlace, LogOrigin};
 use super::record::BatchSummary;
 use super::salvage::Salvaged;
 use super::scan::{
-    Claims, Corruption, Head, SoundBatch, Survey, TailState, Torn, read_batch, read_head, read_payload, rest_is_zero,
+    Corruption, Head, MisplacedBatches, SoundBatch, Survey, TailState, Torn, read_batch, read_head, read_payload,
+    rest_is_zero,
 };
 use super::sector::{SectorPlace, Stamp};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
@@ -75,7 +76,7 @@ pub(super) struct Walk {
     pub previous: Option<BatchSummary>,
     /// The highest incarnation so far.
     pub incarnation: u32,
-    pub claims: Claims,
+    pub claims: MisplacedBatches,
     /// Segments whose header is damaged.
     pub headers: Vec<Segment>,
     /// Bytes after a segment's last batch that belong to no batch, although the log continues in the next segment. They
@@ -97,7 +98,7 @@ impl Walk {
             batch: origin.batch,
             previous: origin.previous,
             incarnation: origin.previous.map_or(0, |previous| previous.incarnation),
-            claims: Claims::default(),
+            claims: MisplacedBatches::default(),
             headers: Vec::new(),
             litter: Vec::new(),
             limit,

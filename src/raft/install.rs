@@ -10,7 +10,7 @@
 //!   in vain, because it lacks everything before its log.
 //!
 //! The node asks its leader for one part of a snapshot after the other, or another peer if it knows no leader. It stays
-//! with the node that has sent the first part: a broken connection or another leader only repeats a question. The transfer
+//! with the node that has sent the first part: a broken connection or another leader only repeats a request. The transfer
 //! begins anew if that node does not answer for long, or has another snapshot by now. So parts of two snapshots never mix.
 //! The background thread writes the parts to the disk, and checks the whole.
 //!
@@ -35,12 +35,12 @@ use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, 
 
 /// How long this node waits for a part of a snapshot before it asks again. Slow links need most of this time.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// After this many questions without an answer, the node asks another node, and the transfer begins anew.
+/// After this many requests without an answer, the node asks another node, and the transfer begins anew.
 const UNANSWERED_MAX: u32 = 5;
-/// After this many questions without an answer, a node with a wrong state applies nothing more. Before that, a peer may have
+/// After this many requests without an answer, a node with a wrong state applies nothing more. Before that, a peer may have
 /// a snapshot that is new enough.
 const UNANSWERED_BEFORE_PAUSE: u32 = 2;
-/// Most questions in a row that get no answer because no majority has confirmed the state of the snapshot. A wrong state
+/// Most requests in a row that get no answer because no majority has confirmed the state of the snapshot. A wrong state
 /// would otherwise spread, and could become the majority's. If too few nodes have a state, nothing can be confirmed.
 const HELD_BACK_MAX: u32 = 3;
 
@@ -306,7 +306,7 @@ impl Raft {
         out: &mut Outputs,
     ) {
         let StateNeed { needed: Some(needed), transfer: latest, .. } = &mut self.install else { return };
-        // A repeated question brings a part twice. If each copy led to the next question, all later parts would come twice.
+        // A repeated request brings a part twice. If each copy led to the next request, all later parts would come twice.
         let is_new = |source: &&mut Source| transfer == *latest && stored > source.stored;
         let Some(source) = needed.source.as_mut().filter(is_new) else { return };
         source.stored = stored;

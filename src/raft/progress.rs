@@ -15,7 +15,7 @@
 //!
 //! After a partition many late answers arrive together. Every answer echoes the round of the message that it answers.
 //! `since` is the round that the leader opened when it last began to doubt `next`. An older answer still shows which
-//! entries the peer holds. But it neither moves `next` back nor repeats the question.
+//! entries the peer holds. But it neither moves `next` back nor repeats the probe.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -115,9 +115,9 @@ impl Progress {
     }
 
     /// Entries in flight may be lost. Asks the peer whether it has them before anything else is sent. The leader has
-    /// opened `round` for this question.
+    /// opened `round` for this probe.
     pub fn doubt(&mut self, round: u64) {
-        self.restart(self.next, self.question(), round);
+        self.restart(self.next, self.probe_mode(), round);
     }
 
     /// The peer lacks the entries after `agreed`. `is_certain`: the logs are known to be equal up to there. The leader
@@ -147,14 +147,14 @@ impl Progress {
 
     /// The probe that asks whether the peer has everything before `next`. If that is already certain, the probe
     /// includes the next entries.
-    fn question(&self) -> Mode {
+    fn probe_mode(&self) -> Mode {
         Mode::Probe(if self.next == self.matched.next() { Probe::Full } else { Probe::Empty })
     }
 
     /// The peer has answered a heartbeat of `round`, but not the probe before it. The probe or its answer may be lost.
     pub fn on_heartbeat_answered(&mut self, round: u64) {
         if self.is_current(round) && self.mode == Mode::Probe(Probe::Sent) {
-            self.mode = self.question();
+            self.mode = self.probe_mode();
         }
     }
 

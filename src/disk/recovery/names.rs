@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::super::disk::Disk;
 use super::super::error::{Damage, OpenError, WITHOUT_SNAPSHOT};
-use super::super::scan::Claims;
+use super::super::scan::MisplacedBatches;
 use super::super::sector::{BLOCK_BYTES, SectorPlace};
 use super::super::segment::{FIRST_SEQUENCE, Segment, WAL_DIR, segment_name, sequence_of};
 use super::super::window::Window;
@@ -62,7 +62,7 @@ impl Names {
     }
 
     /// The disk may have written the log's end to a wrong place, and that place may be in a segment before the log.
-    pub fn note_claims(&self, disk: &dyn Disk, claims: &mut Claims) -> io::Result<()> {
+    pub fn note_claims(&self, disk: &dyn Disk, claims: &mut MisplacedBatches) -> io::Result<()> {
         for segment in self.outdated.iter().copied() {
             let file = disk.open(&segment_name(segment))?;
             let bytes = file.len()? / BLOCK_BYTES * BLOCK_BYTES;

@@ -60,14 +60,14 @@ use writes::copies::UnappliedCopies;
 
 use super::background::NodeRequest;
 use super::background::snapshotting::FrozenState;
-use super::replica::requests::admit::Admitted;
-use super::replica::requests::in_progress::{Expired, Waiter, Waiting};
-use super::replica::requests::leaderless::queue::Held;
-use super::replica::requests::reply;
-use super::replica::watches::polls::Polls;
-use super::replica::writes::apply::ApplyError;
 use crate::net::{FromNet, KnownMembers, ToNet};
 use crate::reads::Served;
+use requests::admit::Admitted;
+use requests::in_progress::{Expired, Waiter, Waiting};
+use requests::leaderless::queue::LeaderlessQueue;
+use requests::reply;
+use watches::polls::Polls;
+use writes::apply::ApplyError;
 
 #[derive(Debug)]
 pub struct ReplicaConfig {
@@ -134,7 +134,7 @@ pub struct Replica {
     applied_time_ms: u64,
     admitted: Admitted,
     waiting: Waiting,
-    held: Held,
+    held: LeaderlessQueue,
     /// Requests in `held` may go on at the end of this turn.
     release_due: bool,
     /// The leader for which the waiting requests are prepared, and its term.
@@ -202,7 +202,7 @@ impl Replica {
             applied_time_ms: 0,
             admitted: Admitted::default(),
             waiting: Waiting::new(forward_id_first),
-            held: Held::default(),
+            held: LeaderlessQueue::default(),
             release_due: false,
             served_by: (Term::ZERO, None),
             snapshot_requests: SnapshotRequests::default(),

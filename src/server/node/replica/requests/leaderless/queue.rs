@@ -49,10 +49,10 @@ pub struct HeldForward {
 }
 
 #[derive(Debug, Default)]
-pub struct Held {
+pub struct LeaderlessQueue {
     /// The requests of each connection are in their order.
     requests: BTreeMap<Origin, HeldRequest>,
-    /// The last request that the current pass of [`Held::take_some`] has returned.
+    /// The last request that the current pass of [`LeaderlessQueue::take_some`] has returned.
     passed: Option<Origin>,
     /// In the order of their arrival.
     forwards: VecDeque<HeldForward>,
@@ -62,7 +62,7 @@ pub struct Held {
     elsewhere_until: Moment,
 }
 
-impl Held {
+impl LeaderlessQueue {
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.forwards.is_empty()
     }
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_request_that_comes_back_goes_on_before_later_ones_of_its_connection() {
-        let mut waiting = Held::default();
+        let mut waiting = LeaderlessQueue::default();
         for (slot, sequence) in [(1, 5), (2, 3), (1, 6), (1, 4)] {
             waiting.add(held(slot, sequence));
         }
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn a_pass_returns_each_request_once_even_if_it_is_held_again() {
-        let mut waiting = Held::default();
+        let mut waiting = LeaderlessQueue::default();
         let count = 2 * TURN_REQUESTS_MAX as u64 + 1;
         (0..count).for_each(|sequence| waiting.add(held(1, sequence)));
         let mut passed = 0;
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn requests_of_other_nodes_have_a_limit() {
-        let mut waiting = Held::default();
+        let mut waiting = LeaderlessQueue::default();
         let write = || Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() });
         let forward = || HeldForward { waiter: client(1, 1), term: Term(1), request: write() };
         while waiting.has_room(&write()) {
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_write_waits_while_another_node_may_give_back_an_earlier_one() {
-        let mut waiting = Held::default();
+        let mut waiting = LeaderlessQueue::default();
         waiting.on_new_leader(Moment(0), [origin(1, 7), origin(1, 8)].into_iter());
         assert!(!waiting.is_overtaking(client(1, 7), &delete()), "it comes back, and is the first");
         assert!(waiting.is_overtaking(client(1, 9), &delete()) && !waiting.is_overtaking(client(1, 9), &GET));
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn the_wait_for_a_frozen_leader_ends() {
-        let mut waiting = Held::default();
+        let mut waiting = LeaderlessQueue::default();
         waiting.on_new_leader(Moment(0), [origin(1, 7)].into_iter());
         assert!(!waiting.maybe_give_up_elsewhere(Moment(0) + OLD_LEADER_WAIT / 2));
         assert!(waiting.maybe_give_up_elsewhere(Moment(0) + OLD_LEADER_WAIT));
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn only_requests_past_their_time_expire() {
-        let mut waiting = Held::default();
+        let mut waiting = LeaderlessQueue::default();
         (1..=4).for_each(|sequence| waiting.add(held(1, sequence)));
         assert_eq!(waiters(waiting.take_expired(Moment(2))), [client(1, 1), client(1, 2)]);
         assert!(waiting.take_expired(Moment(2)).is_empty());
