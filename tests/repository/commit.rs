@@ -1,7 +1,7 @@
 //! The commit that `raftkv --version` names, if the source code comes from a clone, from a package or from neither.
 
 #[path = "../../src/commit/source.rs"]
-mod commit;
+mod source;
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ const PACKED: &str = r#"{
 }"#;
 
 fn commit_in(directory: &Path) -> Option<String> {
-    commit::find(directory).commit
+    source::find(directory).commit
 }
 
 fn git(directory: &Path, arguments: &[&str]) -> String {
@@ -66,7 +66,7 @@ fn a_clone_names_its_commit_and_no_other_project_does() {
     let inside = clone.path().join("inside");
     fs::create_dir(&inside).expect("it is writable");
     fs::write(inside.join("Cargo.toml"), "").expect("it is writable");
-    assert_eq!(commit::find(&inside), commit::Source::default());
+    assert_eq!(source::find(&inside), source::Source::default());
     fs::write(inside.join(".cargo_vcs_info.json"), PACKED).expect("it is writable");
     assert_eq!(commit_in(&inside).as_deref(), Some("5c8fa12eb584"));
 }
@@ -74,5 +74,5 @@ fn a_clone_names_its_commit_and_no_other_project_does() {
 #[test]
 fn a_directory_that_is_neither_has_no_commit() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    assert_eq!(commit::find(directory.path()), commit::Source::default());
+    assert_eq!(source::find(directory.path()), source::Source::default());
 }

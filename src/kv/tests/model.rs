@@ -64,7 +64,7 @@ fn act(state: &mut State, action: &Action, revision: Revision) -> Option<ActionR
             ActionResult::DeletedRange { count: state.extract_if(.., |key, _| range.contains(key)).count() as u64 }
         }
         ActionView::Get { key } => ActionResult::Value(state.get(key).cloned()),
-        ActionView::Scan(scan) => ActionResult::Scanned(scanned(state, &scan)),
+        ActionView::Scan(scan) => ActionResult::Scanned(scanned(state, scan)),
     })
 }
 
