@@ -14,6 +14,7 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Subcommand};
 pub use file::parse_file;
+use raftkv_base::limits::CLUSTER_NAME_BYTES_MAX;
 use raftkv_server::node::start::listen::about_open_port;
 use raftkv_server::node::start::load_tls;
 use raftkv_tls::check_file_name;
@@ -80,15 +81,17 @@ fn options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
     options.filter_map(|option| Some((option.get_long()?, option)))
 }
 
-/// Whether the last word is one line that names a cluster or a data directory. Such a name may look like base64.
+/// Whether the last word names a cluster or a data directory. Such a name may look like a key in base64. A name with
+/// several lines, or one that is too long for a cluster, still counts as a key, because its error would repeat it.
 fn ends_with_free_name(words: &[OsString]) -> bool {
     let Some((last, earlier)) = words.split_last() else { return false };
     let last = last.to_string_lossy();
-    let is_value_of = |option: &str| {
-        earlier.last().is_some_and(|word| word == option)
-            || last.split_once('=').is_some_and(|(name, _)| name == option)
+    let (option, name) = match last.split_once('=') {
+        Some((option, name)) if option.starts_with("--") => (option.into(), name),
+        _ => (earlier.last().map(|word| word.to_string_lossy()).unwrap_or_default(), &*last),
     };
-    !last.contains('\n') && (is_value_of("--cluster") || is_value_of("--data-dir"))
+    let is_free = option == "--data-dir" || (option == "--cluster" && name.len() <= CLUSTER_NAME_BYTES_MAX);
+    is_free && name.starts_with('M') && !name.contains('\n')
 }
 
 fn is_list(option: &Arg) -> bool {

@@ -38,6 +38,7 @@ fn a_cluster_or_a_data_directory_may_have_a_name_that_looks_like_a_key() {
     let name = format!("MI{}", "x".repeat(62));
     site.expect(&format!("raftkv config show --id 1 --cluster {name}"), 0, &name);
     site.expect(&format!("raftkv config show --id 1 --data-dir={name}"), 0, &name);
+    site.expect(&format!("raftkv config show --id 1 --cluster {name}x"), 10, "the content of a PEM file");
     site.expect(&format!("raftkv config show --id 1 --cluster c --certs {name}"), 10, "the content of a PEM file");
 }
 
