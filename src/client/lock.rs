@@ -54,6 +54,7 @@ impl Candidate {
 
 /// The keys of one lock or election.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct LockQueue {
     pub(super) prefix: Bytes,
 }

@@ -95,6 +95,7 @@ impl<'a> Race<'a> {
     }
 
     /// The handshake is then a part of the greeting.
+    #[cfg(feature = "tls")]
     pub fn encrypted(self, new_encryption: NewEncryption<'a>) -> Race<'a> {
         Race { new_encryption: Some(new_encryption), ..self }
     }

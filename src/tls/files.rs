@@ -71,6 +71,7 @@ impl TlsFiles {
 }
 
 /// Refuses the content of a PEM file in place of its name, before any message can show it.
+#[doc(hidden)]
 pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
     // The second form is the first one in base64, as stores for secrets keep it.
     let name = name.to_string_lossy();

@@ -15,6 +15,7 @@ use rustls::pki_types::CertificateDer;
 use super::reasons::refusal;
 
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct TlsSession {
     connection: rustls::Connection,
     /// Decrypted input that the caller had no room for.

@@ -32,23 +32,28 @@ use super::reasons::{reason, refusal};
 use super::{CertificateError, TlsSession};
 
 /// Nobody looks these names up, and no public authority can certify them.
+#[doc(hidden)]
 pub const NODE_DOMAIN: &str = "raftkv.internal";
 
 /// The beginning of the name of each authority that `raftkv certs` makes.
+#[doc(hidden)]
 pub const AUTHORITY_NAME: &str = "raftkv authority";
 
+#[doc(hidden)]
 pub fn node_name(id: NodeId) -> String {
     format!("node{id}.{NODE_DOMAIN}")
 }
 
 /// Whether a handshake succeeds without a client's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Anonymous {
     Refused,
     Admitted,
 }
 
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Trust {
     own: Arc<CertifiedKey>,
     nodes: Arc<WebPkiServerVerifier>,
@@ -173,6 +178,7 @@ fn check_exact_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), 
 type Issuers = BTreeMap<Vec<u8>, ListSummary>;
 
 /// The facts of a revocation list that decide whether it may replace another list.
+#[doc(hidden)]
 pub struct ListSummary {
     /// The name of the authority, in DER.
     pub issuer: Vec<u8>,

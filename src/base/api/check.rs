@@ -75,6 +75,7 @@ fn check_operations(operations: &[Operation]) -> Result<(), Error> {
 }
 
 /// Every node repeats this check when it applies a transaction. So the check must never become stricter.
+#[doc(hidden)]
 pub fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
     transaction.conditions.iter().try_for_each(check_condition)?;
     transaction.actions().try_for_each(check_action)?;
@@ -82,6 +83,7 @@ pub fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
 }
 
 /// Every node repeats this check when it applies a routine. So the check must never become stricter.
+#[doc(hidden)]
 pub fn check_routine(routine: &Routine) -> Result<(), Error> {
     routine.operands().into_iter().try_for_each(|operand| match operand {
         Operand::Key(key) => check_key(key),
@@ -103,6 +105,7 @@ pub fn check_routine(routine: &Routine) -> Result<(), Error> {
 }
 
 /// Checks the number of a transaction's conditions and actions, and its bytes.
+#[doc(hidden)]
 pub fn check_size(parts: usize, bytes: usize) -> Result<(), Error> {
     if parts > TRANSACTION_KEYS_MAX {
         let message = format!(
@@ -120,6 +123,7 @@ pub fn check_size(parts: usize, bytes: usize) -> Result<(), Error> {
     Ok(())
 }
 
+#[doc(hidden)]
 pub fn check_condition(condition: &Condition) -> Result<(), Error> {
     check_key(&condition.key)?;
     if let Expected::Value(_, value) = &condition.expected { check_value(value) } else { Ok(()) }
@@ -139,6 +143,7 @@ fn check_action(action: &Action) -> Result<(), Error> {
 }
 
 /// Every node repeats this check when it applies the command.
+#[doc(hidden)]
 pub fn check_lease(command: LeaseCommand) -> Result<(), Error> {
     if let LeaseCommand::Grant { ttl } = command { check_ttl(ttl) } else { Ok(()) }
 }
@@ -203,6 +208,7 @@ pub fn check_key(key: &[u8]) -> Result<(), Error> {
     check_length("key", key)
 }
 
+#[doc(hidden)]
 pub fn check_length(what: &str, key: &[u8]) -> Result<(), Error> {
     if key.len() > KEY_BYTES_MAX {
         let length = key.len();

@@ -20,6 +20,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 /// What a node must know about a request before it runs it. Making a description takes constant time.
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct Description<'a> {
     pub handling: Handling,
     pub subject: Subject<'a>,
@@ -31,6 +32,7 @@ pub struct Description<'a> {
 
 /// Which node handles a request, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Handling {
     /// The leader appends it to the log as a command. [`Request::Once`] can carry it.
     Write,
@@ -52,6 +54,7 @@ pub enum Handling {
 
 /// The keys that a request touches.
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub enum Subject<'a> {
     /// The request names no key. The end of a lease still deletes the keys of that lease.
     NoKey,

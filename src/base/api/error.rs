@@ -20,6 +20,7 @@ macro_rules! codes {
 
         /// The exhaustive view of [`ErrorCode`]: see `views.rs`.
         #[derive(Clone, Copy, Debug)]
+        #[doc(hidden)]
         pub enum ErrorCodeView { $($name,)* }
 
         impl ErrorCode {

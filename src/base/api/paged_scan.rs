@@ -6,6 +6,7 @@ use crate::limits::LISTING_RESTARTS_MAX;
 
 /// The part of a scan that is still to be read. All pages after the first ask for the first page's revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct PagedScan {
     pub scan: Scan,
     pub revision: Option<Revision>,
@@ -27,6 +28,7 @@ impl PagedScan {
 /// Redis's `KEYS` and etcd's `kv/range` share this rule. Each asks for its pages itself, because only the second one needs
 /// routines, which older members don't know.
 #[derive(Debug, Default)]
+#[doc(hidden)]
 pub struct ListingRestarts(u32);
 
 impl ListingRestarts {

@@ -17,6 +17,7 @@ use crate::Revision;
 use crate::guard::{Guard, holds};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct WatchCursor {
     poll: WatchPoll,
     /// Whether the next poll may wait.
