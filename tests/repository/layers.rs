@@ -295,6 +295,8 @@ fn names_in(manifest: &Path, heading: &str) -> BTreeSet<String> {
 fn dependencies() -> BTreeSet<String> {
     let mut names = names_in(&src().with_file_name("Cargo.toml"), "[workspace.dependencies]");
     names.retain(|name| !name.starts_with("raftkv_") || name == "raftkv_clock");
+    // No crate of the product depends on this tool, and variables have the same name.
+    names.remove("limit");
     names
 }
 
