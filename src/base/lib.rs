@@ -60,6 +60,8 @@ pub mod steps;
 #[doc(hidden)]
 pub mod testing;
 #[doc(hidden)]
+pub mod text;
+#[doc(hidden)]
 pub mod transaction;
 #[doc(hidden)]
 pub mod views;

@@ -9,8 +9,7 @@ use bytes::{Bytes, BytesMut};
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use raftkv_base::api::{Error, ErrorCode};
 use raftkv_base::limits::LINE_BYTES_MAX;
-
-use super::encoding::Decoder;
+use raftkv_base::text::Decoder;
 
 /// Bytes of one read: as many as a pipe holds.
 const CHUNK_BYTES: usize = 64 * 1024;

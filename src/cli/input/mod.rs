@@ -2,9 +2,8 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `lines`, `encoding` | the lines of standard input or of a file; their encoding |
+//! | `lines` | the lines of standard input or of a file |
 //! | `interrupt` | Ctrl-C during a long command |
 
-pub(crate) mod encoding;
 pub(crate) mod interrupt;
 pub(crate) mod lines;

@@ -6,13 +6,12 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use bytes::BytesMut;
 use clap::Arg;
 use clap::error::ContextKind;
+use raftkv_base::text::decode_file;
 use toml::{Spanned, Value};
 
 use super::{Sourced, Sources, is_list, options, partial};
-use crate::input::encoding::Decoder;
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -27,14 +26,11 @@ pub fn read(path: &Path) -> Result<Sources, String> {
 
 /// Relative paths in `content` start at the folder of `path`.
 pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
-    let (mut decoder, mut decoded) = (Decoder::new(), BytesMut::new());
-    let is_decoded = decoder.decode(content, &mut decoded).and_then(|()| decoder.finish(&mut decoded)).is_ok();
-    let text = str::from_utf8(&decoded).ok().filter(|text| is_decoded && !text.contains('\0'));
-    let text = text.ok_or_else(|| format!("{}: its encoding is unknown; save it as UTF-8", path.display()))?;
+    let text = decode_file(content).map_err(|why| format!("{}: {why}", path.display()))?;
     let place = |offset: usize| {
         format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
     };
-    let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text).map_err(|error| {
+    let table: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
         format!("{}: this is not TOML: {}", place(error.span().map_or(0, |span| span.start)), error.message())
     })?;
     let (command, mut sources) = (partial(), Sources::default());

@@ -1,4 +1,6 @@
-//! Decodes standard input. Pure.
+//! Decodes the files that people save. Pure.
+//!
+//! [`Decoder`] reads a stream of keys and values. [`decode_file`] reads a whole file that must be text.
 //!
 //! Windows editors and PowerShell save text as UTF-16, with a byte-order mark in the first bytes. The decoder turns
 //! such text into UTF-8. All other input passes unchanged, because keys and values may be any bytes.
@@ -12,11 +14,13 @@
 //! | others | bytes |
 
 use bytes::{BufMut, BytesMut};
-use raftkv_base::api::{Error, ErrorCode};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use crate::api::{Error, ErrorCode};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Encoding {
     /// The first bytes may still become a mark.
+    #[default]
     Unknown,
     Bytes,
     Wide {
@@ -39,7 +43,25 @@ const MARKS: [(&[u8], usize, Endian); 4] = [
     (b"\xfe\xff", 2, Endian::Big),
 ];
 
-#[derive(Debug)]
+/// Why a file is no text. The sentence quotes nothing, because the file may hold a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its encoding is unknown; save it as UTF-8")]
+pub struct UnknownEncoding;
+
+/// The text of a file, without byte-order marks at the start of its lines, and with LF at their ends.
+pub fn decode_file(content: &[u8]) -> Result<String, UnknownEncoding> {
+    let (mut decoder, mut decoded) = (Decoder::new(), BytesMut::new());
+    decoder.decode(content, &mut decoded).and_then(|()| decoder.finish(&mut decoded)).map_err(|_| UnknownEncoding)?;
+    let text = str::from_utf8(&decoded).map_err(|_| UnknownEncoding)?;
+    // UTF-16 without a mark is valid UTF-8 with many zeros.
+    if text.contains('\0') {
+        return Err(UnknownEncoding);
+    }
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
+}
+
+#[derive(Debug, Default)]
 pub struct Decoder {
     encoding: Encoding,
     /// The first bytes of an incomplete mark or code unit.
@@ -52,7 +74,7 @@ pub struct Decoder {
 
 impl Decoder {
     pub fn new() -> Decoder {
-        Decoder { encoding: Encoding::Unknown, begun: Vec::new(), offset: 0, high: None }
+        Decoder::default()
     }
 
     /// Appends the decoded `bytes` to `out`. After an error, `out` has all text before the fault, and decoding must
@@ -176,6 +198,19 @@ mod tests {
                 let expected = (TEXT.trim_start_matches('\u{feff}').to_string(), Ok(()));
                 assert_eq!(decoded(&input, piece_bytes), expected, "{unit_bytes} {end:?} {piece_bytes}");
             }
+        }
+    }
+
+    #[test]
+    fn a_file_gives_the_same_text_in_every_form_or_names_its_encoding_as_the_cause() {
+        let wide = written("\u{feff}a\r\n\u{e9}\r\n", 2, Endian::Little);
+        for content in
+            ["a\n\u{e9}\n".as_bytes(), "a\r\u{e9}\r".as_bytes(), "\u{feff}a\n\u{feff}\u{e9}\n".as_bytes(), &wide]
+        {
+            assert_eq!(decode_file(content).as_deref(), Ok("a\n\u{e9}\n"), "{content:?}");
+        }
+        for content in [&b"a\n\xe9\n"[..], b"a\0b\0", &wide[..wide.len() - 1]] {
+            assert_eq!(decode_file(content), Err(UnknownEncoding), "{content:?}");
         }
     }
 
