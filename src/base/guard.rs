@@ -146,6 +146,16 @@ guards! {
     RemovedStaysOut,
     /// After a member has moved, a process that does not know of the move gets no link at its old address.
     MovedCopyRefused,
+    /// A node also tries the address at which another node reaches a peer.
+    AddressesPassedOn,
+    /// A node that has formed a cluster alone stops serving when a member of another cluster lists it.
+    WrongClusterWithdraws,
+    /// A node with TLS believes in another cluster only if a node's certificate vouches for it.
+    ClusterSignCertified,
+    /// The nodes of an old cluster can't stop the cluster that a restore or a recovery has made of it.
+    SuccessorKeepsServing,
+    /// A client refuses addresses that lead to two clusters.
+    ClientSeesOneCluster,
     /// A node that was removed does not campaign.
     RemovedNeverLeads,
     /// A node connects to new members as soon as its log names them.

@@ -449,8 +449,9 @@ pub const CAMPAIGN_STAGGER: Duration = Duration::from_millis(10);
 /// A leader steps down when its disk has not answered for this long. SAFETY: otherwise its heartbeats would hide the
 /// stall.
 pub const PERSIST_STALL: Duration = Duration::from_secs(2);
-/// A request without an answer gets `timeout` or `outcome_unknown` after this time.
-pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A request without an answer gets `timeout` or `outcome_unknown` after this time. Many clients give up after 5 s, and some
+/// then send a write again, so the answer must come earlier.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Most bytes of entries in one read from the segments.
 pub const FETCH_BYTES_MAX: usize = 1024 * 1024;
 

@@ -15,6 +15,8 @@ const ADDRESSES_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub struct Addresses {
     known: Vec<String>,
+    /// How many of the first known addresses come from the caller.
+    given: usize,
     leader: Option<Leader>,
     /// The address that failed last. The client tries all others before it.
     poor: Option<String>,
@@ -24,9 +26,14 @@ pub struct Addresses {
 
 impl Addresses {
     pub fn new(given: Vec<String>) -> Addresses {
-        let mut addresses = Addresses { known: Vec::new(), leader: None, poor: None, avoided: Vec::new() };
+        let mut addresses = Addresses { known: Vec::new(), given: 0, leader: None, poor: None, avoided: Vec::new() };
         given.into_iter().for_each(|address| addresses.learn(&address));
+        addresses.given = addresses.known.len();
         addresses
+    }
+
+    pub fn given(&self) -> &[String] {
+        &self.known[..self.given]
     }
 
     pub fn known(&self) -> &[String] {

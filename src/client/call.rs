@@ -64,6 +64,8 @@ pub struct Client {
     pub(super) dialer: Arc<dyn Dialer>,
     pub(super) addresses: Addresses,
     pub(super) link: Option<CurrentNode>,
+    /// The cluster that was the only one behind the caller's addresses.
+    pub(super) checked_cluster: Option<String>,
     random: Random,
     pub(super) session: OwnSession,
 }
@@ -93,6 +95,7 @@ impl Client {
             dialer: Arc::new(dialer),
             addresses: Addresses::new(addresses),
             link: None,
+            checked_cluster: None,
             random,
             session: OwnSession::Closed,
         }
@@ -114,7 +117,15 @@ impl Client {
     pub fn sibling(&self, settings: ClientSettings) -> Client {
         let (dialer, addresses, random) =
             (Arc::clone(&self.dialer), self.addresses.clone(), Random::new(settings.seed));
-        Client { settings, dialer, addresses, link: None, random, session: OwnSession::Closed }
+        Client {
+            settings,
+            dialer,
+            addresses,
+            link: None,
+            checked_cluster: self.checked_cluster.clone(),
+            random,
+            session: OwnSession::Closed,
+        }
     }
 
     /// Stores a value under a key. Returns the revision of this write.

@@ -86,10 +86,10 @@ impl Client {
         let mut failures: Vec<(String, Error)> = Vec::new();
         for (at, address) in candidates.iter().enumerate() {
             let is_last = at + 1 == candidates.len();
-            match self.dial(address, if is_last { patience } else { patience.half() }) {
+            match self.dial(address, &candidates[..at], if is_last { patience } else { patience.half() }) {
                 Ok(()) => return Ok(()),
-                Err(Error::Interrupted) => return Err(Failure::Final(Error::Interrupted)),
-                Err(error) => failures.push((address.clone(), error)),
+                Err(Failure::Again(error) | Failure::Elsewhere(error)) => failures.push((address.clone(), error)),
+                Err(failure) => return Err(failure),
             }
             if Instant::now() >= patience.until {
                 break;
@@ -122,12 +122,13 @@ impl Client {
         let Some(link) = self.link.as_ref().filter(|_| self.settings.read_by == ReadBy::Leader) else { return };
         let Some(address) = self.addresses.better_than(&link.address, link.node, Instant::now()) else { return };
         // If this fails, the client keeps its current connection.
-        let _ = self.dial(&address, patience);
+        let _ = self.dial(&address, &[], patience);
     }
 
     /// Connects to `address`, and replaces the current connection if this succeeds. The greeting shows that the node is
-    /// alive and has room for this client, before the client sends it a write.
-    fn dial(&mut self, address: &str, patience: Patience<'_>) -> Result<(), Error> {
+    /// alive and has room for this client, before the client sends it a write. The addresses in `failed` have just
+    /// been tried.
+    fn dial(&mut self, address: &str, failed: &[String], patience: Patience<'_>) -> Result<(), Failure> {
         let greeted = self.greet(address, &Request::Status, patience).and_then(|(channel, answer)| {
             match answer.result.map_err(Error::Refused)? {
                 Outcome::Status(status) if channel.is_quiet() => Ok((channel, status)),
@@ -135,7 +136,15 @@ impl Client {
                 other => Err(another_answer(address, &other)),
             }
         });
-        let (channel, status) = greeted.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;
+        let greeted = greeted.map_err(|error| match error {
+            Error::Interrupted => Failure::Final(error),
+            error => Failure::Again(error),
+        });
+        let checked = greeted.and_then(|(channel, status)| {
+            self.check_cluster(address, &status, failed, patience)?;
+            Ok((channel, status))
+        });
+        let (channel, status) = checked.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;
         self.addresses.on_status(&status);
         let learned_at = Instant::now();
         self.link = Some(CurrentNode {

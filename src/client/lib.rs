@@ -49,6 +49,7 @@ mod leases;
 mod lock;
 #[doc(hidden)]
 pub mod loopback;
+mod one_cluster;
 mod operating;
 mod pages;
 mod patience;

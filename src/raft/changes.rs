@@ -68,6 +68,11 @@ impl Raft {
         }
     }
 
+    pub(super) fn on_withdraw(&mut self, now: Moment, out: &mut Outputs) {
+        self.membership.withdraw();
+        self.become_follower(now, self.hard_state.term, None, "it is the wrong cluster".to_string(), out);
+    }
+
     /// Whether a change of the members is not complete yet.
     pub fn is_changing(&self) -> bool {
         self.membership.latest() > self.commit || self.membership.current().is_joint()

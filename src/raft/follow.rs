@@ -98,6 +98,7 @@ impl Raft {
             return;
         }
         let Append { prev_index, prev_term, entries, commit, round } = append.after(self.log.start());
+        self.leader_commit = commit;
         let header = self.header();
         if !self.log.matches(prev_index, prev_term) {
             let (hint_index, hint_term) = self.log.last_at_or_below(prev_index, prev_term);
@@ -170,7 +171,9 @@ impl Raft {
     /// Reports whether this node still counts, because new entries may have changed the members.
     fn announce_standing(&mut self, out: &mut Outputs) {
         let why = match self.role() {
-            Role::Uncounted => self.membership.why_uncounted(),
+            Role::Uncounted => {
+                self.why_uncounted().unwrap_or_else(|| "it has not caught up with the log yet".to_string())
+            }
             _ => "the cluster counts it again".to_string(),
         };
         self.announce(why, out);

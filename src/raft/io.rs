@@ -169,6 +169,8 @@ pub enum Input {
     Removed {
         at: LogIndex,
     },
+    /// This node is alone in a cluster that exists by mistake. It gives up the lead, and campaigns no more.
+    Withdraw,
     /// A batch of linearizable reads for the leader (ReadIndex, Raft dissertation, section 6.4). They are ready once a
     /// majority has confirmed that this node still led after they arrived.
     Read {

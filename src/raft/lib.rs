@@ -98,6 +98,7 @@ mod room;
 mod transfer;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use agreement::Agreement;
 pub use agreement::{Check, StateDigest};
@@ -155,6 +156,8 @@ pub struct Raft {
     /// Until then, this node helps no other node to become leader (see `lease`).
     promised_until: Moment,
     commit: LogIndex,
+    /// The commit index in the last append of a leader.
+    leader_commit: LogIndex,
     delivery: Delivery,
     read_index_requests: ReadIndexRequests,
     repair: Repair,
@@ -236,6 +239,7 @@ impl Raft {
             has_caught_up: false,
             promised_until: Moment::ZERO,
             commit: applied,
+            leader_commit: LogIndex::ZERO,
             delivery: Delivery::new(applied),
             read_index_requests,
             repair,
@@ -266,6 +270,7 @@ impl Raft {
             Input::Propose { kind, data } => self.on_propose(now, kind, data, out),
             Input::ChangeMembers(wanted) => self.on_change_members(now, &wanted, out),
             Input::Removed { at } => self.on_removed(now, at, out),
+            Input::Withdraw => self.on_withdraw(now, out),
             Input::Read { id } => self.on_read(id, out),
             Input::ReadHere { id } => self.on_read_here(id),
             Input::LinkDown { peer } => self.on_link_down(peer),
@@ -313,12 +318,23 @@ impl Raft {
         Some(self.election_deadline.max(self.promised_until)).filter(|at| *at > now)
     }
 
-    /// Why this node counts in no quorum. `None` if it counts.
+    /// Why this node counts in no quorum. `None` if it counts, or if the entries that it still lacks may make it count.
     pub fn why_uncounted(&self) -> Option<String> {
         match self.removed_at() {
             Some(at) => Some(self.membership.why_removed(at)),
-            None => self.membership.is_uncounted().then(|| self.membership.why_uncounted()),
+            None if self.log.last_index() < self.leader_commit => None,
+            None => self.membership.why_stranger(),
         }
+    }
+
+    /// Delays the first election until `at`.
+    pub fn campaign_after(&mut self, at: Moment) {
+        self.election_deadline = self.election_deadline.max(at);
+    }
+
+    /// The shortest silence of a leader after which its followers elect another one.
+    pub fn election_timeout_min(&self) -> Duration {
+        self.config.election_timeout_min
     }
 
     /// The term of the entry at `index`; `None` after the end of the log, and before its beginning.

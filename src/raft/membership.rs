@@ -22,12 +22,21 @@ pub(super) struct Membership {
     history: Vec<(LogIndex, Arc<Members>)>,
     /// The committed entry since which this node is no member, according to another member.
     removed_at: Option<LogIndex>,
+    /// See [`Input::Withdraw`](crate::Input::Withdraw).
+    has_withdrawn: bool,
 }
 
 impl Membership {
     pub fn new(config: &Config, history: Vec<(LogIndex, Arc<Members>)>) -> Membership {
         let bootstrap = Arc::new(config.bootstrap.clone());
-        Membership { id: config.id, instance: config.instance, bootstrap, history, removed_at: None }
+        Membership {
+            id: config.id,
+            instance: config.instance,
+            bootstrap,
+            history,
+            removed_at: None,
+            has_withdrawn: false,
+        }
     }
 
     pub fn current(&self) -> &Arc<Members> {
@@ -103,9 +112,13 @@ impl Membership {
         }
     }
 
-    /// Whether the log assigns this node's id to another data directory, or the node was removed.
+    /// Whether the log assigns this node's id to another data directory, or the node was removed or has withdrawn.
     pub fn is_uncounted(&self) -> bool {
-        self.is_stranger(self.id, self.instance) || self.removed_at.is_some()
+        self.is_stranger(self.id, self.instance) || self.removed_at.is_some() || self.has_withdrawn
+    }
+
+    pub fn withdraw(&mut self) {
+        self.has_withdrawn = true;
     }
 
     pub fn removed_at(&self) -> Option<LogIndex> {
@@ -200,19 +213,16 @@ impl Membership {
         )
     }
 
-    /// Why this node counts in no quorum, and what the operator can do.
-    pub fn why_uncounted(&self) -> String {
-        if let Some(at) = self.removed_at {
-            return self.why_removed(at);
-        }
-        let recorded = self.current().get(self.id).and_then(|member| member.instance);
-        let recorded = recorded.map_or("none".to_string(), |instance| instance.to_string());
+    /// Why this node counts in no quorum, and what the operator can do. `None`: the log names no other directory for this
+    /// node. A new node is in that state until it has the entry that names its directory.
+    pub fn why_stranger(&self) -> Option<String> {
+        let recorded = self.history.last()?.1.get(self.id)?.instance.filter(|recorded| *recorded != self.instance)?;
         let (id, own) = (self.id, self.instance);
-        format!(
+        Some(format!(
             "the cluster knows node {id} by data directory {recorded}, but this is directory {own}: the node follows \
              the leader, but counts in no quorum; start it with its previous directory, not with an older copy of it. If \
              that directory is lost for good, run raftkv member remove {id}, and start the node with an empty directory \
              and --join; with TLS, it then needs a new id and certificate"
-        )
+        ))
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! Each side tells its identity. This file checks the form of a hello; `net` decides whether to accept the peer.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -43,6 +44,8 @@ pub struct Identity {
     pub founders: Vec<NodeId>,
     /// The URL of the node's HTTP port. Empty: it has none.
     pub http_url: String,
+    /// The node knows [`PeerFrame::Reached`](crate::PeerFrame::Reached).
+    pub takes_addresses: bool,
 }
 
 /// The first frame from the node that opened the connection.
@@ -51,6 +54,26 @@ pub struct Hello {
     pub from: Identity,
     /// The node that the sender wants to reach.
     pub to: NodeId,
+    /// The sender's log lists a member with a data directory at the dialed address.
+    pub expects_directory: bool,
+    /// `None` from an older node.
+    pub attempt: Option<Attempt>,
+}
+
+/// Identifies one hello. The network may deliver it after a later hello of the same process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attempt {
+    /// A random number of the sender's process.
+    pub process: NonZeroU64,
+    /// Grows with each hello of this process.
+    pub number: u64,
+}
+
+impl Hello {
+    /// A hello without the optional statements.
+    pub fn new(from: Identity, to: NodeId) -> Hello {
+        Hello { from, to, expects_directory: false, attempt: None }
+    }
 }
 
 /// The answer to a hello. After a refusal the connection closes. A node that ends an accepted link sends a second
@@ -87,14 +110,26 @@ fn is_hello(frame: &[u8]) -> bool {
 }
 
 pub fn encode_hello(hello: &Hello, out: &mut BytesMut) {
-    let from = Some(identity_to_proto(&hello.from));
-    put_frame(&proto::PeerHello { magic: MAGIC, from, to: hello.to.get() }, out);
+    let message = proto::PeerHello {
+        magic: MAGIC,
+        from: Some(identity_to_proto(&hello.from)),
+        to: hello.to.get(),
+        expects_directory: hello.expects_directory,
+        process: hello.attempt.map_or(0, |attempt| attempt.process.get()),
+        attempt: hello.attempt.map_or(0, |attempt| attempt.number),
+    };
+    put_frame(&message, out);
 }
 
 fn decode_hello(frame: Bytes) -> Result<Hello, BadFrame> {
     check_hello(&frame)?;
     let hello = proto::PeerHello::decode(frame)?;
-    Ok(Hello { from: identity_from_proto(hello.from)?, to: node_id("the id that a hello is for", hello.to)? })
+    Ok(Hello {
+        from: identity_from_proto(hello.from)?,
+        to: node_id("the id that a hello is for", hello.to)?,
+        expects_directory: hello.expects_directory,
+        attempt: NonZeroU64::new(hello.process).map(|process| Attempt { process, number: hello.attempt }),
+    })
 }
 
 pub fn encode_hello_reply(reply: &HelloReply, out: &mut BytesMut) {
@@ -132,6 +167,7 @@ fn identity_to_proto(identity: &Identity) -> proto::PeerIdentity {
         data_bytes_max: identity.data_bytes_max,
         members_index: identity.members_index.0,
         http_url: identity.http_url.clone(),
+        takes_addresses: identity.takes_addresses,
         founders: identity.founders.iter().map(|id| id.get()).collect(),
     }
 }
@@ -148,6 +184,7 @@ fn identity_from_proto(identity: Option<proto::PeerIdentity>) -> Result<Identity
         instance: InstanceId(sixteen_bytes("instance id", &identity.instance)?),
         address: identity.address.into(),
         http_url: identity.http_url,
+        takes_addresses: identity.takes_addresses,
         data_bytes_max: identity.data_bytes_max,
         members_index: LogIndex(counter("an index", identity.members_index)?),
         founders: identity.founders.into_iter().filter_map(NodeId::new).collect(),
@@ -215,7 +252,8 @@ mod tests {
             let mut from = identity_to_proto(&identity);
             from.cluster_id = Some(vec![0; cluster_bytes].into());
             from.instance = vec![0; instance_bytes].into();
-            let frame = proto::PeerHello { magic: MAGIC, from: Some(from), to: 1 }.encode_to_vec();
+            let frame =
+                proto::PeerHello { magic: MAGIC, from: Some(from), to: 1, ..Default::default() }.encode_to_vec();
             assert!(take_first(&mut framed(&frame)).is_err(), "{cluster_bytes} and {instance_bytes} bytes");
         }
     }

@@ -24,8 +24,8 @@ pub mod protocol;
 pub mod testing;
 
 pub use hello::{
-    FirstFrame, Hello, HelloReply, Identity, decode_hello_reply, encode_hello, encode_hello_reply, take_first,
+    Attempt, FirstFrame, Hello, HelloReply, Identity, decode_hello_reply, encode_hello, encode_hello_reply, take_first,
 };
 pub use line::*;
-pub use peer::{PeerFrame, decode_peer, encode_peer};
+pub use peer::{PeerFrame, REACHED_PEERS_MAX, decode_peer, encode_peer};
 pub use raftkv_base::protobuf::*;

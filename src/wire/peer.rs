@@ -1,6 +1,8 @@
 //! The frames between nodes after the handshake (`hello.rs`): consensus messages, and client requests that a node
 //! forwards to the leader.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use raftkv_base::api::{IfNotLeading, Reply, Request};
@@ -20,6 +22,9 @@ use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart,
 // its limit, too.
 const _: () = assert!(APPEND_BYTES_MAX / ENTRY_OVERHEAD_BYTES < APPEND_ENTRIES_MAX);
 
+/// Most addresses in [`PeerFrame::Reached`]. A node has fewer peers, also while the members change.
+pub const REACHED_PEERS_MAX: usize = 32;
+
 /// A frame in either direction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerFrame {
@@ -34,6 +39,8 @@ pub enum PeerFrame {
         id: u64,
         reply: Reply,
     },
+    /// The addresses at which the sender reaches its peers.
+    Reached(Vec<(NodeId, Arc<str>)>),
 }
 
 /// Appends a frame. If a forwarded answer passes a limit, the frame says `result_too_large` instead.
@@ -51,6 +58,11 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
                 Some(message(Frame::ForwardReply(proto::ForwardReply { id: *id, reply })))
             };
             client::put_reply(reply, &forwarded, out);
+        }
+        PeerFrame::Reached(peers) => {
+            let peers =
+                peers.iter().map(|(id, address)| proto::ReachedPeer { id: id.get(), address: address.to_string() });
+            put_frame(&message(Frame::Reached(proto::ReachedPeers { peers: peers.collect() })), out);
         }
     }
 }
@@ -82,6 +94,11 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             let reply = reply.ok_or_else(|| BadFrame::new("a forwarded answer that is empty"))?;
             Ok(PeerFrame::ForwardReply { id, reply: convert::reply_from_proto(reply)?.1 })
         }
+        Frame::Reached(proto::ReachedPeers { peers }) => {
+            let peers =
+                peers.into_iter().map(|peer| Ok((convert::node_id("a peer's id", peer.id)?, peer.address.into())));
+            peers.collect::<Result<_, BadFrame>>().map(PeerFrame::Reached)
+        }
     }
 }
 
@@ -90,6 +107,7 @@ fn check_element_counts(frame: &[u8]) -> Result<(), BadFrame> {
     const CONSENSUS: &[u32] = &[1];
     const FORWARDED_REQUEST: &[u32] = &[2, 3];
     const FORWARDED_REPLY: &[u32] = &[3, 2];
+    const REACHED: &[u32] = &[4];
     let bounds = [
         Bound { path: &[8, 3], elements: "entries", max: APPEND_ENTRIES_MAX },
         Bound { path: &[13, 1], elements: "entries to refill", max: REFILL_ENTRIES_MAX },
@@ -97,6 +115,8 @@ fn check_element_counts(frame: &[u8]) -> Result<(), BadFrame> {
         Bound { path: &[14, 2], elements: "absent entries", max: REFILL_ENTRIES_MAX },
     ];
     check_counts(frame, CONSENSUS, bounds).map_err(|many| BadFrame::new(format!("a message of {many}")))?;
+    let addresses = [Bound { path: &[1], elements: "addresses", max: REACHED_PEERS_MAX }];
+    check_counts(frame, REACHED, addresses).map_err(|many| BadFrame::new(format!("a message of {many}")))?;
     client::check_request_counts(frame, FORWARDED_REQUEST)?;
     client::check_response_counts(frame, FORWARDED_REPLY)
 }

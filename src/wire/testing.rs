@@ -23,11 +23,21 @@ fn identity(random: &mut Random) -> Identity {
         data_bytes_max: random.next(),
         members_index: LogIndex(number(random)),
         founders: several(random, any_node),
+        takes_addresses: flag(random),
     }
 }
 
 pub fn hello(random: &mut Random) -> Hello {
-    Hello { from: identity(random), to: any_node(random) }
+    let attempt = |random: &mut Random| crate::Attempt {
+        process: std::num::NonZeroU64::MIN | random.next(),
+        number: random.next(),
+    };
+    Hello {
+        from: identity(random),
+        to: any_node(random),
+        expects_directory: flag(random),
+        attempt: maybe(random, attempt),
+    }
 }
 
 pub fn hello_reply(random: &mut Random) -> HelloReply {
@@ -36,9 +46,10 @@ pub fn hello_reply(random: &mut Random) -> HelloReply {
 
 /// A frame on the link from [`FROM`] to [`TO`].
 pub fn peer_frame(random: &mut Random) -> PeerFrame {
-    match random.below(4) {
-        0 => PeerFrame::Forward { id: random.next(), term: Term(number(random)), request: request(random) },
-        1 => PeerFrame::ForwardReply { id: random.next(), reply: reply(random) },
+    match random.below(9) {
+        0 | 1 => PeerFrame::Forward { id: random.next(), term: Term(number(random)), request: request(random) },
+        4 => PeerFrame::Reached(several(random, |random| (any_node(random), text(random).into()))),
+        2 | 3 => PeerFrame::ForwardReply { id: random.next(), reply: reply(random) },
         _ => PeerFrame::Raft(message(random)),
     }
 }

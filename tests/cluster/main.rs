@@ -17,3 +17,4 @@ mod moved_node;
 mod one_put;
 mod traced_put;
 mod volumes;
+mod wrong_cluster;

@@ -1,7 +1,7 @@
 //! Nodes restart with their data at another address.
 
-use std::time::Instant;
-
+use crate::common::commands::{run, text};
+use crate::common::site::eventually;
 use crate::common::{PATIENCE, Processes, free_ports, id};
 
 #[test]
@@ -42,15 +42,72 @@ fn a_node_tells_the_others_where_it_has_moved_and_the_log_gets_its_address() {
     cluster.ports[2] = free_ports(1)[0];
     cluster.spawn(3);
     cluster.converge();
-    let (address, mut client) = (cluster.address(3), cluster.client_of(&[1, 2], PATIENCE));
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let members = client.members().expect("the cluster works").members;
-        if members.iter().any(|member| member.id == id(3) && *member.address == *address) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "the log has no new address: {members:?}");
+    await_addresses(&cluster);
+}
+
+/// Waits until the log lists each node at its current address.
+fn await_addresses(cluster: &Processes) {
+    eventually("the log has the new addresses", || {
+        let members = cluster.client().members().expect("the cluster works").members;
+        members.iter().map(|member| member.address.to_string()).eq(cluster.addresses())
+    });
+}
+
+#[test]
+fn two_nodes_that_move_at_once_find_each_other_through_the_third() {
+    let mut cluster = Processes::start(3);
+    cluster.converge();
+    let old = cluster.ports.clone();
+    (1..=2).for_each(|node| cluster.kill(node));
+    let new = free_ports(2);
+    for node in 1..=2 {
+        // The options of each node have the old address of the other one.
+        cluster.ports.clone_from(&old);
+        cluster.ports[node - 1] = new[node - 1];
+        cluster.spawn(node);
     }
+    cluster.ports[..2].copy_from_slice(&new);
+    // Under node 3 as the leader, the log would tell both nodes where the other one is.
+    eventually("node 1 leads", || cluster.client().transfer(Some(id(1))).is_ok());
+    cluster.await_log(1, "node 2 has moved", 1);
+    cluster.await_log(2, "node 1 has moved", 1);
+    cluster.kill(3);
+    cluster.client().put("after", "1").expect("the moved nodes are a majority");
+}
+
+#[test]
+fn nodes_that_swap_their_addresses_are_listed_at_the_new_ones() {
+    let mut cluster = Processes::start(3);
+    cluster.converge();
+    (2..=3).for_each(|node| cluster.kill(node));
+    cluster.ports.swap(1, 2);
+    cluster.start_all();
+    await_addresses(&cluster);
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.ports.rotate_left(1);
+    cluster.start_all();
+    await_addresses(&cluster);
+}
+
+#[test]
+fn a_dead_node_is_replaced_at_its_own_address() {
+    let mut cluster = Processes::start(3);
+    cluster.converge();
+    let new = format!("4={}", cluster.address(2));
+    let replace = |cluster: &Processes| run(cluster, &["member", "replace", "2", &new, "--no-wait"], "");
+    assert!(text(&replace(&cluster).stderr).contains("stop node 2 first"));
+    cluster.kill(2);
+    eventually("the leader misses node 2", || replace(&cluster).status.success());
+    let node = cluster.add_joining(1);
+    cluster.ports[node - 1] = cluster.ports[1];
+    cluster.spawn(node);
+    cluster.await_log(
+        node,
+        "of nodes 1, 3, 4
+",
+        1,
+    );
+    assert!(!cluster.log(node).contains("the cluster knows node 4 by"), "{}", cluster.log(node));
 }
 
 #[test]

@@ -35,6 +35,8 @@ faults! {
     KilledSaving "process killed while it works on a snapshot",
     Absent "process down for long",
     Restarted "process restarted",
+    MovedTogether "several nodes moved at once",
+    AddressesSwapped "nodes swapped their addresses",
     Upgraded "process restarted with a newer version",
     Paused "process paused beyond an election timeout",
     Suspended "machine suspended, its clock went on",

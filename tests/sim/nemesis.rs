@@ -87,6 +87,7 @@ impl World {
             }
             Nemesis::Transfer => self.transfer(),
             Nemesis::Absence => self.leave_for_long(at),
+            Nemesis::Move => self.move_some(),
             Nemesis::Pause => self.pause(at),
             Nemesis::Drift => {
                 let drift = self.random.below(2 * DRIFT_PPM as u64 + 1) as i64 - DRIFT_PPM;
@@ -217,7 +218,7 @@ impl World {
 
     // ---- processes -----------------------------------------------------------------------------------------
 
-    fn restart_after(&mut self, at: usize, low: Time, high: Time) {
+    pub fn restart_after(&mut self, at: usize, low: Time, high: Time) {
         let (delay, epoch) = (self.random.skewed(low, high), self.nodes[at].epoch);
         self.schedule(delay, Event::Restart { at, epoch });
     }

@@ -7,6 +7,7 @@
 //! on TCP: they arrive once and in order, or the link breaks.
 
 mod links;
+mod moves;
 mod serving;
 mod shown;
 mod thread;

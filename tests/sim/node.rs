@@ -19,6 +19,7 @@ mod start;
 mod turns;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
@@ -52,6 +53,8 @@ impl Actor {
 
 pub struct Node {
     pub id: NodeId,
+    /// All addresses that the node has had. The last one is the current one.
+    pub addresses: Vec<Arc<str>>,
     pub disk: SimDisk,
     pub clock: Clock,
     /// Counts the processes of this node. Events for an earlier process are dropped.
@@ -146,6 +149,7 @@ impl Node {
     pub fn new(at: usize, random: &mut Random) -> Node {
         Node {
             id: NodeId::new(at as u32 + 1).expect("it is not 0"),
+            addresses: vec![format!("sim:{}", at + 1).into()],
             disk: SimDisk::new(random.split(), u64::MAX),
             clock: Clock::new(random.below(1000 * SECOND)),
             epoch: 0,
@@ -165,6 +169,10 @@ impl Node {
             joins: false,
             removed: None,
         }
+    }
+
+    pub fn address(&self) -> Arc<str> {
+        Arc::clone(self.addresses.last().expect("a node has an address"))
     }
 
     pub fn running(&mut self) -> Option<&mut Running> {

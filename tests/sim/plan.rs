@@ -59,6 +59,8 @@ pub enum Nemesis {
     ReadErrors,
     Wipe,
     Memory,
+    /// Only [`Plan::with_moves`] adds this.
+    Move,
 }
 
 impl Nemesis {
@@ -241,6 +243,7 @@ impl Plan {
         };
         let plan = plan.with_transactions(&mut Random::new(seed ^ 0x7472_616e_7361));
         let plan = plan.with_expiry(&mut Random::new(seed ^ 0x6578_7069_7279));
+        let plan = plan.with_moves(&mut Random::new(seed ^ 0x6d_6f76_6573));
         let leases = draw_leases(&plan, &mut random);
         let levels = draw_levels(&plan, &mut random);
         let snapshots = draw_snapshots(&plan, &mut random);
@@ -265,6 +268,15 @@ impl Plan {
         let voters_min = if is_gentle { random.within(1, 3) as usize } else { 3 };
         let every = random.skewed(SECOND / 10, SECOND);
         Plan { nodes, changes: Some(ChangePlan { founders, every, voters_min }), damages, ..self }
+    }
+
+    /// Nodes move in half of the plans in which the members and their directories stay the same.
+    fn with_moves(mut self, random: &mut Random) -> Plan {
+        let is_settled = self.changes.is_none() && self.damages == Damages::None;
+        if is_settled && self.nodes >= 3 && !self.nemeses.is_empty() && random.below(2) == 0 {
+            self.nemeses.extend([Nemesis::Move; 2]);
+        }
+        self
     }
 
     /// Half of the plans have transactions. The others cover the clusters that have not reached that feature level.

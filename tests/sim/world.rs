@@ -445,7 +445,10 @@ impl World {
         let mut majority = sound;
         while !is_damaged && !is_any_wrong && self.may_lose_any(&majority) && self.random.below(2) == 0 {
             let gone = self.random.index(majority.len());
-            majority.remove(gone);
+            // Nodes that have moved find each other only through the node that stays.
+            if majority[gone] != 0 || !self.plan.nemeses.contains(&super::plan::Nemesis::Move) {
+                majority.remove(gone);
+            }
         }
         self.trace.note(self.now, 0, Kind::Phase, majority.len() as u64, format_args!("faults end for {majority:?}"));
         for at in 0..self.plan.nodes {

@@ -1084,6 +1084,9 @@ pub struct PeerIdentity {
     /// The URL of the node's HTTP port. Empty: it has none.
     #[prost(string, tag = "11")]
     pub http_url: ::prost::alloc::string::String,
+    /// The node knows the frame ReachedPeers. An older node would close the link.
+    #[prost(bool, tag = "12")]
+    pub takes_addresses: bool,
 }
 /// The first frame from the node that opens the connection. It must begin with the bytes of the magic number. A client's
 /// frame never begins with them. So the first bytes tell a peer from a client.
@@ -1096,6 +1099,15 @@ pub struct PeerHello {
     /// The id of the node that the sender wants to reach.
     #[prost(uint32, tag = "3")]
     pub to: u32,
+    /// The sender's log lists a member with a data directory at the dialed address.
+    #[prost(bool, tag = "4")]
+    pub expects_directory: bool,
+    /// A random number of the sender's process. 0: an older node, which does not say.
+    #[prost(fixed64, tag = "5")]
+    pub process: u64,
+    /// Grows with each hello of this process, so that a delayed hello does not replace a later connection.
+    #[prost(uint64, tag = "6")]
+    pub attempt: u64,
 }
 /// The answer to PeerHello. A node may also send it later with a refusal, as the reason for which it ends the link. A
 /// refusal is the last frame.
@@ -1115,7 +1127,7 @@ pub struct PeerHelloReply {
 /// All frames after the handshake. Only the node that opened the connection sends them.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerFrame {
-    #[prost(oneof = "peer_frame::Frame", tags = "1, 2, 3")]
+    #[prost(oneof = "peer_frame::Frame", tags = "1, 2, 3, 4")]
     pub frame: ::core::option::Option<peer_frame::Frame>,
 }
 /// Nested message and enum types in `PeerFrame`.
@@ -1128,7 +1140,22 @@ pub mod peer_frame {
         Forward(super::Forward),
         #[prost(message, tag = "3")]
         ForwardReply(super::ForwardReply),
+        #[prost(message, tag = "4")]
+        Reached(super::ReachedPeers),
     }
+}
+/// The addresses at which the sender reaches its peers. Nodes that move at the same time find each other by them.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReachedPeers {
+    #[prost(message, repeated, tag = "1")]
+    pub peers: ::prost::alloc::vec::Vec<ReachedPeer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReachedPeer {
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 /// A client's request, forwarded to the leader of `term`. The receiver refuses it if it does not lead in this term.
 #[derive(Clone, PartialEq, ::prost::Message)]

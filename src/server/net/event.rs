@@ -46,6 +46,29 @@ impl Default for KnownMembers {
     }
 }
 
+/// A sign that this node, which is alone in its cluster, was meant to be a member of another cluster.
+#[derive(Clone, Debug)]
+pub struct OtherCluster {
+    /// A node of that cluster, and its address.
+    pub node: NodeId,
+    pub address: Arc<str>,
+    /// The id of that cluster.
+    pub cluster: String,
+    pub sign: ClusterSign,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterSign {
+    /// The other node has dialed this node's id. Its cluster may never have had a member at this address.
+    Dials,
+    /// The same, and its log lists a member with a data directory at this address.
+    Lists,
+    /// The other node answers at an address in this node's `--peer`. Its cluster has no leader, and further members.
+    Answers,
+    /// The same, but its cluster has a leader, or no further members.
+    Serves,
+}
+
 /// An event for the net thread.
 #[derive(Debug)]
 pub enum ToNet {
@@ -182,6 +205,7 @@ pub enum FromNet {
     Removed {
         at: LogIndex,
     },
+    OtherCluster(Box<OtherCluster>),
     /// `peer` has connected to this node, so its messages arrive.
     InboundUp {
         peer: NodeId,

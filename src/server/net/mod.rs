@@ -51,7 +51,8 @@ pub use clients::resp_host::resp_host;
 /// The name of [`Conversation`] in the released versions.
 pub type Session = Conversation;
 pub use event::{
-    ConnectionId, Deliver, FromNet, KnownMembers, Mailbox, Origin, Outbox, PeerCredit, ToNet, no_link_to_leader,
+    ClusterSign, ConnectionId, Deliver, FromNet, KnownMembers, Mailbox, Origin, OtherCluster, Outbox, PeerCredit,
+    ToNet, no_link_to_leader,
 };
 pub use event_loop::gate::{Gate, NodeTls};
 pub use event_loop::listener::{Accepted, Listener};
@@ -61,6 +62,7 @@ pub use event_loop::transport::Transport;
 pub use event_loop::{Net, id_of, token_of};
 pub use limits::NetLimits;
 pub use local::LocalAccess;
+pub use peers::addresses::PeerAddresses;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};

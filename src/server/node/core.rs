@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
@@ -46,6 +47,8 @@ pub struct CoreParts {
     pub on_role_change: Box<dyn Fn() + Send>,
     /// The settings of the network, for reports. Empty in an embedded cluster.
     pub network: Vec<Fact>,
+    /// A node that is alone waits this long for signs of another cluster, before it leads.
+    pub peers_awaited: Duration,
 }
 
 /// A recovered log, before any thread runs. So a failed recovery is an error of the start.
@@ -95,7 +98,17 @@ impl OpenedCore {
     /// Starts the threads.
     pub fn start(self, to_net: Arc<dyn Outbox>, peer_credit: PeerCredit) -> std::io::Result<Core> {
         let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, served, stages } = self;
-        let CoreParts { tuning, more, data_dir, bootstrap, seed, keeps_nothing, on_role_change, network } = parts;
+        let CoreParts {
+            tuning,
+            more,
+            data_dir,
+            bootstrap,
+            seed,
+            keeps_nothing,
+            on_role_change,
+            network,
+            peers_awaited,
+        } = parts;
         let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
         let (to_wal, wal_inbox) = inbox(wakes.spin());
         let (to_background, background_inbox) = inbox(Spin::OFF);
@@ -124,6 +137,7 @@ impl OpenedCore {
         };
         let snapshotting = Snapshotting::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
         let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
+        let replica = replica.awaiting_peers(now + peers_awaited);
         let consensus = Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now).keeping_nothing(keeps_nothing);
         let consensus = ConsensusLoop {
             consensus: consensus.measured(stages.clone()),

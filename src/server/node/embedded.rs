@@ -165,6 +165,7 @@ impl EmbeddedCluster {
             keeps_nothing: matches!(self.settings.storage, Storage::Volatile),
             on_role_change: Box::new(move || routes.note_role_change()),
             network: Vec::new(),
+            peers_awaited: Duration::ZERO,
         };
         let opened = OpenedCore::open(parts, &mut |_| {}).map_err(open)?;
         let credit = PeerCredit::default();

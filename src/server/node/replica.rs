@@ -40,6 +40,7 @@ use members::PendingChange;
 use members::handover::{PendingTransfer, Stopping};
 use members::levels::Levels;
 use members::peers::PeerLink;
+pub(crate) use members::wrong_cluster::PEERS_AWAITED;
 use raftkv_base::api::{ErrorCode, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{
@@ -167,6 +168,8 @@ pub struct Replica {
     /// The node ids under which two processes run, each with the time and text of the last report. The net thread
     /// repeats a report while both processes are alive.
     rivals: BTreeMap<NodeId, (Moment, String)>,
+    /// Why this node serves no data, and what the operator can do: see [`members::wrong_cluster`].
+    wrong_cluster: Option<String>,
     /// The address in this node's options, which may be newer than the one in the log.
     own_address: Arc<str>,
     scrub: ScrubStatus,
@@ -224,6 +227,7 @@ impl Replica {
             polls: Polls::default(),
             watched: WatchedEntries::default(),
             rivals: BTreeMap::new(),
+            wrong_cluster: None,
             own_address: own,
             scrub: ScrubStatus::default(),
             beyond_repair: None,
@@ -427,7 +431,10 @@ impl Replica {
                 self.on_request(now, origin, request, if_not_leading, effects)
             }
             FromNet::EndWait { connection } => self.polls.end_wait(connection),
-            FromNet::Raft { message } => self.raft.step(now, Input::Message(message), &mut effects.raft),
+            FromNet::Raft { message } => {
+                self.on_heard(now, message.from);
+                self.raft.step(now, Input::Message(message), &mut effects.raft);
+            }
             FromNet::Forwarded { from, id, term, request } => {
                 self.on_forwarded(now, Waiter::Peer { from, id }, term, request, effects);
             }
@@ -440,6 +447,7 @@ impl Replica {
             }
             FromNet::Moved { peer, address, is_announced } => self.on_moved(peer, address, is_announced),
             FromNet::Removed { at } => self.raft.step(now, Input::Removed { at }, &mut effects.raft),
+            FromNet::OtherCluster(other) => self.on_other_cluster(now, &other, effects),
             FromNet::Rivals { node, text } => drop(self.rivals.insert(node, (now, text))),
             FromNet::InboundUp { peer } => self.on_inbound(now, peer, true, effects),
             FromNet::InboundDown { peer } => self.on_inbound(now, peer, false, effects),

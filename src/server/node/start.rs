@@ -5,11 +5,15 @@
 //! | `listen` | binds the listening address |
 //! | `joining` | the thread `join`, which asks a cluster to take in this new node |
 //! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
+//! | `peer_check` | the thread `peer check`, which asks the peers in the options of a cluster of one |
+//! | `warnings` | the warnings about options that contradict the log |
 
 pub(crate) mod certificate_reload;
 pub(crate) mod joining;
 #[doc(hidden)]
 pub mod listen;
+mod peer_check;
+mod warnings;
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -19,10 +23,12 @@ use std::time::{Duration, Instant};
 
 use certificate_reload::Reloading;
 use joining::Joining;
+use peer_check::{CheckedNode, PeerCheck};
 use raftkv_base::api::MemberChange;
 use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
 use raftkv_disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again, random_u128};
 use raftkv_tls::Certificates;
+use warnings::about_the_options;
 
 use super::background::FULL_RETRY;
 use super::background::report::settings_of_network;
@@ -31,6 +37,7 @@ use super::core::{Core, CoreParts, OpenedCore};
 use super::end::{End, spawn};
 use super::host::descriptors::effective_connections;
 use super::host::memory;
+use super::replica::PEERS_AWAITED;
 use super::settings::{MoreSettings, Settings, checks};
 use crate::metrics::NetCounters;
 use crate::net::{Deliver, FromNet, LocalAccess, Me, Net, NetConfig, NodeTls, Outbox, PeerCredit, ToNet};
@@ -58,6 +65,7 @@ pub struct Node {
     address: SocketAddr,
     /// `None`: the node needs no cluster to take it in.
     joining: Option<Joining>,
+    peer_check: Option<PeerCheck>,
     _reloading: Option<Reloading>,
 }
 
@@ -149,7 +157,17 @@ impl Node {
         let (data_bytes_max, join) = (more.data_bytes_max.unwrap_or(0), more.join.clone());
         let (memory, http_url) = (memory::describe(&more), more.http_url.clone());
         let network = settings_of_network(settings, &limits);
-        let parts = CoreParts { tuning, more, data_dir, bootstrap, seed, keeps_nothing, on_role_change, network };
+        let parts = CoreParts {
+            tuning,
+            more,
+            data_dir,
+            bootstrap,
+            seed,
+            keeps_nothing,
+            on_role_change,
+            network,
+            peers_awaited: PEERS_AWAITED,
+        };
         let opened = OpenedCore::open(parts, &mut |read| opening.on_read(read));
         let opened = opened.and_then(|opened| check_help(settings, opened));
         let opened = opened.map_err(|error| error.in_directory(&settings.data_dir))?;
@@ -159,12 +177,13 @@ impl Node {
         }
         log_start(&opened, &warnings, &memory, tls.as_ref());
         let known = opened.known_members();
+        let is_alone = known.members.all().all(|member| member.id == settings.id) && !joins;
         let (cluster_name, advertise): (_, Arc<str>) =
             (settings.cluster_name.clone(), settings.advertise.as_str().into());
         let change = MemberChange::Join { id: settings.id, address: Arc::clone(&advertise), instance };
         let config = NetConfig {
             me: Me { id: settings.id, instance, cluster_name, cluster, advertise, data_bytes_max, known, http_url },
-            optional_addresses: flags,
+            optional_addresses: flags.clone(),
             listener,
             tls: tls.clone(),
             limits,
@@ -175,6 +194,9 @@ impl Node {
             stages: opened.stages.clone(),
         };
         let mut node = Node::start_threads(opened, config, address)?;
+        if is_alone && !flags.is_empty() {
+            node.check_peers(&settings.cluster_name, &flags)?;
+        }
         log::info!("ready on {address}");
         if joins {
             log::info!("this node has no data yet, and asks the cluster at {} to take it in", join.join(", "));
@@ -205,7 +227,20 @@ impl Node {
         let net = spawn(format!("net-{id}"), core.ender.clone(), run)
             .map_err(|source| io("the network thread can't be started", source))?;
         let access = LocalAccess { mailbox, counters, stages: core.stages.clone(), tls, roster, served };
-        Ok(Node { core, access, net, address, joining: None, _reloading })
+        Ok(Node { core, access, net, address, joining: None, peer_check: None, _reloading })
+    }
+
+    fn check_peers(&mut self, cluster_name: &str, peers: &[(NodeId, Arc<str>)]) -> Result<(), NodeError> {
+        let node = CheckedNode {
+            cluster_name: cluster_name.to_string(),
+            roster: self.access.roster.clone(),
+            certificates: self.access.tls.as_ref().map(|tls| tls.certificates.clone()),
+            to_consensus: self.core.inbox.clone(),
+        };
+        let check = PeerCheck::begin(&node, peers);
+        self.peer_check =
+            Some(check.map_err(|source| io("the thread that checks the peers can't be started", source))?);
+        Ok(())
     }
 
     pub fn stopper(&self) -> Stopper {
@@ -226,6 +261,9 @@ impl Node {
         let end = self.core.wait();
         if let Some(joining) = self.joining.take() {
             joining.end();
+        }
+        if let Some(check) = self.peer_check.take() {
+            check.end();
         }
         self.access.mailbox.send_all(&mut vec![ToNet::Stop]);
         match self.net.join() {
@@ -350,97 +388,6 @@ fn log_start(opened: &OpenedCore, warnings: &[String], memory: &str, tls: Option
     log::info!("{}", opened.wakes);
 }
 
-/// Warns about `--peer` and `--join`, if the log contradicts them.
-fn about_the_options(
-    settings: &Settings,
-    opened: &OpenedCore,
-    cluster: Option<ClusterId>,
-    flags: &[(NodeId, Arc<str>)],
-    join: &[String],
-) -> Vec<String> {
-    // The options of a node that has joined name no peers.
-    let expected = opened.members().filter(|_| flags.is_empty() && !join.is_empty());
-    let named = expected.map_or_else(|| flags.to_vec(), |members| peers_of(settings, members));
-    let mut warnings = about_the_log(settings, opened, cluster, &named);
-    let alone = opened.members().filter(|members| !join.is_empty() && peers_of(settings, members).is_empty());
-    warnings.extend(alone.map(|members| {
-        format!(
-            "--join has no effect: this directory is a cluster of its own ({}), and joins no other. If it holds \
-             nothing that you need, start the node with an empty directory",
-            members.cluster
-        )
-    }));
-    warnings
-}
-
-/// Warnings about the opened log.
-fn about_the_log(
-    settings: &Settings,
-    opened: &OpenedCore,
-    cluster: Option<ClusterId>,
-    flags: &[(NodeId, Arc<str>)],
-) -> Vec<String> {
-    let found = opened.report().warnings.iter().chain(&opened.report().damaged).cloned();
-    let of_members = match opened.members() {
-        Some(members) => about_members(settings, members, flags),
-        None if cluster.is_none() => about_a_new_cluster(settings).into_iter().collect(),
-        None => Vec::new(),
-    };
-    found.chain(of_members).collect()
-}
-
-/// Warnings about differences between the options and the members in the log.
-fn about_members(settings: &Settings, members: &Members, flags: &[(NodeId, Arc<str>)]) -> Vec<String> {
-    let peers = peers_of(settings, members);
-    let show = |peers: &[(NodeId, Arc<str>)]| {
-        peers.iter().map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(", ")
-    };
-    let named = |id: NodeId, address: &str| flags.iter().any(|flag| flag.0 == id && is_same_address(&flag.1, address));
-    let is_same = peers.len() == flags.len() && peers.iter().all(|(id, address)| named(*id, address));
-    let options = match flags {
-        [] => "no peers".to_string(),
-        flags => format!("the peers {}", show(flags)),
-    };
-    let cluster = members.cluster;
-    let differ = match &peers[..] {
-        _ if is_same => None,
-        [] => Some(format!(
-            "the options name {options}; the log knows none: this directory is a cluster of its own ({cluster}, formed \
-             alone), and joins no other. If it holds nothing that you need, start the node with an empty directory and \
-             the same options; else start it without --peer"
-        )),
-        peers => Some(format!(
-            "the options name {options}; the log of cluster {cluster} names {}. The members in the log count. This node \
-             tries their addresses in the options first, then those in the log. To join another cluster, start the node \
-             with an empty directory",
-            show(peers)
-        )),
-    };
-    let own = members.get(settings.id).filter(|own| !is_same_address(&own.address, &settings.advertise));
-    let elsewhere = own.map(|own| {
-        let (advertise, address) = (&settings.advertise, &own.address);
-        format!(
-            "this node has moved from {address}, the address in its cluster's log, to {advertise}. It tells the nodes that it \
-             reaches, and the cluster notes the new address"
-        )
-    });
-    differ.into_iter().chain(elsewhere).collect()
-}
-
-/// A warning for an operator who may have forgotten `--peer` or `--join`. A cluster of one node forms at once, and can't
-/// join another cluster later.
-fn about_a_new_cluster(settings: &Settings) -> Option<String> {
-    settings.peers.is_empty().then(|| {
-        format!(
-            "no --peer and no --join was given, and {} is new: this node forms a cluster of its own, of one member. If \
-             that is a mistake, stop it, and start it with another, empty directory, and with --peer for each other member of \
-             a new cluster, or with --join for a running one. If the directory should have held data, check whether its \
-             volume is mounted",
-            settings.data_dir.display()
-        )
-    })
-}
-
 /// The first line of the log.
 fn name(settings: &Settings, address: SocketAddr, limits: &crate::net::NetLimits, instance: InstanceId) -> String {
     let leases = match &settings.tuning.leases {
@@ -465,44 +412,4 @@ fn name(settings: &Settings, address: SocketAddr, limits: &crate::net::NetLimits
         tuning.election_timeout_max.as_millis(),
         tuning.heartbeat.as_millis(),
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn settings(peers: &[(u32, &str)]) -> Settings {
-        let id = |id| NodeId::new(id).unwrap();
-        let peers = peers.iter().map(|(peer, address)| (id(*peer), address.to_string())).collect();
-        Settings::new(id(1), "127.0.0.1:5001".to_string(), peers, "d1".into())
-    }
-
-    fn flags(settings: &Settings) -> Vec<(NodeId, Arc<str>)> {
-        settings.peers.iter().map(|(id, address)| (*id, address.as_str().into())).collect()
-    }
-
-    #[test]
-    fn a_node_without_peers_gets_a_warning_now_and_when_peers_are_named_later() {
-        let alone = settings(&[]);
-        assert!(about_a_new_cluster(&alone).unwrap().contains("a cluster of its own"));
-        let members = bootstrap(&alone, false).unwrap();
-        assert_eq!(about_members(&alone, &members, &[]), Vec::<String>::new());
-        let joining = settings(&[(2, "two:5001")]);
-        assert_eq!(about_a_new_cluster(&joining), None);
-        let [warning] = &about_members(&joining, &members, &flags(&joining))[..] else { panic!("not one warning") };
-        let id = members.cluster.to_string();
-        for said in ["the peers 2=two:5001; the log knows none", &id, "formed alone", "empty directory"] {
-            assert!(warning.contains(said), "{said:?} is missing: {warning}");
-        }
-    }
-
-    #[test]
-    fn peers_that_differ_from_the_log_cause_a_warning() {
-        let three = settings(&[(2, "two:5001"), (3, "three:5001")]);
-        let members = bootstrap(&three, false).unwrap();
-        assert_eq!(about_members(&three, &members, &flags(&three)), Vec::<String>::new());
-        let said = about_members(&settings(&[]), &members, &[]);
-        assert!(said[0].starts_with("the options name no peers; the log of cluster"), "{said:?}");
-        assert!(said[0].contains("2=two:5001, 3=three:5001. The members in the log count"), "{said:?}");
-    }
 }

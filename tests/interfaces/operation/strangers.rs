@@ -15,6 +15,7 @@ use crate::common::talk::netcat;
 /// Greets node 1 as node 2, and claims to know the latest members of `cluster`.
 fn greet_as_node_2(mut stream: impl Read + Write, cluster: Option<ClusterId>) -> HelloReply {
     let from = Identity {
+        takes_addresses: false,
         http_url: String::new(),
         id: id(2),
         level: 7,
@@ -28,7 +29,7 @@ fn greet_as_node_2(mut stream: impl Read + Write, cluster: Option<ClusterId>) ->
         founders: Vec::new(),
     };
     let (mut hello, mut length) = (BytesMut::new(), [0; 4]);
-    wire::encode_hello(&Hello { from, to: id(1) }, &mut hello);
+    wire::encode_hello(&Hello::new(from, id(1)), &mut hello);
     stream.write_all(&hello).and_then(|()| stream.read_exact(&mut length)).unwrap();
     let mut reply = vec![0; u32::from_be_bytes(length) as usize];
     stream.read_exact(&mut reply).unwrap();

@@ -37,6 +37,8 @@ impl World {
         let Some(net) = self.net(at) else { return };
         let Some(link) = net.links.get_mut(&peer) else { return };
         link.wire = Some(id);
+        link.dialed = Arc::clone(link.addresses.next());
+        let dialed = Arc::clone(&link.dialed);
         let mut hello = BytesMut::new();
         raftkv_wire::encode_hello(&net.me.hello(peer), &mut hello);
         self.network.wires.push(Wire {
@@ -52,6 +54,9 @@ impl World {
         let delay = trip + 2 * self.plan.network.delay.draw(&mut self.random);
         if self.network.is_blocked(at, to) || self.network.is_blocked(to, at) {
             return self.schedule(SECOND, Event::WireGone { wire: id, why: "no answer to the connection request" });
+        }
+        if dialed != self.nodes[to].address() {
+            return self.schedule(delay, Event::WireGone { wire: id, why: "connection refused" });
         }
         self.schedule(delay, Event::Hello { wire: id, bytes: hello.freeze() });
     }
@@ -95,9 +100,11 @@ impl World {
                 let peer = hello.from.id;
                 let older = net.inbound.insert(peer, inbound);
                 // It knows later members than this node, which needs a link to answer it.
-                if !net.links.contains_key(&hello.from.id) {
-                    net.links.insert(hello.from.id, Link::new(&net.limits));
-                    guest = Some(hello.from.id);
+                if let Some(link) = net.links.get_mut(&peer) {
+                    link.addresses.announce(&hello.from.address);
+                } else {
+                    net.links.insert(peer, Link::new(&hello.from.address, &net.limits));
+                    guest = Some(peer);
                 }
                 self.network.wires[id as usize].to_epoch = Some(epoch);
                 self.deliver(to, FromNet::InboundUp { peer });
@@ -146,10 +153,16 @@ impl World {
         link.is_up = true;
         link.cluster = reply.from.cluster;
         link.backoff.reset();
+        if link.reported != link.dialed {
+            link.reported = Arc::clone(&link.dialed);
+            let (address, is_announced) = (Arc::clone(&link.dialed), link.dialed == reply.from.address);
+            self.deliver(at, FromNet::Moved { peer, address, is_announced });
+        }
         self.trace.note(self.now, at + 1, Kind::LinkUp, u64::from(id), format_args!("to n{peer}"));
         let (level, data_bytes_max) = (reply.from.level, reply.from.data_bytes_max);
         let (instance, is_new) = (reply.from.instance, reply.from.cluster.is_none());
         self.deliver(at, FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new });
+        self.pass_on_addresses(at);
         self.arm(at);
         Ok(())
     }
@@ -177,6 +190,9 @@ impl World {
         let pause = link.backoff.pause(&mut net.random);
         let bytes_max = net.limits.link_queue_bytes_max;
         link.queue = LinkQueue::new(bytes_max);
+        if !link.is_up && link.dialed == *link.addresses.next() {
+            link.addresses.on_failure();
+        }
         link.is_up = false;
         if let Some(id) = link.wire.take() {
             let wire = &mut self.network.wires[id as usize];
@@ -252,9 +268,19 @@ impl World {
         }
         let peers: Vec<NodeId> = net.me.peers().map(|peer| peer.id).collect();
         let gone: Vec<NodeId> = net.links.keys().copied().filter(|id| !peers.contains(id)).collect();
-        let limits = Arc::clone(&net.limits);
-        let new: Vec<NodeId> = peers.into_iter().filter(|id| !net.links.contains_key(id)).collect();
-        new.iter().for_each(|id| drop(net.links.insert(*id, Link::new(&limits))));
+        let mut new: Vec<NodeId> = Vec::new();
+        for member in net.me.peers() {
+            match net.links.get_mut(&member.id) {
+                Some(link) if *link.addresses.listed() != member.address => {
+                    link.addresses = link.addresses.relisted(Arc::clone(&member.address), &link.dialed);
+                }
+                Some(_) => {}
+                None => {
+                    net.links.insert(member.id, Link::new(&member.address, &net.limits));
+                    new.push(member.id);
+                }
+            }
+        }
         let inbound: Vec<WireId> = gone.iter().filter_map(|id| Some(net.inbound.remove(id)?.wire)).collect();
         for id in gone {
             self.lose_link(at, id, "it is no longer a peer");

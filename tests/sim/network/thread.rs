@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
 use raftkv_server::net::{
-    Admission, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, Me, NetLimits, PeerCredit,
+    Admission, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, Me, NetLimits, PeerAddresses, PeerCredit,
 };
 use raftkv_server::reads::Served;
 
@@ -40,6 +40,10 @@ pub struct ClientConversation {
 }
 
 pub struct Link {
+    pub addresses: PeerAddresses,
+    /// The address of the last attempt, and the address that consensus knows.
+    pub dialed: Arc<str>,
+    pub reported: Arc<str>,
     pub queue: LinkQueue,
     pub backoff: Backoff,
     pub wire: Option<WireId>,
@@ -68,7 +72,7 @@ impl NodeNet {
         let me =
             Me { id, instance, cluster_name, cluster, advertise, http_url: String::new(), data_bytes_max: 0, known };
         let limits = Arc::new(limits);
-        let links = me.peers().map(|peer| (peer.id, Link::new(&limits))).collect();
+        let links = me.peers().map(|peer| (peer.id, Link::new(&peer.address, &limits))).collect();
         NodeNet {
             me,
             admission: Admission::new(limits.requests_max),
@@ -101,8 +105,11 @@ impl NodeNet {
 }
 
 impl Link {
-    pub fn new(limits: &NetLimits) -> Link {
+    pub fn new(address: &Arc<str>, limits: &NetLimits) -> Link {
         Link {
+            addresses: PeerAddresses::new(Arc::clone(address)),
+            dialed: Arc::clone(address),
+            reported: Arc::clone(address),
             queue: LinkQueue::new(limits.link_queue_bytes_max),
             backoff: Backoff::new(limits.dial_backoff_min, limits.dial_backoff_max),
             wire: None,

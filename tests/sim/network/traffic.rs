@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    fn queue_for(&mut self, at: usize, to: NodeId, urgency: Urgency, frame: &PeerFrame) {
+    pub(super) fn queue_for(&mut self, at: usize, to: NodeId, urgency: Urgency, frame: &PeerFrame) {
         let Some(net) = self.net(at) else { return };
         let Some(link) = net.links.get_mut(&to).filter(|link| link.is_up) else { return };
         if link.queue.push(urgency, |out| raftkv_wire::encode_peer(frame, out)).is_err() {
@@ -152,6 +152,12 @@ impl World {
             Ok(PeerFrame::Raft(message)) => FromNet::Raft { message },
             Ok(PeerFrame::Forward { id, term, request }) => FromNet::Forwarded { from: from_id, id, term, request },
             Ok(PeerFrame::ForwardReply { id, reply }) => FromNet::ForwardReply { from: from_id, id, reply },
+            Ok(PeerFrame::Reached(peers)) => {
+                for (peer, address) in peers {
+                    net.links.entry(peer).and_modify(|link| link.addresses.pass_on(address));
+                }
+                return Ok(());
+            }
             Err(error) => {
                 return Err(Violation {
                     property: "a node understands what its peers say",

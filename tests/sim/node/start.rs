@@ -96,7 +96,7 @@ impl World {
         let known = KnownMembers { members, index, committed: LogIndex::ZERO };
         let asks = self.nodes[at].joins && data_dir.cluster_id().is_none();
         let served = Arc::<Served>::default();
-        let net = NodeNet::new(
+        let mut net = NodeNet::new(
             id,
             instance,
             data_dir.cluster_id(),
@@ -105,6 +105,7 @@ impl World {
             self.random.split(),
             served.clone(),
         );
+        net.me.advertise = self.nodes[at].address();
         let config = ReplicaConfig {
             retires_ids: false,
             raft: self.raft_config(id, instance, bootstrap, seed),
@@ -188,10 +189,10 @@ impl World {
     /// The members according to the operator's options. A node that joins a cluster has no vote before that (`node::start`).
     fn bootstrap(&mut self, at: usize, knows_cluster: bool) -> Members {
         let cluster = raftkv_base::ClusterId(u128::from(self.random.next()));
-        let member = |at: usize| Member {
-            id: NodeId::new(at as u32 + 1).expect("it is not 0"),
+        let member = |place: usize| Member {
+            id: self.nodes[place].id,
             instance: None,
-            address: format!("sim:{}", at + 1).into(),
+            address: if place == at { self.nodes[at].address() } else { self.nodes[place].addresses[0].clone() },
         };
         match self.nodes[at].joins {
             false => Members::of(cluster, (0..self.plan.founders()).map(member).collect()),

@@ -70,6 +70,7 @@ pub struct PeerInput {
     /// The cluster id from the peer's handshake.
     pub cluster: Option<ClusterId>,
     pub process: ProcessIdentity,
+    pub attempt: Option<raftkv_wire::Attempt>,
     pub heard_at: Instant,
     pub input: BytesMut,
     /// The answer to the peer's handshake.

@@ -46,7 +46,9 @@ pub(in crate::net) mod warning_limit;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
@@ -58,6 +60,7 @@ use raftkv_base::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
 use raftkv_base::{CloseReason, Moment, NodeId, Random};
 use raftkv_clock::unix_ms;
 use raftkv_tls::Anonymous;
+use raftkv_wire::Attempt;
 use raftkv_wire::protocol::RespHost;
 
 use crate::metrics::{NetCounters, NetMeter};
@@ -130,6 +133,8 @@ pub struct Net {
     pub(in crate::net) chunk: Vec<u8>,
     pub(in crate::net) asked: Vec<Asked>,
     pub(in crate::net) links: BTreeMap<NodeId, Link>,
+    /// Identifies the last hello that this node has sent.
+    pub(in crate::net) attempt: Attempt,
     /// The newest accepted connection of each peer.
     pub(in crate::net) inbound: BTreeMap<NodeId, ConnectionId>,
     /// The reasons for refused handshakes that the log has already.
@@ -196,6 +201,7 @@ impl Net {
             chunk: vec![0; limits.read_chunk_bytes],
             asked: Vec::new(),
             links,
+            attempt: Attempt { process: NonZeroU64::MIN | RandomState::new().hash_one(config.seed), number: 0 },
             inbound: BTreeMap::new(),
             refusals: BTreeSet::new(),
             rivalries: BTreeMap::new(),

@@ -1,36 +1,43 @@
 //! The addresses of one peer, and which of them this node dials next. Pure.
 //!
 //! The log names an address for each member. After a member has moved, the operator may name its new address in the options
-//! of the other nodes. The member itself announces its address when it connects to this node.
+//! of the other nodes. The member itself announces its address when it connects to this node. If this node has moved too, the
+//! member can't do that. So all nodes pass on the addresses at which they reach their peers.
 //!
 //! | event | the next attempt goes to |
 //! |---|---|
 //! | this node starts | the address in the options |
-//! | an attempt fails | the next of these: in the options, in the log, announced |
+//! | an attempt fails | the next of these: in the options, in the log, announced, passed on |
 //! | two processes run as this peer | the address in the options, which is the operator's choice |
 //!
-//! SAFETY: an announced address counts only while nobody answers at the others. An old copy of a data directory announces
-//! itself in the same way, and its votes could cost acknowledged writes.
+//! SAFETY: an announced or passed-on address counts only while nobody answers at the others. An old copy of a data directory
+//! announces itself in the same way, and its votes could cost acknowledged writes.
 
 use std::sync::Arc;
 
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{is_dialable, is_same_address};
 
-#[derive(Debug)]
+/// A longer text is no host name with a port.
+const ADDRESS_BYTES_MAX: usize = 300;
+
+#[derive(Clone, Debug)]
 pub struct PeerAddresses {
     /// The address in the log, or in the options while the cluster has not formed.
     listed: Arc<str>,
-    /// The address in the options, if it is another one.
+    /// The address in the options.
     given: Option<Arc<str>>,
-    /// The peer's own statement, if it is another one.
+    /// The peer's own statement.
     announced: Option<Arc<str>>,
+    /// The address at which another node has reached the peer last.
+    passed_on: Option<Arc<str>>,
     /// Attempts that have failed since the first address was tried.
     failures: usize,
 }
 
 impl PeerAddresses {
     pub fn new(listed: Arc<str>) -> PeerAddresses {
-        PeerAddresses { listed, given: None, announced: None, failures: 0 }
+        PeerAddresses { listed, given: None, announced: None, passed_on: None, failures: 0 }
     }
 
     pub fn listed(&self) -> &Arc<str> {
@@ -42,11 +49,23 @@ impl PeerAddresses {
         self.listed = listed;
     }
 
+    /// The log names another address, which replaces the one in the options. The peer may have moved on since that entry, so
+    /// the other addresses stay. `dialed` is the address of the last attempt.
+    pub fn relisted(&self, listed: Arc<str>, dialed: &Arc<str>) -> PeerAddresses {
+        let announced = self.announced.clone().or_else(|| Some(Arc::clone(dialed)));
+        PeerAddresses { announced, passed_on: self.passed_on.clone(), ..PeerAddresses::new(listed) }
+    }
+
     /// The address for the next attempt.
     pub fn next(&self) -> &Arc<str> {
-        let all = [self.given.as_ref(), Some(&self.listed), self.announced.as_ref()];
-        let count = all.iter().flatten().count();
-        all.into_iter().flatten().nth(self.failures % count).expect("the log has an address")
+        let mut different: Vec<&Arc<str>> = Vec::new();
+        let all = [self.given.as_ref(), Some(&self.listed), self.announced.as_ref(), self.passed_on.as_ref()];
+        for address in all.into_iter().flatten() {
+            if !different.iter().any(|known| is_same_address(known, address)) {
+                different.push(address);
+            }
+        }
+        different[self.failures % different.len()]
     }
 
     /// Notes the address from the options.
@@ -56,9 +75,15 @@ impl PeerAddresses {
 
     /// The peer says that it runs at this address.
     pub fn announce(&mut self, address: &Arc<str>) {
-        let is_known = |known: &Arc<str>| is_same_address(known, address);
-        if is_dialable(address) && !is_known(&self.listed) && !self.given.as_ref().is_some_and(is_known) {
+        if is_dialable(address) {
             self.announced = Some(Arc::clone(address));
+        }
+    }
+
+    /// Another node reaches the peer at this address.
+    pub fn pass_on(&mut self, address: Arc<str>) {
+        if is_dialable(&address) && address.len() <= ADDRESS_BYTES_MAX && holds(Guard::AddressesPassedOn) {
+            self.passed_on = Some(address);
         }
     }
 
@@ -68,7 +93,9 @@ impl PeerAddresses {
 
     /// Two processes run as this peer. Returns to the operator's choice.
     pub fn reset(&mut self) {
-        (self.failures, self.announced) = (0, None);
+        self.failures = 0;
+        self.announced = None;
+        self.passed_on = None;
     }
 }
 
@@ -111,5 +138,17 @@ mod tests {
         addresses.reset();
         addresses.on_failure();
         assert_eq!(&**addresses.next(), "old:1");
+    }
+
+    #[test]
+    fn a_passed_on_address_comes_last_and_outlasts_an_older_entry_of_the_log() {
+        let mut addresses = PeerAddresses::new("first:1".into());
+        addresses.pass_on("third:1".into());
+        addresses.pass_on("0.0.0.0:1".into());
+        let mut addresses = addresses.relisted("second:1".into(), &"first:1".into());
+        for expected in ["second:1", "first:1", "third:1", "second:1"] {
+            assert_eq!(&**addresses.next(), expected);
+            addresses.on_failure();
+        }
     }
 }

@@ -12,6 +12,10 @@ use raftkv_base::{NodeId, Random};
 
 use crate::net::event::{Letter, Mailbox};
 
+/// The mean pause while a peer's process is missing. The process may return without its data, and must hear of its cluster
+/// before it serves a cluster of its own: see `PEERS_AWAITED` in `node/replica/members/wrong_cluster.rs`.
+const SHORT_PAUSE: Duration = Duration::from_millis(100);
+
 /// The pause before the next attempt to connect. It doubles each time, from `min` to `max`. The real pause is a random
 /// time between half and one and a half of this value. Otherwise, nodes that lost each other at the same moment would
 /// always try again at the same moment.
@@ -32,6 +36,11 @@ impl Backoff {
         let pause = self.next;
         self.next = (pause * 2).min(self.max);
         random.between(pause / 2, pause * 3 / 2)
+    }
+
+    /// Like [`Backoff::pause`], but about [`SHORT_PAUSE`] at most.
+    pub(in crate::net) fn short_pause(&mut self, random: &mut Random) -> Duration {
+        self.pause(random).min(random.between(SHORT_PAUSE / 2, SHORT_PAUSE * 3 / 2))
     }
 
     /// Starts again from the shortest pause.

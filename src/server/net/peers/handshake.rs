@@ -13,7 +13,7 @@ use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, is_same_address};
 use raftkv_wire::{Hello, HelloReply, Identity};
 
-use crate::net::KnownMembers;
+use crate::net::{ClusterSign, KnownMembers, OtherCluster};
 
 /// Most characters of a peer's reason that the log shows.
 const REASON_CHARS_MAX: usize = 500;
@@ -44,7 +44,7 @@ impl Me {
     }
 
     pub fn hello(&self, to: NodeId) -> Hello {
-        Hello { from: self.identity(), to }
+        Hello::new(self.identity(), to)
     }
 
     pub fn welcome(&self) -> HelloReply {
@@ -135,6 +135,7 @@ impl Me {
             },
             founders: self.founders(),
             http_url: self.http_url.clone(),
+            takes_addresses: true,
         }
     }
 
@@ -172,6 +173,30 @@ impl Me {
             return Err(format!("node {me} has no peer {from}; {known}. A new node joins a cluster with --join"));
         }
         self.check_common(&hello.from)
+    }
+
+    /// Whether a member of another cluster takes this node for its peer, while this node is alone in its own cluster.
+    pub fn other_cluster(&self, hello: &Hello) -> Option<OtherCluster> {
+        let from = &hello.from;
+        let cluster = from.cluster.filter(|cluster| Some(*cluster) != self.cluster)?;
+        let is_alone = self.peers().next().is_none() && !self.is_joining();
+        let means_this_node = hello.to == self.id && from.id != self.id && from.cluster_name == self.cluster_name;
+        if !is_alone || !means_this_node || from.members_index == LogIndex::ZERO {
+            return None;
+        }
+        // The directory records its cluster a moment after the log does.
+        if self.known.index > LogIndex::ZERO && self.known.members.cluster == cluster {
+            return None;
+        }
+        let sign = if hello.expects_directory { ClusterSign::Lists } else { ClusterSign::Dials };
+        let address = printable(&from.address).replace(char::is_control, " ").into();
+        Some(OtherCluster { node: from.id, address, cluster: cluster.to_string(), sign })
+    }
+
+    /// Whether the log lists `peer` with a data directory at `address`.
+    pub fn expects_directory(&self, peer: NodeId, address: &str) -> bool {
+        let member = self.known.members.get(peer);
+        member.is_some_and(|member| member.instance.is_some() && is_same_address(&member.address, address))
     }
 
     /// The node that connects to `peer` checks the answer.

@@ -52,6 +52,8 @@ pub struct Link {
     flaps: u32,
     /// The last connection began with TLS, and the link did not come up. With TLS optional, the next one is plain.
     has_tried_tls: bool,
+    /// The last answer came from a node that has formed a cluster of its own. It must hear of this one after each start.
+    is_estranged: bool,
 }
 
 enum LinkState {
@@ -67,6 +69,7 @@ struct Up {
     connection: ConnectionId,
     cluster: Option<ClusterId>,
     level: u32,
+    takes_addresses: bool,
     /// Describes the process at the other end.
     process: ProcessIdentity,
     since: Instant,
@@ -95,6 +98,7 @@ impl Link {
             stalled_since: None,
             flaps: 0,
             has_tried_tls: false,
+            is_estranged: false,
         }
     }
 
@@ -106,6 +110,11 @@ impl Link {
     /// The peer says that it runs at this address.
     pub fn is_announced_at(&mut self, address: &Arc<str>) {
         self.addresses.announce(address);
+    }
+
+    /// Another node reaches the peer at this address.
+    pub fn is_reached_at(&mut self, address: Arc<str>) {
+        self.addresses.pass_on(address);
     }
 
     /// The peer has connected to this node, so it runs. A restarted follower would otherwise wait for the end of the pause.
@@ -232,6 +241,7 @@ mod tests {
                 connection: ConnectionId { slot: 0, generation: 0 },
                 cluster: None,
                 level: 1,
+                takes_addresses: true,
                 process,
                 since: now,
             });

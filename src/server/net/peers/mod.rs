@@ -11,6 +11,8 @@ pub(in crate::net) mod link_queue;
 pub(in crate::net) mod links;
 pub(in crate::net) mod rivals;
 
+use std::sync::Arc;
+
 use bytes::BytesMut;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::FRAME_BYTES_MAX;
@@ -34,11 +36,17 @@ impl Net {
         let peers: Vec<NodeId> = self.links.keys().copied().collect();
         let Some(connection) = self.connections.get_mut(id) else { return };
         let (remote, certified) = (connection.remote, connection.transport.certify(hello.from.id));
+        let is_encrypted = connection.transport.is_encrypted();
         if let Err(why) = certified {
             self.gate.report(remote, &std::io::Error::other(why.clone()));
             return self.refuse_hello(id, &self.me.refusal_of_stranger(why));
         }
         if let Err(why) = self.me.check_hello(hello, &peers) {
+            // While TLS is optional, anybody can send a plain hello.
+            let is_credible = is_encrypted || self.gate.tls.is_none() || !holds(Guard::ClusterSignCertified);
+            if let Some(other) = self.me.other_cluster(hello).filter(|_| is_credible) {
+                self.to_consensus.deliver(FromNet::OtherCluster(Box::new(other)));
+            }
             if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.clone()) {
                 log::warn!("net: a peer's handshake from {remote} is refused: {why}");
             }
@@ -48,32 +56,24 @@ impl Net {
         let from = hello.from.id;
         let (instance, address) = (hello.from.instance, hello.from.address.clone());
         let process = ProcessIdentity { instance, address, host: remote.ip().to_canonical() };
-        let older = self.holder_of(from);
-        if let Some((_, holder)) = &older
-            && self.judge(from, holder, &process) == LinkOwner::Holder
-        {
-            let reply = self.me.refusal(rivals::describe(from, &holder.process, &process));
-            return self.refuse_hello(id, &reply);
-        }
+        let older = match self.contest(hello, &process) {
+            Ok(older) => older,
+            Err(why) => return self.refuse_hello(id, &self.me.refusal(why)),
+        };
         self.note_address(&hello.from);
         let Some(connection) = self.connections.get_mut(id) else { return };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
         let (input, mut output) = (conversation.take_rest(), BytesMut::new());
         raftkv_wire::encode_hello_reply(&self.me.welcome(), &mut output);
-        let (cluster, heard_at, reason) = (
-            hello.from.cluster,
-            self.now,
-            older.map(|(older, holder)| (older, rivals::describe(from, &holder.process, &process))),
-        );
-        connection.role =
-            ConnectionRole::Peer(PeerInput { from, cluster, process: process.clone(), heard_at, input, output });
+        let (cluster, attempt, heard_at) = (hello.from.cluster, hello.attempt, self.now);
+        connection.role = ConnectionRole::Peer(PeerInput { from, cluster, process, attempt, heard_at, input, output });
         connection.must_be_peer_by = None;
         self.clients_open -= 1;
         self.inbound.insert(from, id);
         self.to_consensus.deliver(FromNet::InboundUp { peer: from });
         // The older connection ends before the first message of the new one is delivered. So no older message can
         // follow a newer one.
-        if let Some((older, why)) = reason {
+        if let Some((older, why)) = older {
             self.supersede(older, why);
         }
         self.touch(id);
@@ -100,12 +100,28 @@ impl Net {
         self.linger(id, output, CloseReason::HelloRefused);
     }
 
-    /// The process that has the link from `peer` to this node.
-    fn holder_of(&self, peer: NodeId) -> Option<(ConnectionId, Holder)> {
-        let id = *self.inbound.get(&peer)?;
-        let ConnectionRole::Peer(input) = &self.connections.get(id)?.role else { return None };
-        let silence = self.now.saturating_duration_since(input.heard_at);
-        Some((id, Holder { process: input.process.clone(), silence }))
+    /// Decides between `hello` and a connection of the same peer that is still open. Returns that connection, with the reason
+    /// for its end. The error is the reason for which `hello` is refused.
+    fn contest(&mut self, hello: &Hello, process: &ProcessIdentity) -> Result<Option<(ConnectionId, String)>, String> {
+        let from = hello.from.id;
+        let Some(&older) = self.inbound.get(&from) else { return Ok(None) };
+        let Some(ConnectionRole::Peer(input)) = self.connections.get(older).map(|connection| &connection.role) else {
+            return Ok(None);
+        };
+        let replaced = format!("another connection of node {from} replaces this one");
+        if let Some((held, new)) = input.attempt.zip(hello.attempt).filter(|(held, new)| held.process == new.process) {
+            return if new.number > held.number { Ok(Some((older, replaced))) } else { Err(replaced) };
+        }
+        let holder =
+            Holder { process: input.process.clone(), silence: self.now.saturating_duration_since(input.heard_at) };
+        let owner = self.judge(from, &holder, process);
+        // The delayed hello of a process that has ended looks like a second process, but only once.
+        let are_two = holder.process != *process || self.rivalries.get(&from).is_some_and(Rivalry::are_two);
+        let why = if are_two { rivals::describe(from, &holder.process, process) } else { replaced };
+        match owner {
+            LinkOwner::Newcomer => Ok(Some((older, why))),
+            LinkOwner::Holder => Err(why),
+        }
     }
 
     /// Decides whether `newcomer` gets the link of `peer` that `holder` has.
@@ -195,11 +211,23 @@ impl Net {
             PeerFrame::Raft(message) => FromNet::Raft { message },
             PeerFrame::Forward { id, term, request } => FromNet::Forwarded { from, id, term, request },
             PeerFrame::ForwardReply { id, reply } => FromNet::ForwardReply { from, id, reply },
+            PeerFrame::Reached(peers) => return self.on_reached(peers),
         };
         let bytes = event.credit_bytes();
         self.from_peers_bytes += bytes;
         self.memory.take_credit(bytes);
         self.to_consensus.deliver(event);
+    }
+
+    /// Another node says where it reaches its peers.
+    fn on_reached(&mut self, peers: Vec<(NodeId, Arc<str>)>) {
+        for (peer, address) in peers {
+            if let Some(link) = self.links.get_mut(&peer)
+                && !self.rivalries.get(&peer).is_some_and(Rivalry::are_two)
+            {
+                link.is_reached_at(address);
+            }
+        }
     }
 
     pub(in crate::net) fn finish_peer(&mut self, id: ConnectionId) {

@@ -21,6 +21,7 @@ pub(super) fn heartbeat(from: u32, to: u32, round: u64) -> Message {
 
 pub(super) fn identity(id: u32) -> Identity {
     Identity {
+        takes_addresses: false,
         http_url: String::new(),
         id: node_id(id),
         level: 1,
@@ -74,7 +75,7 @@ impl Node {
     }
 
     fn hello_from(&self, from: u32) -> Hello {
-        Hello { from: identity(from), to: node_id(self.id) }
+        Hello::new(identity(from), node_id(self.id))
     }
 
     /// Connects to this node and sends `hello`. Returns the connection and the answer.
@@ -283,7 +284,7 @@ fn a_peer_that_dials_again_supersedes_its_older_link() {
     let (mut other, _) = node.greet(&node.hello_from(3));
     let (mut newer, _) = node.greet(&node.hello_from(2));
     let farewell = raftkv_wire::decode_hello_reply(older.frame()).unwrap().refusal.expect("no reason was sent");
-    assert!(farewell.starts_with("two processes run as node 2"), "{farewell}");
+    assert_eq!(farewell, "another connection of node 2 replaces this one");
     older.end();
     assert_eq!(older.rest(), b"");
     newer.says(&PeerFrame::Raft(heartbeat(2, 1, 2)));
@@ -360,6 +361,38 @@ fn a_peer_that_is_called_by_another_name_keeps_its_link_and_one_that_moves_does_
     assert!(why.contains(&format!("localhost:{}", two.address.port())), "the old address is missing: {why}");
 }
 
+#[test]
+fn a_delayed_hello_leaves_the_later_connection_of_its_process_alone() {
+    let node = alone_with_peers(quick());
+    let hello = |process: u64, number| {
+        let attempt = Some(raftkv_wire::Attempt { process: process.try_into().unwrap(), number });
+        Hello { attempt, ..node.hello_from(2) }
+    };
+    let (mut latest, _) = node.greet(&hello(1, 9));
+    for number in 1..9 {
+        let (_, reply) = node.greet(&hello(1, number));
+        assert_eq!(reply.refusal.as_deref(), Some("another connection of node 2 replaces this one"));
+    }
+    latest.says(&PeerFrame::Raft(heartbeat(2, 1, 7)));
+    assert_eq!(node.message(), heartbeat(2, 1, 7));
+
+    // The hello of an earlier process at the same address takes the link, and is no reason for an alarm either.
+    assert_eq!(node.greet(&hello(2, 1)).1.refusal, None);
+    let farewell = raftkv_wire::decode_hello_reply(latest.frame()).unwrap();
+    assert_eq!(farewell.refusal.as_deref(), Some("another connection of node 2 replaces this one"));
+}
+
+#[test]
+fn a_node_dials_the_address_that_a_peer_passes_on() {
+    let (node, moved) = (alone_with_peers(quick()), listener());
+    let (mut peer, _) = node.greet(&node.hello_from(2));
+    peer.says(&PeerFrame::Reached(vec![(node_id(3), moved.local_addr().unwrap().to_string().into())]));
+    // Node 3 can't announce itself, because it has a wrong address for node 1.
+    let nowhere = listener().local_addr().unwrap();
+    let _three = Node::start(config(3, moved, &[(1, nowhere), (2, nowhere)], quick()));
+    assert_eq!(node.link_up(), node_id(3));
+}
+
 /// The copy would otherwise stand in for the node during each restart, with old data.
 #[test]
 fn a_copy_that_was_refused_is_not_dialed_when_the_link_to_its_original_breaks() {
@@ -367,7 +400,7 @@ fn a_copy_that_was_refused_is_not_dialed_when_the_link_to_its_original_breaks() 
     let node = Node::start(config(1, listener(), &[(2, original.local_addr().unwrap())], quick()));
     let hello = |listener: &TcpListener| {
         let address = listener.local_addr().unwrap().to_string().into();
-        Hello { from: Identity { address, ..identity(2) }, to: node_id(1) }
+        Hello::new(Identity { address, ..identity(2) }, node_id(1))
     };
     let accept = || {
         let mut dialed = Client(original.accept().unwrap().0);

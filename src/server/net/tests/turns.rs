@@ -148,7 +148,7 @@ fn a_token_that_is_used_again_within_one_batch_of_events_belongs_to_its_new_owne
     node.reset(first);
     let mut peer = Client::connect(node.address);
     let mut bytes = BytesMut::new();
-    raftkv_wire::encode_hello(&Hello { from: identity(2), to: node_id(1) }, &mut bytes);
+    raftkv_wire::encode_hello(&Hello::new(identity(2), node_id(1)), &mut bytes);
     peer.write(&bytes);
     while peer.arrived() == 0 {
         node.net.turn().unwrap();
@@ -208,7 +208,7 @@ fn what_a_peer_sent_is_read_before_clients_who_are_read_in_turns() {
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| Client::connect(node.address)).collect();
     let mut peer = Client::connect(node.address);
     let (mut hello, mut beat) = (BytesMut::new(), BytesMut::new());
-    raftkv_wire::encode_hello(&Hello { from: identity(2), to: node_id(1) }, &mut hello);
+    raftkv_wire::encode_hello(&Hello::new(identity(2), node_id(1)), &mut hello);
     peer.write(&hello);
     while peer.arrived() == 0 {
         node.net.turn().unwrap();

@@ -17,16 +17,19 @@
 //! | `peers` | the addresses and connections of the other members |
 //! | `levels` | which new features all members can read |
 //! | `handover` | how this node hands over the lead |
+//! | `wrong_cluster` | how a cluster of one notices that it exists by mistake |
 
 pub(crate) mod change;
 pub(crate) mod handover;
 pub(crate) mod levels;
 pub(crate) mod peers;
+pub(crate) mod wrong_cluster;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use change::{changed, identified, moved, note_moves, promoted, retire_removed};
+use peers::PeerLink;
 use raftkv_base::api::{ErrorCode, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL, RETIRED_IDS_LEVEL};
@@ -84,7 +87,7 @@ impl Replica {
             return Err(reply::busy("another change of the members is not complete yet", self.leader()));
         }
         let members = self.raft.view().members;
-        let Some(wanted) = changed(&members, change).map_err(refused)? else { return Ok(None) };
+        let Some(wanted) = changed(&members, change, &self.vacated(now)).map_err(refused)? else { return Ok(None) };
         if let MemberChange::Promote { id } = change
             && !force
             && !self.raft.keeps_up(*id)
@@ -229,7 +232,26 @@ impl Replica {
             is_dialable(address) && members.get(*id).is_some_and(|own| !is_same_address(&own.address, address))
         });
         let mut addresses = reached.map(|(id, peer)| (*id, &peer.address)).chain(own);
-        addresses.find_map(|(id, address)| moved(&members, id, address).ok().flatten())
+        addresses.find_map(|(id, address)| moved(&members, id, address, &self.vacated(now)).ok().flatten())
+    }
+
+    /// The members that don't answer at their address in the log, so that another node may have it. Otherwise two nodes could
+    /// never swap their addresses, and no node could take the place of a dead one.
+    fn vacated(&self, now: Moment) -> Vec<NodeId> {
+        let has_left = |id: NodeId, peer: &PeerLink| {
+            let has_moved = peer.is_announced && !is_same_address(&peer.address, peer.listed());
+            has_moved || self.is_down(id) || self.silence_of(id, now).is_some()
+        };
+        let mut vacated: Vec<NodeId> =
+            self.peers.iter().filter(|(id, peer)| has_left(**id, peer)).map(|(id, _)| *id).collect();
+        let members = self.raft.view().members;
+        if members
+            .get(self.id)
+            .is_some_and(|own| is_dialable(&self.own_address) && !is_same_address(&own.address, &self.own_address))
+        {
+            vacated.push(self.id);
+        }
+        vacated
     }
 
     /// Why a learner that keeps up gets no vote yet. While a voter is missing, another one makes the cluster weaker: more nodes
@@ -399,6 +421,9 @@ impl Replica {
 
     /// Why this node serves no client, if it is no member of the cluster.
     pub(super) fn why_no_member(&self) -> Option<String> {
+        if self.wrong_cluster.is_some() {
+            return self.wrong_cluster.clone();
+        }
         let view = self.raft.view();
         if view.role == Role::Leader || self.raft.is_changing() || self.raft.members_index() == LogIndex::ZERO {
             return None;

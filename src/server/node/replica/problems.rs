@@ -32,15 +32,16 @@ impl Replica {
         self.raft.diverged().is_none() && self.raft.differing().is_empty() && !self.raft.is_suspect()
     }
 
-    /// Whether the cluster can't continue without a disk that is missing. Waiting does not help then.
+    /// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
     pub fn is_stuck(&self) -> bool {
         let Health { lost, nobody_is_sound, .. } = self.raft.health();
-        lost.is_some() || nobody_is_sound
+        lost.is_some() || nobody_is_sound || self.wrong_cluster.is_some()
     }
 
     /// The problems of this node's disk, state and place in the cluster, with their solutions.
     pub fn problems(&self, now: Moment) -> Vec<String> {
         let mut problems = self.log_problems();
+        problems.extend(self.wrong_cluster.clone());
         problems.extend(self.loss());
         problems.extend(self.beyond_repair.iter().map(|what| {
             format!(
@@ -234,6 +235,9 @@ impl Replica {
 
     /// Why there may be no leader, as a part of a sentence.
     pub fn why_no_leader(&self) -> String {
+        if let Some(why) = &self.wrong_cluster {
+            return why.clone();
+        }
         let view = self.raft.view();
         let Health { lost, nobody_is_sound, missing, end_uncertain, suspect, .. } = self.raft.health();
         let needed = "an election needs a majority of the members";

@@ -6,14 +6,13 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::limits::HELLO_BYTES_MAX;
 use raftkv_base::{CloseReason, LogIndex, Member, NodeId, is_same_address};
 use raftkv_tls::TlsMode;
-use raftkv_wire::{BadFrame, HelloReply, Identity};
+use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
 
 use super::{Link, LinkState, Up};
 use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
@@ -30,7 +29,8 @@ const UNEXPECTED: &str = "it sent unexpected data";
 impl Net {
     /// Sets the address of `member`, and adds a link if there is none.
     pub(in crate::net) fn set_link(&mut self, member: Member) {
-        let (peer, mut last) = (member.id, None);
+        let peer = member.id;
+        let mut new = Link::new(member.clone(), &self.limits, self.now);
         if let Some(link) = self.links.get_mut(&peer) {
             if is_same_address(link.addresses.listed(), &member.address) {
                 // The same address in another form. The connection stays, and the next one uses the new form.
@@ -38,13 +38,10 @@ impl Net {
                 return;
             }
             let why = format!("its address has changed; until now it was {}", link.addresses.listed());
-            last = Some(Arc::clone(&link.dialed));
+            new.addresses = link.addresses.relisted(member.address, &link.dialed);
             self.lose_link(peer, CloseReason::NotAPeer, &why);
         }
-        let mut link = Link::new(member, &self.limits, self.now);
-        // A snapshot can name an older address than that at which the peer runs.
-        last.iter().for_each(|address| link.is_announced_at(address));
-        self.links.insert(peer, link);
+        self.links.insert(peer, new);
     }
 
     /// Two processes run as `peer`. All nodes must choose the same one, so they return to the address that the operator
@@ -145,7 +142,11 @@ impl Net {
             link.addresses.on_failure();
         }
         let is_flapping = link.note_loss(self.now);
-        let pause = link.backoff.pause(&mut self.random);
+        let pause = if link.is_estranged || matches!(link.state, LinkState::Connecting { .. }) {
+            link.backoff.short_pause(&mut self.random)
+        } else {
+            link.backoff.pause(&mut self.random)
+        };
         link.state = LinkState::Waiting { until: self.now + pause };
         link.queue = LinkQueue::new(self.limits.link_queue_bytes_max);
         link.stalled_since = None;
@@ -197,8 +198,10 @@ impl Net {
             Ok(false) => (connection.readable, connection.writable) = (false, false),
             Ok(true) => {
                 connection.writable = true;
-                let hello = self.me.hello(peer);
                 let Some(link) = self.links.get_mut(&peer) else { return };
+                self.attempt.number += 1;
+                let expects_directory = self.me.expects_directory(peer, &link.dialed);
+                let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };
                 let tls = self.gate.tls.as_ref().filter(|tls| tls.mode == TlsMode::Required || !link.has_tried_tls);
                 link.has_tried_tls = tls.is_some();
                 if let Some(Err(error)) = tls.map(|tls| connection.transport.encrypt(tls, peer)) {
@@ -243,6 +246,10 @@ impl Net {
     }
 
     fn on_hello_reply(&mut self, id: ConnectionId, peer: NodeId, reply: &HelloReply) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            let is_alone = reply.from.members_index == LogIndex(1) && reply.from.id == peer;
+            link.is_estranged = is_alone && self.me.another_cluster(peer, reply.from.cluster).is_some();
+        }
         let Err(why) = self.me.check_reply(reply, peer) else { return self.on_welcome(id, peer, &reply.from) };
         if reply.removed_at > LogIndex::ZERO && reply.from.cluster == self.me.cluster {
             self.to_consensus.deliver(FromNet::Removed { at: reply.removed_at });
@@ -288,7 +295,14 @@ impl Net {
         };
         let Some(link) = self.links.get_mut(&peer) else { return };
         let process = ProcessIdentity { instance: from.instance, address: from.address.clone(), host };
-        link.on_up(Up { connection: id, cluster: from.cluster, level: from.level, process, since: self.now });
+        link.on_up(Up {
+            connection: id,
+            cluster: from.cluster,
+            level: from.level,
+            takes_addresses: from.takes_addresses,
+            process,
+            since: self.now,
+        });
         log::debug!("net: link to node {peer} at {} is up", link.dialed);
         if !is_same_address(&link.reported, &link.dialed) {
             link.reported = link.dialed.clone();
@@ -302,5 +316,6 @@ impl Net {
         if !self.inbound.contains_key(&peer) {
             self.to_consensus.deliver(FromNet::InboundDown { peer });
         }
+        self.pass_on_addresses();
     }
 }

@@ -8,7 +8,7 @@ use raftkv_base::api::{ErrorCode, Outcome, Reply, Request};
 use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, WRITE_LISTS_LEVEL};
 use raftkv_base::{CloseReason, NodeId, Term};
 use raftkv_raft::Message;
-use raftkv_wire::PeerFrame;
+use raftkv_wire::{PeerFrame, REACHED_PEERS_MAX};
 
 use super::LinkState;
 use crate::net::event::{no_link_to_leader, reply_cost_bytes};
@@ -84,6 +84,16 @@ impl Net {
             reply = Reply::refused(code, message, reply.leader);
         }
         self.queue_for(to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
+    }
+
+    /// Tells all peers where this node reaches the others. The caller does this whenever a link comes up.
+    pub(super) fn pass_on_addresses(&mut self) {
+        let reached = self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed.clone()));
+        let frame = PeerFrame::Reached(reached.take(REACHED_PEERS_MAX).collect());
+        let receivers = self.links.iter().filter(|(_, link)| link.up().is_some_and(|up| up.takes_addresses));
+        for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.queue_for(to, Urgency::Control, &frame);
+        }
     }
 
     /// Queues `frame`, or drops it if the link is down. Consensus knows that from `FromNet::LinkDown`.

@@ -10,16 +10,17 @@ use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, RETIRED_IDS_MAX};
 use raftkv_base::views::MemberChangeView;
 use raftkv_base::{InstanceId, Joining, LogIndex, Member, Members, Moved, NodeId, is_same_address};
 
-/// The members after `change`, or the reason why it is impossible. `None`: the members are like that already.
-pub fn changed(members: &Members, change: &MemberChange) -> Result<Option<Members>, String> {
+/// The members after `change`, or the reason why it is impossible. `None`: the members are like that already. A node
+/// may take the address of a member in `vacated`.
+pub fn changed(members: &Members, change: &MemberChange, vacated: &[NodeId]) -> Result<Option<Members>, String> {
     match change.view() {
-        MemberChangeView::Add { id, address } => add(members, *id, address, None),
-        MemberChangeView::Join { id, address, instance } => add(members, *id, address, Some(*instance)),
+        MemberChangeView::Add { id, address } => add(members, *id, address, None, vacated),
+        MemberChangeView::Join { id, address, instance } => add(members, *id, address, Some(*instance), vacated),
         MemberChangeView::Remove { id } => remove(members, *id).map(Some),
-        MemberChangeView::Replace { old, new, address } => replace(members, *old, *new, address.as_ref()),
+        MemberChangeView::Replace { old, new, address } => replace(members, *old, *new, address.as_ref(), vacated),
         MemberChangeView::Promote { id } => promote(members, *id),
         MemberChangeView::Demote { id } => demote(members, *id),
-        MemberChangeView::Move { id, address } => moved(members, *id, address),
+        MemberChangeView::Move { id, address } => moved(members, *id, address, vacated),
     }
 }
 
@@ -72,12 +73,12 @@ pub fn retire_removed(before: &Members, next: &mut Members) {
 }
 
 /// `Ok(None)`: the member has this address already.
-pub fn moved(members: &Members, id: NodeId, address: &Arc<str>) -> Result<Option<Members>, String> {
+pub fn moved(members: &Members, id: NodeId, address: &Arc<str>, vacated: &[NodeId]) -> Result<Option<Members>, String> {
     let known = members.get(id).ok_or_else(|| stranger(members, id))?;
     if known.address == *address {
         return Ok(None);
     }
-    check_address(members, id, address)?;
+    check_address(members, id, address, vacated)?;
     let mut next = members.clone();
     for member in next.voters.iter_mut().chain(&mut next.learners).filter(|member| member.id == id) {
         member.address = Arc::clone(address);
@@ -92,11 +93,12 @@ fn add(
     id: NodeId,
     address: &Arc<str>,
     instance: Option<InstanceId>,
+    vacated: &[NodeId],
 ) -> Result<Option<Members>, String> {
     match (members.get(id), instance) {
         (None, _) => {}
         (Some(known), Some(instance)) if known.instance.is_none_or(|known| known == instance) => {
-            return moved(members, id, address);
+            return moved(members, id, address, vacated);
         }
         (Some(_), Some(instance)) => {
             return Err(format!(
@@ -125,7 +127,7 @@ fn add(
              {id}={address}"
         ));
     }
-    with_learner(members, id, address, None).map(Some)
+    with_learner(members, id, address, None, vacated).map(Some)
 }
 
 fn with_learner(
@@ -133,8 +135,9 @@ fn with_learner(
     id: NodeId,
     address: &Arc<str>,
     replaces: Option<NodeId>,
+    vacated: &[NodeId],
 ) -> Result<Members, String> {
-    check_address(members, id, address)?;
+    check_address(members, id, address, vacated)?;
     if members.retired.contains(&id) {
         return Err(format!(
             "node {id} was removed, and a cluster with TLS never uses an id again; give the node a new id, and a certificate \
@@ -158,7 +161,13 @@ fn remove(members: &Members, id: NodeId) -> Result<Members, String> {
     Ok(next)
 }
 
-fn replace(members: &Members, old: NodeId, new: NodeId, address: Option<&Arc<str>>) -> Result<Option<Members>, String> {
+fn replace(
+    members: &Members,
+    old: NodeId,
+    new: NodeId,
+    address: Option<&Arc<str>>,
+    vacated: &[NodeId],
+) -> Result<Option<Members>, String> {
     if old == new {
         return Err(format!(
             "node {old} can't replace itself; to give it another data directory, run raftkv member remove {old}, and start \
@@ -194,7 +203,7 @@ fn replace(members: &Members, old: NodeId, new: NodeId, address: Option<&Arc<str
              member replace {old} {new}=HOST:PORT"
         )
     })?;
-    with_learner(members, new, address, Some(old)).map(Some)
+    with_learner(members, new, address, Some(old), vacated).map(Some)
 }
 
 fn promote(members: &Members, id: NodeId) -> Result<Option<Members>, String> {
@@ -244,9 +253,14 @@ fn check_last_voter(members: &Members, id: NodeId) -> Result<(), String> {
     }
 }
 
-fn check_address(members: &Members, id: NodeId, address: &str) -> Result<(), String> {
-    match members.all().find(|member| member.id != id && is_same_address(&member.address, address)) {
-        Some(other) => Err(format!("node {} is a member at {address}, so node {id} can't be there", other.id)),
+fn check_address(members: &Members, id: NodeId, address: &str, vacated: &[NodeId]) -> Result<(), String> {
+    let mut others = members.all().filter(|member| member.id != id && !vacated.contains(&member.id));
+    match others.find(|member| is_same_address(&member.address, address)) {
+        Some(other) => Err(format!(
+            "node {0} is a member at {address} and answers, so node {id} can't be there; stop node {0} first, or run raftkv \
+             member remove {0}",
+            other.id
+        )),
         None => Ok(()),
     }
 }
@@ -275,11 +289,11 @@ mod tests {
     use crate::node::replica::testing::{instance, members, node};
 
     fn done(members: &Members, change: MemberChange) -> Members {
-        changed(members, &change).unwrap().expect("something changes")
+        changed(members, &change, &[]).unwrap().expect("something changes")
     }
 
     fn why(members: &Members, change: MemberChange) -> String {
-        changed(members, &change).expect_err("it is refused")
+        changed(members, &change, &[]).expect_err("it is refused")
     }
 
     fn ids(set: &[Member]) -> Vec<u32> {
@@ -294,7 +308,7 @@ mod tests {
     fn a_new_node_is_a_learner_until_it_keeps_up() {
         let joined = done(&members(), join(6, 6));
         assert_eq!((ids(&joined.voters), ids(&joined.learners)), (vec![1, 2, 3, 4, 5], vec![6]));
-        assert_eq!(changed(&joined, &join(6, 6)), Ok(None), "a node asks again after a restart");
+        assert_eq!(changed(&joined, &join(6, 6), &[]), Ok(None), "a node asks again after a restart");
         let voter = promoted(&joined, node(6));
         assert_eq!((ids(&voter.voters), voter.learners.len(), voter.joining.len()), (vec![1, 2, 3, 4, 5, 6], 0, 0));
     }
@@ -310,7 +324,7 @@ mod tests {
         assert_eq!(ids(&without.voters), [1, 2, 4, 5]);
         let returned = done(&without, join(3, 33));
         assert_eq!(returned.get(node(3)).unwrap().instance, None, "the node itself must show its directory");
-        assert!(changed(&identified(&returned, node(3), instance(34)), &join(3, 33)).is_err());
+        assert!(changed(&identified(&returned, node(3), instance(34)), &join(3, 33), &[]).is_err());
     }
 
     #[test]
@@ -327,7 +341,7 @@ mod tests {
         assert!(why.contains("has not reached node 9 at new:9"), "{why}");
         let replaced = promoted(&identified(&waiting, node(9), instance(9)), node(9));
         assert_eq!((ids(&replaced.voters), replaced.learners.len()), (vec![1, 3, 4, 5, 9], 0));
-        assert_eq!(changed(&replaced, &replace(None)), Ok(None), "it is done already");
+        assert_eq!(changed(&replaced, &replace(None), &[]), Ok(None), "it is done already");
     }
 
     #[test]
@@ -336,7 +350,7 @@ mod tests {
         let replace = MemberChange::Replace { old: node(2), new: node(9), address: Some("h:9".into()) };
         let corrected = done(&done(&members(), replace), add());
         assert_eq!(corrected.joining, [Joining { id: node(9), replaces: None }]);
-        assert_eq!(changed(&corrected, &add()), Ok(None));
+        assert_eq!(changed(&corrected, &add(), &[]), Ok(None));
     }
 
     #[test]
@@ -363,6 +377,22 @@ mod tests {
         let second = change(&other, 9, MemberChange::Move { id: node(2), address: "newer:2".into() });
         assert_eq!(second.moved, [Moved { id: node(2), from: "new:2".into(), after: LogIndex(9) }]);
         assert!(change(&second, 12, MemberChange::Remove { id: node(2) }).moved.is_empty());
+    }
+
+    #[test]
+    fn a_node_may_take_the_address_of_a_member_that_has_left_it() {
+        let changes = [
+            MemberChange::Move { id: node(1), address: "h:2".into() },
+            MemberChange::Replace { old: node(2), new: node(9), address: Some("h:2".into()) },
+            MemberChange::Join { id: node(9), address: "h:2".into(), instance: instance(9) },
+        ];
+        for change in changes {
+            assert!(changed(&members(), &change, &[node(2)]).is_ok_and(|next| next.is_some()), "{change:?}");
+            assert!(
+                changed(&members(), &change, &[node(3)]).is_err_and(|why| why.contains("stop node 2")),
+                "{change:?}"
+            );
+        }
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub(crate) struct PeerLink {
     down_because: String,
     /// The time at which the link came up, if it is up.
     pub up_since: Moment,
+    /// The time of the peer's last message.
+    pub heard_at: Moment,
     /// The peer's data directory, and whether it belonged to no cluster when the link came up. `None` before the first link.
     pub directory: Option<(InstanceId, bool)>,
     /// Whether the peer has a link to this node. The peer sends only on that link. `true` until the net thread reports
@@ -41,6 +43,7 @@ impl PeerLink {
             listed: member.address.clone(),
             down_because: "not connected yet".to_string(),
             up_since: Moment::ZERO,
+            heard_at: Moment::ZERO,
             directory: None,
             connects_back: true,
         }
@@ -54,6 +57,7 @@ impl PeerLink {
             listed: "".into(),
             down_because: String::new(),
             up_since: Moment::ZERO,
+            heard_at: Moment::ZERO,
             directory: None,
             connects_back: true,
         }
@@ -97,6 +101,12 @@ impl Replica {
             link.down_because = why;
         }
         self.raft.step(now, Input::LinkDown { peer }, &mut effects.raft);
+    }
+
+    pub(crate) fn on_heard(&mut self, now: Moment, peer: NodeId) {
+        if let Some(link) = self.peers.get_mut(&peer) {
+            link.heard_at = now;
+        }
     }
 
     pub(crate) fn on_moved(&mut self, peer: NodeId, address: Arc<str>, is_announced: bool) {
@@ -219,9 +229,9 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::{Member, Members};
+    use raftkv_base::{EntryKind, InstanceId, Member, Members};
 
-    use crate::node::replica::testing::{Rig, link_up, members, node};
+    use crate::node::replica::testing::{Rig, entry, instance, link_up, members, node};
 
     /// A new node has links to the members before it gets the entry that names them.
     #[test]
@@ -233,6 +243,32 @@ mod tests {
         rig.replica.take_addresses(&later);
         assert!(!rig.replica.is_down(node(6)) && rig.replica.is_down(node(5)));
         assert_eq!(rig.replica.peer_address(node(6)), Some("h:6"));
+    }
+
+    #[test]
+    fn a_new_node_reports_another_directory_only_when_it_has_caught_up() {
+        let with_own = |own: Option<InstanceId>| {
+            let mut members = members();
+            members.voters[0].instance = own;
+            members.encode()
+        };
+        let mut rig = Rig::start(0);
+        for (index, own, commit, is_reported) in
+            [(2, None, 2, false), (3, Some(instance(9)), 4, false), (4, Some(instance(9)), 4, true)]
+        {
+            let previous = (index - 1, if index == 2 { 1 } else { 2 });
+            let effects = rig.append(2, 2, previous, vec![entry(index, 2, EntryKind::Members, with_own(own))], commit);
+            let said = rig
+                .replica
+                .problems(rig.now)
+                .into_iter()
+                .chain(effects.raft.role_changes.into_iter().map(|change| change.why));
+            assert_eq!(
+                said.filter(|text| text.contains("by data directory")).count() > 0,
+                is_reported,
+                "entry {index}"
+            );
+        }
     }
 
     #[test]

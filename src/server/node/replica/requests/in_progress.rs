@@ -299,7 +299,7 @@ impl Waiting {
         self.forwards.values_mut().filter(|forward| forward.is_write).for_each(|forward| forward.request = None);
     }
 
-    fn take_forwards_if(&mut self, condition: impl Fn(&PendingForward) -> bool) -> Vec<PendingForward> {
+    pub fn take_forwards_if(&mut self, condition: impl Fn(&PendingForward) -> bool) -> Vec<PendingForward> {
         let taken = self.forwards.extract_if(.., |_, forward| condition(forward)).map(|(_, forward)| forward);
         let taken: Vec<PendingForward> = taken.collect();
         taken.iter().for_each(|forward| self.on_forward_taken(forward));

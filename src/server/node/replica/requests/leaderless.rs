@@ -107,11 +107,28 @@ impl Replica {
             }
         }
         let Some(leader) = view.leader else { return };
+        // A leader that has handed over was heard until now, and still answers what it has got.
+        self.give_up_on_silent_leader(now, self.raft.election_timeout_min(), effects);
         self.held.on_new_leader(now, self.waiting.writes_not_for((leader, view.term)));
         for forward in self.waiting.take_reads_not_for((leader, view.term)) {
             self.repeat(now, forward, effects);
         }
         self.release_held();
+    }
+
+    /// Answers the writes that are with a former leader, if this node has not heard it for `silence`. A frozen leader keeps its
+    /// connections, so the client would wait for the whole timeout.
+    fn give_up_on_silent_leader(&mut self, now: Moment, silence: Duration, effects: &mut Effects) {
+        let (term, leader) = self.raft.term_and_leader();
+        let is_silent = |id: NodeId| self.peers.get(&id).is_some_and(|peer| now.since(peer.heard_at) >= silence);
+        let is_lost = |forward: &PendingForward| {
+            forward.is_write && (forward.term, Some(forward.to)) != (term, leader) && is_silent(forward.to)
+        };
+        for forward in self.waiting.take_forwards_if(is_lost) {
+            self.on_settled(&forward);
+            let reply = reply::forward_failed(true, "that node has stopped answering", self.leader());
+            reply::answer(forward.waiter, reply, &mut effects.net);
+        }
     }
 
     /// All held requests may go on at the end of this turn, or of the next ones.
@@ -140,6 +157,7 @@ impl Replica {
 
     /// With each tick: answers the requests that have waited too long, and tries the others again.
     pub(crate) fn tend_held(&mut self, now: Moment, effects: &mut Effects) {
+        self.give_up_on_silent_leader(now, LEADER_AWAITED_MAX, effects);
         if self.held.maybe_give_up_elsewhere(now) {
             self.waiting.repeat_no_writes();
         }
@@ -162,6 +180,7 @@ impl Replica {
         mut reply: Reply,
         effects: &mut Effects,
     ) {
+        self.on_heard(now, from);
         self.follow_new_leader(now, effects);
         let Some(forward) = self.waiting.take_forward(from, id) else { return };
         if !forward.is_write && reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown) {

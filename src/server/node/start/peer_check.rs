@@ -1,0 +1,89 @@
+//! The thread `peer check`. It runs only in a cluster of one node whose options name peers, and asks these for their cluster.
+//!
+//! Such a node has no links, because its log names no other members. The replica decides what an answer means
+//! (`replica/members/wrong_cluster.rs`). The thread ends when the cluster gets a second member.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use raftkv_base::NodeId;
+use raftkv_base::api::Status;
+use raftkv_client::{Client, ClientSettings, Patience};
+use raftkv_tls::Certificates;
+
+use crate::net::{ClusterSign, FromNet, OtherCluster, SharedRoster};
+use crate::node::consensus::ConsensusEvent;
+use crate::threads::InboxSender;
+
+/// Time limit for one question.
+const ATTEMPT: Duration = Duration::from_secs(1);
+/// Pause between two questions to one peer. Nodes that start at the same time must notice each other before they lead.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause grows to this length while the node runs.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The threads, one for each peer, so that a silent address delays no other.
+pub struct PeerCheck {
+    ends: Arc<AtomicBool>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+/// What each thread needs from its node.
+#[derive(Clone)]
+pub struct CheckedNode {
+    pub cluster_name: String,
+    pub roster: SharedRoster,
+    pub certificates: Option<Certificates>,
+    pub to_consensus: InboxSender<ConsensusEvent>,
+}
+
+impl PeerCheck {
+    pub fn begin(node: &CheckedNode, peers: &[(NodeId, Arc<str>)]) -> io::Result<PeerCheck> {
+        let mut check = PeerCheck { ends: Arc::default(), threads: Vec::new() };
+        for (peer, address) in peers.iter().cloned() {
+            let (node, ends) = (node.clone(), Arc::clone(&check.ends));
+            let ask = move || node.keep_asking(peer, &address, &ends);
+            check.threads.push(thread::Builder::new().name("peer check".into()).spawn(ask)?);
+        }
+        Ok(check)
+    }
+
+    pub fn end(self) {
+        self.ends.store(true, Ordering::Relaxed);
+        for thread in self.threads {
+            if thread.join().is_err() {
+                log::error!("the thread that checks a peer has panicked");
+            }
+        }
+    }
+}
+
+impl CheckedNode {
+    fn keep_asking(&self, peer: NodeId, address: &Arc<str>, ends: &Arc<AtomicBool>) {
+        let settings =
+            ClientSettings { timeout: ATTEMPT, interrupt: Some(Arc::clone(ends)), ..ClientSettings::default() };
+        let client = Client::with_tls(Vec::new(), settings, self.certificates.clone());
+        let started = Instant::now();
+        while !ends.load(Ordering::Relaxed) && self.roster.get().known.members.all().count() == 1 {
+            let status = client.status(address).ok().filter(|status| status.id == peer);
+            if let Some(other) = status.and_then(|status| self.other_cluster(address, &status)) {
+                self.to_consensus.send(ConsensusEvent::FromNet(FromNet::OtherCluster(Box::new(other))));
+            }
+            let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);
+            Patience { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
+        }
+    }
+
+    /// A cluster of another name is a stranger that has taken over the address.
+    fn other_cluster(&self, address: &Arc<str>, status: &Status) -> Option<OtherCluster> {
+        let (name, id) = status.cluster_name_and_id();
+        let own = self.roster.get().known.members.cluster.to_string();
+        let cluster = id.filter(|id| name == self.cluster_name && *id != own)?.to_string();
+        let serves = status.leader.is_some() || status.peers.is_empty();
+        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
+        Some(OtherCluster { node: status.id, address: Arc::clone(address), cluster, sign })
+    }
+}
