@@ -49,6 +49,11 @@ impl Address {
         self.ip().is_some_and(|ip| ip.is_unspecified())
     }
 
+    /// Whether the two addresses differ, whatever their host names stand for.
+    pub fn surely_differs_from(&self, other: &Address) -> bool {
+        self.port != other.port || self.ip().zip(other.ip()).is_some_and(|(one, other)| one != other)
+    }
+
     fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
@@ -219,7 +224,7 @@ pub fn without_password(server: &str) -> String {
     }
 }
 
-/// Another member of the cluster, as `--peer` names it.
+/// A member of the cluster, as `--peer` names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub id: NodeId,

@@ -5,12 +5,14 @@
 //! | `args`, `http_args`, `memory_args` | the options of a node |
 //! | `config` | the options from variables and a file; `raftkv config` |
 //! | `signals` | how a node reacts to signals |
+//! | `template` | the id from the host's name, and the node's own entry in `--peer` |
 
 pub mod args;
 pub mod config;
 pub(crate) mod http_args;
 pub(crate) mod memory_args;
 pub(crate) mod signals;
+mod template;
 
 use std::io::{Read, Write};
 use std::process::ExitCode;

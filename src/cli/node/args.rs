@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use raftkv_args::addresses::{Address, Peer, parse_id};
+use raftkv_args::addresses::{Address, Peer};
 use raftkv_args::tls::NodeTlsArgs;
 use raftkv_base::{NodeId, limits};
 use raftkv_server::net::NetLimits;
@@ -17,6 +17,7 @@ use raftkv_server::node::start::listen::resolves_to_this_machine;
 
 use super::http_args::HttpArgs;
 use super::memory_args;
+use super::template::id_or_hostname;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -47,6 +48,7 @@ Examples:
   raftkv node --id 1 --listen 127.0.0.1:5001 --peer 2=localhost:5002 --peer 3=localhost:5003
   raftkv 1 5001 2:localhost:5002 3:localhost:5003      the same, in the short form
   raftkv node --id 1 --listen 0.0.0.0:5001 --advertise 10.0.0.1:5001 --peer 2=10.0.0.2:5001 --peer 3=10.0.0.3:5001
+  raftkv node --id hostname --listen 0.0.0.0:5001 --peer 1=kv-0:5001 --peer 2=kv-1:5001 --peer 3=kv-2:5001
   raftkv node --id 4 --listen 127.0.0.1:5004 --join localhost:5001     a new node of a running cluster
   raftkv 4 5004 --join localhost:5001                  the same, in the short form
 
@@ -57,16 +59,17 @@ pub struct NodeArgs {
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// This node's id, unique in the cluster: 1 to 4294967295
-    #[arg(long, value_parser = parse_id)]
+    /// This node's id, unique in the cluster: 1 to 4294967295. With the word hostname, the id is the ordinal at the end of
+    /// the host's name plus 1: raftkv-0 is node 1
+    #[arg(long, value_parser = id_or_hostname)]
     pub id: NodeId,
 
     /// The address on which this node accepts clients and peers
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5001")]
     pub listen: Address,
 
-    /// Another member of a new cluster; repeat this option for each, and name the same members on all of them. Once the
-    /// cluster has formed, the members in its log count, and this is only an address to try
+    /// A member of a new cluster; repeat this option for each, and name the same members on all of them. This node's own
+    /// entry is optional. Once the cluster has formed, the members in its log count, and this is only an address to try
     #[arg(long = "peer", value_name = "ID=HOST:PORT")]
     pub peers: Vec<Peer>,
 
@@ -79,7 +82,8 @@ pub struct NodeArgs {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// The address at which clients and peers reach this node [default: the address of --listen]
+    /// The address at which clients and peers reach this node [default: the address of --listen. If that stands for all
+    /// interfaces, this node's own entry in --peer]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<Address>,
 
@@ -238,6 +242,7 @@ impl NodeArgs {
     /// mistake. The error names the option and the way out.
     pub fn settings(&self) -> Result<Settings, String> {
         let settings = self.unchecked();
+        self.check_own_entry()?;
         checks::members(&settings, Audience::Operator)?;
         check_cluster_name(&self.cluster)?;
         self.check_addresses()?;
@@ -246,7 +251,7 @@ impl NodeArgs {
         checks::timings(&Tuning { leases, ..settings.tuning.clone() }, Audience::Operator)?;
         self.check_ranges()?;
         let mut warnings = self.warnings();
-        warnings.extend(self.http.warning().into_iter().chain(self.tls.warning()));
+        warnings.extend(self.http.warning().into_iter().chain(self.tls.warning()).chain(self.own_entry_warning()));
         warnings.extend(memory_args::check(&self.more_settings()?)?);
         Ok(Settings { warnings, ..settings })
     }
@@ -259,7 +264,7 @@ impl NodeArgs {
             id: self.id,
             listen: self.listen.to_string(),
             advertise: self.advertised().to_string(),
-            peers: self.peers.iter().map(|peer| (peer.id, peer.address.to_string())).collect(),
+            peers: self.other_peers().map(|peer| (peer.id, peer.address.to_string())).collect(),
             cluster_name: self.cluster.clone(),
             data_dir: self.data_dir(),
             tuning: Tuning {
@@ -286,15 +291,10 @@ impl NodeArgs {
         }
     }
 
-    /// The address at which clients and peers reach this node.
-    pub fn advertised(&self) -> &Address {
-        self.advertise.as_ref().unwrap_or(&self.listen)
-    }
-
     /// This node and its peers, ordered by id.
     pub fn members(&self) -> Vec<(NodeId, Arc<str>)> {
         let own = (self.id, self.advertised());
-        let peers = self.peers.iter().map(|peer| (peer.id, &peer.address));
+        let peers = self.other_peers().map(|peer| (peer.id, &peer.address));
         let mut members: Vec<(NodeId, Arc<str>)> =
             std::iter::once(own).chain(peers).map(|(id, address)| (id, address.to_string().into())).collect();
         members.sort();
@@ -342,9 +342,11 @@ impl NodeArgs {
         }
         if self.advertised().is_unspecified() && !others.is_empty() {
             return Err(format!(
-                "peers and clients can't dial {}; name this node's address with --advertise HOST:{}",
+                "peers and clients can't dial {}; name this node's address with --advertise HOST:{port}, or with \
+                 its own entry, --peer {}=HOST:{port}",
                 self.advertised(),
-                self.advertised().port(),
+                self.id,
+                port = self.advertised().port(),
             ));
         }
         Ok(())
@@ -394,7 +396,7 @@ impl NodeArgs {
                 self.heartbeat_ms
             ));
         }
-        let count = self.peers.len() + 1;
+        let count = self.other_peers().count() + 1;
         if count.is_multiple_of(2) {
             let fewer = raftkv_base::counted(count as u64 - 1, "member", "members");
             warnings.push(format!("{count} members tolerate no more failures than {fewer}"));
@@ -420,123 +422,4 @@ fn within(option: &str, value: u64, range: RangeInclusive<u64>) -> Result<(), St
 }
 
 #[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Parser)]
-    struct Wrapped {
-        #[command(flatten)]
-        node: NodeArgs,
-    }
-
-    fn parse(options: &str) -> NodeArgs {
-        Wrapped::try_parse_from(std::iter::once("node").chain(options.split_whitespace())).unwrap().node
-    }
-
-    fn refusal(options: &str) -> String {
-        parse(options).settings().expect_err("it should be refused")
-    }
-
-    fn warnings(node: &NodeArgs) -> Vec<String> {
-        node.settings().unwrap().warnings
-    }
-
-    #[test]
-    fn the_defaults_pass_their_own_check() {
-        assert_eq!(warnings(&parse("--id 1")), [""; 0]);
-        let node = parse("--id 2 --peer 3=localhost:5003 --peer 1=localhost:5001 --listen 127.0.0.1:5002");
-        assert_eq!(warnings(&node), [""; 0]);
-        let members: Vec<String> = node.members().iter().map(|(id, address)| format!("{id}={address}")).collect();
-        assert_eq!(members, ["1=localhost:5001", "2=127.0.0.1:5002", "3=localhost:5003"]);
-        assert_eq!(node.data_dir(), PathBuf::from("./data/node2"));
-    }
-
-    #[test]
-    fn members_must_be_distinct_and_few() {
-        assert!(refusal("--id 1 --peer 1=localhost:5002").contains("own id"));
-        assert!(refusal("--id 1 --peer 2=127.0.0.1:5001").contains("own address"));
-        assert!(refusal("--id 1 --peer 2=localhost:5001").contains("own address"));
-        assert!(refusal("--id 1 --peer 2=localhost:2 --peer 2=localhost:3").contains("same id"));
-        assert!(refusal("--id 1 --peer 2=localhost:2 --peer 3=localhost:2").contains("same address"));
-        let seven: String = (2..=8).map(|id| format!(" --peer {id}=localhost:{id}")).collect();
-        assert!(refusal(&format!("--id 1 {seven}")).contains("8 members, the limit is 7"));
-        assert!(refusal("--id 1 --cluster=").contains("--cluster"));
-    }
-
-    #[test]
-    fn a_loopback_listen_with_peers_elsewhere_is_refused_by_the_options_name() {
-        let refused = refusal("--id 1 --peer 2=10.0.0.2:5001");
-        assert!(refused.contains("--listen 127.0.0.1:5001") && refused.contains("--advertise"), "{refused}");
-        assert!(refusal("--id 1 --listen 0.0.0.0:5001 --peer 2=10.0.0.2:5001").contains("--advertise HOST:5001"));
-        let elsewhere = parse("--id 1 --listen 0.0.0.0:1 --advertise a:1 --peer 2=b:1 --peer 3=c:1");
-        assert_eq!(warnings(&elsewhere), [""; 0]);
-    }
-
-    #[test]
-    fn a_node_that_joins_must_be_reachable_like_one_with_peers() {
-        let refused = refusal("--id 4 --join 10.0.0.1:5001");
-        assert!(refused.contains("--join 10.0.0.1:5001 is on another machine"), "{refused}");
-        assert!(refusal("--id 4 --listen 0.0.0.0:5001 --join 10.0.0.1:5001").contains("--advertise HOST:5001"));
-        assert!(refusal("--id 4 --join 0.0.0.0:5002").contains("nobody can dial it"));
-        let node = parse("--id 4 --join localhost:5002,localhost:5003 --join localhost:5001");
-        assert_eq!(warnings(&node), [""; 0]);
-        assert_eq!(node.more_settings().unwrap().join, ["localhost:5002", "localhost:5003", "localhost:5001"]);
-    }
-
-    #[test]
-    fn a_peer_whose_name_stands_for_this_machine_is_not_elsewhere() {
-        assert_eq!(warnings(&parse("--id 1 --peer 2=127.1:5002 --peer 3=127.2:5002")), [""; 0]);
-    }
-
-    #[test]
-    fn timings_and_sizes_must_fit_together() {
-        assert!(refusal("--id 1 --election-timeout-min-ms 300").contains("must be less than"));
-        assert!(refusal("--id 1 --heartbeat-ms 76").contains("1 to 75"));
-        assert!(refusal("--id 1 --heartbeat-ms 0").contains("--heartbeat-ms 0"));
-        assert!(refusal("--id 1 --lease-promise-ms 150").contains("less than --election-timeout-min-ms 150"));
-        assert!(refusal("--id 1 --lease-promise-ms 50").contains("more than --heartbeat-ms 50"));
-        assert!(refusal("--id 1 --lease-promise-ms 501").contains("use 1 to 500"));
-        assert!(refusal("--id 1 --lease-drift-percent 91").contains("use 0 to 90"));
-        assert!(refusal("--id 1 --lease-reads off --lease-drift-percent 91").contains("use 0 to 90"));
-        let huge = u64::MAX;
-        assert!(refusal(&format!("--id 1 --segment-mib {huge}")).contains(&format!("--segment-mib {huge} is out")));
-        assert!(refusal(&format!("--id 1 --scrub-hours {huge}")).contains(&format!("--scrub-hours {huge} is out")));
-        assert!(refusal("--id 1 --segment-mib 3").contains("use 4 to"));
-        assert!(refusal("--id 1 --buffered-mib 47").contains("use 48 to"));
-        assert!(refusal("--id 1 --data-mib 0").contains("--data-mib 0 is out of range; use 1 to"));
-        assert!(refusal("--id 1 --memory-mib 63").contains("use 64 to"));
-        assert!(refusal("--id 1 --memory-mib 64 --data-mib 65").contains("more than the memory of this node, 64 MiB"));
-        assert!(refusal("--id 1 --requests-max 10").contains("--connection-requests-max 1024"));
-    }
-
-    #[test]
-    fn leases_follow_the_election_timeout_and_can_be_turned_off() {
-        let promise = |options: &str| {
-            let node = parse(options);
-            let min = Duration::from_millis(node.election_timeout_min_ms);
-            node.leases().map(|leases| leases.promise(min).as_millis())
-        };
-        assert_eq!(promise("--id 1"), Some(120));
-        let slow = "--id 1 --election-timeout-max-ms 9000 --election-timeout-min-ms";
-        assert_eq!(promise(&format!("{slow} 600")), Some(480));
-        assert_eq!(promise(&format!("{slow} 3000")), Some(500));
-        assert_eq!(promise("--id 1 --lease-promise-ms 90"), Some(90));
-        assert_eq!(promise("--id 1 --lease-reads off"), None);
-        let rare = warnings(&parse(&format!("{slow} 3000 --heartbeat-ms 1000")));
-        assert!(rare.iter().any(|warning| warning.contains("a lease of 450 ms runs out")), "{rare:?}");
-    }
-
-    #[test]
-    fn what_is_no_number_is_told_the_range() {
-        let numbers = ["segment-mib", "heartbeat-ms", "connections-max", "scrub-hours", "buffered-mib"];
-        for (option, range) in numbers.iter().zip(["4 to 1024", "1 to 30000", "1 to 1000000", "0 to 8760", "48 to "]) {
-            for wrong in ["x", "1.5", "99999999999999999999", ""] {
-                let arguments = ["node", "--id", "1", &format!("--{option}={wrong}")];
-                let error = Wrapped::try_parse_from(arguments).map(|_| ()).unwrap_err().to_string();
-                assert!(error.contains(option) && error.contains(&format!("from {range}")), "{error}");
-            }
-        }
-    }
-}
+mod tests;
