@@ -4,6 +4,10 @@
 //! |---|---|
 //! | `usage` | parses the arguments, and explains usage errors |
 //! | `client` | the options that all client commands share |
+//! | `variables` | warns about variables that miss their purpose |
+//! | `shell_syntax` | finds quotes, `$NAME` and the like in the value of a variable |
 
 pub(crate) mod client;
+pub(crate) mod shell_syntax;
 pub(crate) mod usage;
+pub(crate) mod variables;

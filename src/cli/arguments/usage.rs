@@ -9,6 +9,7 @@ use clap::{ArgMatches, Command, Error};
 use raftkv_args::addresses::without_password;
 use raftkv_wire::Instead;
 
+use super::variables;
 use crate::Exit;
 use crate::node::config::Sources;
 use crate::output::complain;
@@ -21,6 +22,7 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
         complain(&why);
         std::process::exit(Exit::NodeConfiguration as i32)
     });
+    variables::warn_client(&command, &rewritten);
     let matches = command.try_get_matches_from_mut(&rewritten).unwrap_or_else(|mut error| {
         hide_secrets(&mut error);
         show_usage(&mut command, &mut error, &rewritten);

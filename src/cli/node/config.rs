@@ -3,25 +3,27 @@
 //! Both sources become further arguments. So each option has one definition, one parser and one set of checks.
 
 mod file;
+mod format;
+mod secrets;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::error::Error;
 use std::ffi::OsString;
 use std::net::ToSocketAddrs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Subcommand};
 pub use file::parse_file;
-use raftkv_base::limits::CLUSTER_NAME_BYTES_MAX;
 use raftkv_server::node::start::listen::about_open_port;
 use raftkv_server::node::start::load_tls;
-use raftkv_tls::check_file_name;
 use serde_json::{Value, json};
 
 use super::args::NodeArgs;
 use crate::Exit;
+use crate::arguments::shell_syntax::ShellSyntax;
 use crate::output::table::aligned;
 use crate::output::{complain, emit, emit_json};
 
@@ -65,6 +67,10 @@ struct ShownArgs {
 pub struct Sourced {
     values: Vec<OsString>,
     source: String,
+    /// Syntax in the values that their author expected a shell to replace.
+    syntax: Option<ShellSyntax>,
+    /// The folder at which relative paths start. `None`: the working directory.
+    folder: Option<PathBuf>,
 }
 
 /// The options that are set, by their long names.
@@ -81,25 +87,12 @@ fn options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
     options.filter_map(|option| Some((option.get_long()?, option)))
 }
 
-/// Whether the last word names a cluster or a data directory. Such a name may look like a key in base64. A name with
-/// several lines, or one that is too long for a cluster, still counts as a key, because its error would repeat it.
-fn ends_with_free_name(words: &[OsString]) -> bool {
-    let Some((last, earlier)) = words.split_last() else { return false };
-    let last = last.to_string_lossy();
-    let (option, name) = match last.split_once('=') {
-        Some((option, name)) if option.starts_with("--") => (option.into(), name),
-        _ => (earlier.last().map(|word| word.to_string_lossy()).unwrap_or_default(), &*last),
-    };
-    let is_free = option == "--data-dir" || (option == "--cluster" && name.len() <= CLUSTER_NAME_BYTES_MAX);
-    is_free && name.starts_with('M') && !name.contains('\n')
-}
-
 fn is_list(option: &Arg) -> bool {
     matches!(option.get_action(), ArgAction::Append)
 }
 
-fn variable_of(name: &str) -> String {
-    format!("{VARIABLE_PREFIX}{}", name.to_uppercase().replace('-', "_"))
+fn is_path(option: &Arg) -> bool {
+    option.get_value_names().is_some_and(|names| names[0] == "FILE" || names[0] == "DIR")
 }
 
 impl Sourced {
@@ -107,18 +100,41 @@ impl Sourced {
         self.values.iter().map(move |value| [format!("--{name}=").into(), value.clone()].into_iter().collect())
     }
 
-    /// Parses the option alone, so that the error can name its source.
-    fn check(&self, name: &str) -> Result<(), String> {
+    /// Checks the option alone, so that the error can name its source. Completes the paths.
+    fn checked(mut self, name: &str) -> Result<Sourced, String> {
         let wrong = |why: String| format!("{}: {name}: {why}", self.source);
         if self.values.iter().any(|value| value.is_empty()) {
             return Err(wrong("it is empty; remove it, or give it a value".to_string()));
         }
-        self.values
-            .iter()
-            .try_for_each(|value| check_file_name(Path::new(value)))
-            .map_err(|error| wrong(error.to_string()))?;
-        let parsed = partial().try_get_matches_from(self.arguments(name));
-        parsed.map(drop).map_err(|error| wrong(error.source().map_or(error.kind().to_string(), ToString::to_string)))
+        self.values.iter().try_for_each(|value| secrets::check_value(name, value)).map_err(wrong)?;
+        if let Err(error) = partial().try_get_matches_from(self.arguments(name)) {
+            let why = error.source().map_or(error.kind().to_string(), ToString::to_string);
+            return Err(self.syntax.map_or_else(|| wrong(why), |syntax| syntax.explain(&self.source)));
+        }
+        if let Some(folder) = self.folder.take() {
+            self.values = self.values.iter().map(|value| folder.join(value).into()).collect();
+        }
+        self.check_syntax(name)?;
+        Ok(self)
+    }
+
+    /// Refuses a new path that would put the data in a wrong place. Other values only get a warning, because a cluster
+    /// may have run with them: it then has that name, or its data in that folder.
+    fn check_syntax(&self, name: &str) -> Result<(), String> {
+        let Some(syntax) = self.syntax else { return Ok(()) };
+        let cause = syntax.explain(&self.source);
+        let names_path = options(&partial()).any(|(known, option)| known == name && is_path(option));
+        let exists = names_path && self.values.iter().all(|path| Path::new(path).exists());
+        if names_path && !exists && syntax.misplaces_a_path() {
+            return Err(cause);
+        }
+        let caution = match name {
+            "data-dir" if exists => ". That folder exists: move its data before you change the value",
+            "cluster" => ". A cluster that has formed must keep its name",
+            _ => "",
+        };
+        complain(&format!("warning: {cause}. The node takes the value literally{caution}"));
+        Ok(())
     }
 }
 
@@ -133,19 +149,14 @@ impl Sources {
             _ => None,
         };
         // No parser may see a key, because its error would repeat it.
-        let after_certs = arguments.windows(2).filter(|pair| pair[0] == "--certs").map(|pair| &pair[1]);
         let of_certs = arguments.get(1..).filter(|words| words.first().is_some_and(|command| command == "certs"));
-        let words = own.or(of_certs).unwrap_or_default();
-        (0..words.len())
-            .filter(|&last| !ends_with_free_name(&words[..=last]))
-            .map(|place| &words[place])
-            .chain(after_certs)
-            .try_for_each(|word| check_file_name(Path::new(word)))
-            .map_err(|error| error.to_string())?;
+        secrets::check_words(own.or(of_certs).unwrap_or_default())?;
+        arguments.windows(2).filter(|pair| pair[0] == "--certs").try_for_each(secrets::check_words)?;
         // The real parser reports wrong usage.
         let Some(Ok(given)) = own.map(|own| partial().try_get_matches_from(own)) else { return Ok(Sources::default()) };
         let mut sources = Sources::of_command_line(&given);
-        sources.add(of_variables())?;
+        variables::warn_about_names(arguments);
+        sources.add(variables::read())?;
         if let Some(config) = sources.0.get("config") {
             sources.add(file::read(Path::new(&config.values[0]))?)?;
         }
@@ -162,10 +173,8 @@ impl Sources {
         let sourced = |(name, option): (&str, &Arg)| {
             let id =
                 Some(option.get_id().as_str()).filter(|id| given.value_source(id) == Some(ValueSource::CommandLine))?;
-            Some((
-                name.to_string(),
-                Sourced { values: given.get_raw(id)?.map(OsString::from).collect(), source: COMMAND_LINE.into() },
-            ))
+            let values = given.get_raw(id)?.map(OsString::from).collect();
+            Some((name.to_string(), Sourced { values, source: COMMAND_LINE.into(), syntax: None, folder: None }))
         };
         Sources(options(&partial()).filter_map(sourced).collect())
     }
@@ -174,7 +183,7 @@ impl Sources {
     fn add(&mut self, weaker: Sources) -> Result<(), String> {
         for (name, sourced) in weaker.0 {
             if let Entry::Vacant(place) = self.0.entry(name) {
-                sourced.check(place.key())?;
+                let sourced = sourced.checked(place.key())?;
                 place.insert(sourced);
             }
         }
@@ -199,7 +208,7 @@ impl Sources {
     fn rows(&self) -> Vec<(String, Vec<String>, &str)> {
         let text = |value: &std::ffi::OsStr| value.to_string_lossy().into_owned();
         let row = |(name, option): (&str, &Arg)| match self.0.get(name) {
-            Some(Sourced { values, source }) => {
+            Some(Sourced { values, source, .. }) => {
                 (name.into(), values.iter().map(|value| text(value)).collect(), source.as_str())
             }
             None => (name.into(), option.get_default_values().iter().map(|value| text(value)).collect(), "default"),
@@ -208,32 +217,13 @@ impl Sources {
     }
 }
 
-/// An empty variable counts as unset. An unknown one is no error, because Kubernetes sets such variables for a service.
-fn of_variables() -> Sources {
-    let (command, mut sources) = (partial(), Sources::default());
-    for (variable, value) in std::env::vars_os() {
-        let (source, text) = (variable.to_string_lossy().into_owned(), value.to_string_lossy());
-        if !source.to_uppercase().starts_with(VARIABLE_PREFIX) || text.trim().is_empty() {
-            continue;
-        }
-        let Some((name, option)) = options(&command).find(|(name, _)| variable_of(name) == source) else {
-            complain(&format!(
-                "{source} is no option of a node, and has no effect; raftkv manual configuration has the names"
-            ));
-            continue;
-        };
-        let values = match is_list(option) {
-            true => text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(OsString::from).collect(),
-            false => vec![value.to_str().map_or(value.clone(), |text| text.trim().into())],
-        };
-        sources.0.insert(name.to_string(), Sourced { values, source });
-    }
-    sources
-}
-
 pub fn run(args: &ConfigArgs, sources: &Sources) -> Exit {
     let (ConfigVerb::Check(shown) | ConfigVerb::Show(shown)) = &args.verb;
     let mut rows = sources.rows();
+    // The id may come from the host's name.
+    if let Some((_, values, _)) = rows.iter_mut().find(|(name, ..)| name == "id") {
+        *values = vec![shown.node.id.to_string()];
+    }
     if let ConfigVerb::Check(_) = args.verb {
         rows.retain(|(name, ..)| sources.0.contains_key(name));
         match warnings(&shown.node) {

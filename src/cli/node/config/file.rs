@@ -11,7 +11,8 @@ use clap::error::ContextKind;
 use raftkv_base::text::decode_file;
 use toml::{Spanned, Value};
 
-use super::{Sourced, Sources, is_list, options, partial};
+use super::{Sourced, Sources, format, is_list, is_path, options, partial};
+use crate::arguments::shell_syntax::ShellSyntax;
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -31,25 +32,45 @@ pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
         format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
     };
     let table: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
-        format!("{}: this is not TOML: {}", place(error.span().map_or(0, |span| span.start)), error.message())
+        let offset = error.span().map_or(0, |span| span.start);
+        format!("{}: this is not TOML: {}", place(offset), cause(&text, offset, error.message()))
     })?;
     let (command, mut sources) = (partial(), Sources::default());
     for (key, value) in table {
         let (source, name) = (place(key.span().start), key.get_ref().to_lowercase().replace('_', "-"));
         let option = options(&command).find(|(known, _)| *known == name && name != "config");
-        let (_, option) = option
-            .ok_or_else(|| format!("{source}: {name:.40} is no option of this file; {}", advice(&name, &value)))?;
+        let Some((_, option)) = option else {
+            let why = format::foreign(&text, key.span().start)
+                .unwrap_or_else(|| format!("{name:.40} is no option of this file; {}", advice(&name, &value)));
+            return Err(format!("{source}: {why}"));
+        };
         if value.as_str().is_some_and(|text| text.starts_with("~/")) {
             return Err(format!("{source}: only a shell knows ~; write the whole path"));
         }
         let kind = if is_list(option) { "a list of strings" } else { "one string or whole number" };
-        let values = values(option, value, path.parent().unwrap_or(path))
-            .ok_or_else(|| format!("{source}: {name} needs {kind}"))?;
-        if let Some(other) = sources.0.insert(name.clone(), Sourced { values, source }) {
+        // TOML has its own quotes and comments.
+        let syntax = value.as_str().and_then(ShellSyntax::find).filter(|syntax| syntax.is_expansion());
+        let values = values(option, value).ok_or_else(|| format!("{source}: {name} needs {kind}"))?;
+        let folder = is_path(option).then(|| path.parent().unwrap_or(path).to_path_buf());
+        if let Some(other) = sources.0.insert(name.clone(), Sourced { values, source, syntax, folder }) {
             return Err(format!("{}: {name} stands in the file twice", other.source));
         }
     }
     Ok(sources)
+}
+
+/// Why the parser has stopped at the byte `offset`. The parser's message about a type quotes the value.
+fn cause(text: &str, offset: usize, message: &str) -> String {
+    format::foreign(text, offset).unwrap_or_else(|| {
+        if format::is_in_bare_value(text, offset) {
+            return format!(
+                "unlike an INI file, TOML needs quotes around text, and # before a comment; {}",
+                format::FORM
+            );
+        }
+        let general = if message.starts_with("invalid type") { "a value is out of range" } else { message };
+        format!("{general}; {}", format::FORM)
+    })
 }
 
 fn advice(name: &str, value: &Value) -> String {
@@ -63,10 +84,9 @@ fn advice(name: &str, value: &Value) -> String {
     }
 }
 
-fn values(option: &Arg, value: Value, folder: &Path) -> Option<Vec<OsString>> {
-    let is_path = option.get_value_names().is_some_and(|names| names[0] == "FILE" || names[0] == "DIR");
+fn values(option: &Arg, value: Value) -> Option<Vec<OsString>> {
+    let is_path = is_path(option);
     let one = |value: Value| match value {
-        Value::String(text) if is_path && !text.is_empty() => Some(folder.join(text).into()),
         Value::String(text) => Some(text.into()),
         Value::Integer(number) if !is_path => Some(number.to_string().into()),
         Value::Boolean(flag) if !is_path => Some(flag.to_string().into()),

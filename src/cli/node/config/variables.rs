@@ -1,0 +1,58 @@
+//! Reads the options of a node from its variables, and warns about names that are almost right.
+
+use std::ffi::OsString;
+
+use super::{Sourced, Sources, VARIABLE_PREFIX, is_list, options, partial};
+use crate::arguments::shell_syntax::ShellSyntax;
+use crate::arguments::variables::{Spelling, foreign_variables, is_passed_on, near_miss};
+use crate::output::complain;
+
+/// Names that users of other stores try, and the options that they mean.
+const GUESSES: [(&str, &str); 4] = [("port", "listen"), ("bind", "listen"), ("data", "data-dir"), ("dir", "data-dir")];
+
+fn variable_of(name: &str) -> String {
+    format!("{VARIABLE_PREFIX}{}", name.to_uppercase().replace('-', "_"))
+}
+
+/// An empty variable counts as unset. Spaces and line ends around a value don't count.
+pub fn read() -> Sources {
+    let (command, mut sources) = (partial(), Sources::default());
+    for (name, option) in options(&command) {
+        let source = variable_of(name);
+        let Some(value) = std::env::var_os(&source) else { continue };
+        let text = value.to_string_lossy();
+        let text = text.trim();
+        if text.is_empty() {
+            continue;
+        }
+        let values = if is_list(option) {
+            text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(OsString::from).collect()
+        } else {
+            vec![value.to_str().map_or(value.clone(), |_| text.into())]
+        };
+        let syntax = ShellSyntax::find(text);
+        sources.0.insert(name.to_string(), Sourced { values, source, syntax, folder: None });
+    }
+    sources
+}
+
+/// An unknown variable is no error, because it may belong to another program.
+pub fn warn_about_names(arguments: &[OsString]) {
+    let command = partial();
+    let mut spellings = Vec::new();
+    for (written, option) in options(&command).map(|(name, _)| (name, name)).chain(GUESSES) {
+        spellings.push(Spelling { written: variable_of(written), meant: variable_of(option) });
+        spellings.push(Spelling { written: format!("RAFTKV_{written}"), meant: variable_of(option) });
+    }
+    for (variable, value) in foreign_variables() {
+        let meant = near_miss(&variable, &spellings);
+        let is_for_node = variable.to_uppercase().starts_with(VARIABLE_PREFIX);
+        let advice = match meant {
+            Some(meant) if meant == variable => continue,
+            Some(meant) if is_for_node || !is_passed_on(&value, meant, arguments) => format!("a node reads {meant}"),
+            None if is_for_node => "raftkv manual configuration has the names".to_string(),
+            _ => continue,
+        };
+        complain(&format!("warning: {variable} is no option of a node, and has no effect; {advice}"));
+    }
+}
