@@ -1,0 +1,136 @@
+# Three nodes from one template. Set the image and the sizes first. See raftkv manual containers.
+apiVersion: v1
+kind: Service
+metadata:
+  name: raftkv-peers
+spec:
+  clusterIP: None
+  # A node is ready only after it has reached its peers.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: raftkv
+  ports:
+    - { name: raftkv, port: 5001 }
+---
+# Clients use this Service. It leads only to ready nodes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: raftkv
+spec:
+  selector:
+    app.kubernetes.io/name: raftkv
+  ports:
+    - { name: raftkv, port: 5001 }
+    - { name: http, port: 8001 }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: raftkv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: raftkv
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: raftkv
+spec:
+  serviceName: raftkv-peers
+  replicas: 3
+  # The first pod can't become ready alone.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: raftkv
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: raftkv
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 5001
+        runAsGroup: 5001
+        fsGroup: 5001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: raftkv
+      containers:
+        - name: raftkv
+          image: raftkv
+          imagePullPolicy: IfNotPresent
+          args: [node]
+          env:
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: { fieldPath: metadata.namespace }
+            # The pod raftkv-0 is node 1.
+            - name: RAFTKV_NODE_ID
+              value: hostname
+            - name: RAFTKV_NODE_LISTEN
+              value: 0.0.0.0:5001
+            - name: RAFTKV_NODE_HTTP
+              value: 0.0.0.0:8001
+            - name: RAFTKV_NODE_HTTP_HOST
+              value: raftkv,raftkv.$(NAMESPACE),raftkv.$(NAMESPACE).svc,raftkv.$(NAMESPACE).svc.cluster.local
+            # Every node names all members. A node without peers would form a new cluster after the loss of its volume.
+            - name: RAFTKV_NODE_PEER
+              value: >-
+                1=raftkv-0.raftkv-peers.$(NAMESPACE).svc:5001,
+                2=raftkv-1.raftkv-peers.$(NAMESPACE).svc:5001,
+                3=raftkv-2.raftkv-peers.$(NAMESPACE).svc:5001
+            # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
+            - name: RAFTKV_NODE_JOIN
+              valueFrom:
+                configMapKeyRef: { name: raftkv-join, key: join, optional: true }
+            - name: RAFTKV_NODE_DATA_DIR
+              value: /var/lib/raftkv/data
+          ports:
+            - { name: raftkv, containerPort: 5001 }
+            - { name: http, containerPort: 8001 }
+          # The port answers only after the node has loaded its data. This probe allows half an hour for that.
+          startupProbe:
+            httpGet: { path: /health, port: http }
+            periodSeconds: 2
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: { path: /health, port: http }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /ready, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # The data may take 40 % of the memory.
+          resources:
+            requests: { cpu: 500m, memory: 1Gi }
+            limits: { memory: 1Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/raftkv }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 8Gi }
