@@ -22,11 +22,18 @@ impl<'a> View<'a> {
         if from > self.revision() {
             return Ok(ChangePage::new(Vec::new(), from, from_key.clone()));
         }
-        let history = self.history().filter(|history| history.oldest() < from || !holds(Guard::WatchGapReported));
+        // Only etcd's gateway asks for leases. As in etcd, its watches may lack the previous values of their first revision.
+        let of_oldest =
+            self.history().filter(|_| poll.with_leases).and_then(|history| history.changes_of_oldest(from, from_key));
+        let history = self
+            .history()
+            .filter(|history| history.oldest() < from || of_oldest.is_some() || !holds(Guard::WatchGapReported));
         let history =
             history.ok_or(RevisionError::ChangesCompacted { asked: from, first: self.oldest_revision().next() })?;
         let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + SCAN_VISITS_MAX);
-        for KeyChange { revision, key, previous } in history.changes_from(from, from_key) {
+        for KeyChange { revision, key, previous } in
+            of_oldest.into_iter().flatten().chain(history.changes_from(from, from_key))
+        {
             if revision > last && (bytes >= SCAN_PAGE_BYTES_MAX || *visits >= visits_max) {
                 return Ok(ChangePage::new(changes, revision, Bytes::new()));
             }

@@ -307,6 +307,9 @@ impl Replica {
     fn publish_lease(&self, effects: &Effects) {
         let goes_on = !self.is_draining() && effects.fatal.is_none();
         let until = self.raft.lease_until(self.applied).filter(|_| goes_on);
+        if self.is_draining() {
+            self.served.publish_stopping();
+        }
         self.served.publish_term(self.raft.term_and_leader().0);
         if until.is_some() || holds(Guard::LeaseGivenUp) {
             self.served.publish(until);
@@ -339,6 +342,7 @@ impl Replica {
     /// Answers all waiting requests, because the node stops.
     pub fn give_up(&mut self, now: Moment, effects: &mut Effects) {
         self.served.publish(None);
+        self.served.publish_stopping();
         let expired = self.waiting.take_all();
         self.answer_expired(now, expired, &format!("node {} is stopping", self.id), effects);
         let forwards = self.held.take_forwards().into_iter().map(|held| held.waiter);

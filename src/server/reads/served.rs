@@ -33,7 +33,7 @@
 //! writer, and its later steps can't move before it. So the clock sample and the second load are never older than the
 //! value.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use raftkv_base::api::{Leader, Reply, Request};
@@ -50,6 +50,8 @@ pub struct Served {
     until: AtomicU64,
     /// The node's current term. Each answer of etcd's gateway names it.
     term: AtomicU64,
+    /// The node refuses new requests, because it is about to stop.
+    is_stopping: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -96,7 +98,16 @@ impl Served {
         }
     }
 
+    /// The inbox of a reader orders this store before the answers of the turn.
+    pub fn publish_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
     // ---- readers ---------------------------------------------------------------------------------------------
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
 
     pub fn term(&self) -> Term {
         Term(self.term.load(Ordering::Relaxed))

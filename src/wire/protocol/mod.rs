@@ -65,6 +65,15 @@ pub trait Protocol: fmt::Debug + Send {
     /// Writes the answer, or the next part of it, to the oldest open request.
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest;
 
+    /// The node has begun to stop, so the stop may be the cause of later errors.
+    fn on_node_stopping(&mut self) {}
+
+    /// Whether the clients repeat a request only after a closed connection. A stopping node then refuses nothing: it sends the
+    /// answers that it has, and closes.
+    fn closes_at_stop(&self) -> bool {
+        false
+    }
+
     /// The only answer to a client for which no connection is left. With `None`, each open request gets `refusal`.
     fn refuse(&self, _refusal: &Reply) -> Option<BytesMut> {
         None
@@ -162,6 +171,9 @@ pub enum Rest {
     /// The answer goes on with the reply to this request, which must be a read. Only an answer with [`Length::Parts`]
     /// can go on.
     Part { request: Request, if_not_leading: IfNotLeading },
+    /// Neither this request nor a later one gets an answer. The connection closes after the earlier answers. See
+    /// [`Protocol::closes_at_stop`].
+    Close,
 }
 
 /// The data that a protocol keeps for its open answers, oldest first.

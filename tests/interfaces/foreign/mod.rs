@@ -1,4 +1,4 @@
-//! The clients of Redis and etcd, on real nodes. `tools/clients` runs the ignored tests.
+//! The clients of Redis and etcd, and load balancers, on real nodes. `tools/clients` runs the ignored tests.
 
 mod etcd;
 mod etcd_compared;
@@ -7,6 +7,7 @@ mod original;
 mod patroni;
 mod redis;
 mod redis_compared;
+mod redis_stops;
 mod resp;
 mod rest;
 mod templates;

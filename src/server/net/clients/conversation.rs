@@ -74,6 +74,16 @@ impl Conversation {
         self.requests.on_reply(sequence, reply, admission);
     }
 
+    /// See [`Protocol::on_node_stopping`].
+    pub fn on_node_stopping(&mut self) {
+        self.protocol.on_node_stopping();
+    }
+
+    /// See [`Protocol::closes_at_stop`].
+    pub fn closes_at_stop(&self) -> bool {
+        self.protocol.closes_at_stop()
+    }
+
     /// Decodes input, encodes answers, and appends requests for the node to `asked`, as far as possible. Call it after
     /// input, and while the queue has work. After `Err`, close the connection at once.
     pub fn advance(&mut self, admission: &mut Admission, asked: &mut Vec<Asked>) -> Result<OtherSide, CloseReason> {
@@ -84,6 +94,10 @@ impl Conversation {
             // Answers may free slots, and more input may wait for them.
             let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, asked);
+            if self.requests.is_cut() {
+                self.end(CloseReason::Stopping);
+                break;
+            }
             if could_decode || !self.may_decode() {
                 break;
             }
@@ -153,7 +167,7 @@ impl Conversation {
 
     /// The reason to close, once all answers are written and no more input counts.
     pub fn finished(&self) -> Option<CloseReason> {
-        self.ending.filter(|_| self.requests.is_drained())
+        self.ending.filter(|_| self.requests.is_drained() || (self.requests.is_cut() && !self.has_output()))
     }
 
     /// Requests that `Admission` counts, but that consensus never got.

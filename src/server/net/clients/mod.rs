@@ -293,6 +293,9 @@ impl Net {
     fn pass_reply(&mut self, origin: Origin, reply: Reply, ready: Moment) {
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
+        if reply.result.is_err() && self.served.is_stopping() {
+            conversation.on_node_stopping();
+        }
         conversation.on_reply(origin.sequence, reply, &self.admission);
         connection.unwritten.add(ready);
         self.touch(origin.connection);
@@ -325,10 +328,17 @@ impl Net {
         let may_write_more = connection.may_write_more();
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
         conversation.release_drained();
-        if let Some(reason) = conversation.finished() {
+        // Consensus has ended, so no further answer comes.
+        let is_left_over = self.stopping.is_some()
+            && conversation.closes_at_stop()
+            && (connection.readable || !conversation.requests().is_drained())
+            && !conversation.has_output()
+            && !conversation.requests().has_work(&self.admission);
+        if let Some(reason) = conversation.finished().or(is_left_over.then_some(CloseReason::Stopping)) {
             if conversation.input_ended() {
                 return self.close(id, reason);
             }
+            self.admission.give_back(conversation.undispatched());
             return self.linger(id, BytesMut::new(), reason);
         }
         // netcat may end its output and go on reading. Until the next write, that looks like a watcher that has left.

@@ -63,6 +63,8 @@ enum RequestState {
     Answered(Reply),
     /// The protocol has answered without consensus.
     Written(Bytes),
+    /// The protocol ends the connection in place of this answer. The slot stays the oldest one.
+    Withheld,
     /// The answer goes on with this request once there is room for the next part.
     NextPart {
         request: Request,
@@ -138,6 +140,11 @@ impl RequestQueue {
     /// Everything is answered and written.
     pub fn is_drained(&self) -> bool {
         self.slots.is_empty() && self.output.is_empty()
+    }
+
+    /// Whether the protocol has ended the connection. No further request is dispatched or answered.
+    pub fn is_cut(&self) -> bool {
+        self.slots.front().is_some_and(|slot| matches!(slot.state, RequestState::Withheld))
     }
 
     pub fn has_output(&self) -> bool {
@@ -267,7 +274,7 @@ impl RequestQueue {
             }
         }
         let mut written = self.output.split();
-        while !self.slots.is_empty() {
+        while !self.slots.is_empty() && !self.is_cut() {
             self.write_answers(protocol);
             written.unsplit(self.output.split());
         }
@@ -294,18 +301,29 @@ impl RequestQueue {
             && let Some(slot) = self.slots.front_mut()
         {
             match &slot.state {
-                RequestState::Waiting { .. } | RequestState::Dispatched { .. } | RequestState::NextPart { .. } => break,
+                RequestState::Waiting { .. }
+                | RequestState::Dispatched { .. }
+                | RequestState::NextPart { .. }
+                | RequestState::Withheld => break,
                 RequestState::Written(answer) => {
                     self.held_bytes -= answer.len();
                     self.output.extend_from_slice(answer);
                 }
                 RequestState::Answered(reply) => {
                     self.held_bytes -= reply_cost_bytes(reply);
-                    if let Rest::Part { request, if_not_leading } = protocol.answer(reply, &mut self.output) {
-                        assert_eq!(slot.length, Length::Parts, "a protocol announces which answers have parts");
-                        self.held_bytes += request.describe().memory_bytes();
-                        slot.state = RequestState::NextPart { request, if_not_leading };
-                        break;
+                    match protocol.answer(reply, &mut self.output) {
+                        Rest::Nothing => {}
+                        Rest::Part { request, if_not_leading } => {
+                            assert_eq!(slot.length, Length::Parts, "a protocol announces which answers have parts");
+                            self.held_bytes += request.describe().memory_bytes();
+                            slot.state = RequestState::NextPart { request, if_not_leading };
+                            break;
+                        }
+                        Rest::Close => {
+                            slot.state = RequestState::Withheld;
+                            self.cursor = self.slots.len();
+                            break;
+                        }
                     }
                     // A request that was refused as busy never was in flight.
                     self.reads_in_flight -= usize::from(slot.is_in_flight);

@@ -137,6 +137,11 @@ impl OpenConnection {
             }
     }
 
+    /// Whether the end of the node could cost the other side an answer. A close with unread input resets the connection.
+    pub fn delays_stop(&self) -> bool {
+        self.has_output() || matches!(self.role, ConnectionRole::Lingering { reason: CloseReason::Stopping, .. })
+    }
+
     pub fn has_output(&self) -> bool {
         match &self.role {
             ConnectionRole::Client(conversation) => conversation.has_output(),

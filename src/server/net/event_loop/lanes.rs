@@ -105,8 +105,9 @@ impl Net {
     fn serve(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         connection.is_ready = false;
+        let is_lingering = matches!(connection.role, ConnectionRole::Lingering { .. });
         self.touch(id);
-        if self.stopping.is_some() {
+        if self.stopping.is_some() && !is_lingering {
             return;
         }
         match self.connections.get(id).map(|connection| &connection.role) {

@@ -395,8 +395,8 @@ impl Net {
 
     fn is_stopped(&self) -> bool {
         let Some(by) = self.stopping else { return false };
-        let has_output = |id: &ConnectionId| self.connections.get(*id).is_some_and(OpenConnection::has_output);
-        let writing = self.connections.ids().iter().any(has_output) || self.links.values().any(Link::has_output);
+        let delays_stop = |id: &ConnectionId| self.connections.get(*id).is_some_and(OpenConnection::delays_stop);
+        let writing = self.connections.ids().iter().any(delays_stop) || self.links.values().any(Link::has_output);
         by <= self.now || (!writing && self.inbox.is_empty() && self.lanes.are_idle())
     }
 }

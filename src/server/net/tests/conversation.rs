@@ -575,3 +575,30 @@ fn a_connection_has_a_bounded_number_of_copying_commands_in_flight() {
     talk.answer(0, Reply::refused(raftkv_base::api::ErrorCode::Busy, "try again", None));
     assert_eq!((talk.asked.len(), talk.asked[63].sequence), (64, 64));
 }
+
+#[test]
+fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_caused() {
+    use raftkv_base::api::ErrorCode::{NoLeader, ShuttingDown, Timeout};
+    for code in [ShuttingDown, NoLeader, Timeout] {
+        let mut talk = talk();
+        let get = "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
+        talk.says([get, get, "*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"].concat());
+        if code != ShuttingDown {
+            talk.conversation.on_node_stopping();
+        }
+        talk.answer(1, Reply::refused(code, "", None));
+        talk.answer(0, value(&"v".into()));
+        assert_eq!(talk.conversation.finished(), None, "an answer is unwritten");
+        assert_eq!(talk.hears(), "$1\r\nv\r\n");
+        assert_eq!((talk.conversation.finished(), talk.asked.len()), (Some(CloseReason::Stopping), 0));
+        assert_eq!(talk.admission.requests(), talk.conversation.undispatched());
+    }
+}
+
+#[test]
+fn a_client_of_redis_learns_of_an_unknown_outcome_at_a_stop() {
+    let mut talk = talk();
+    talk.says("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").conversation.on_node_stopping();
+    talk.answer(0, Reply::refused(raftkv_base::api::ErrorCode::OutcomeUnknown, "", None));
+    assert!(talk.hears().starts_with("-ERR outcome_unknown"));
+}

@@ -13,6 +13,9 @@
 //! | `sweep`, `glob` | `KEYS` and `FLUSHDB` beyond one step; patterns |
 //!
 //! Some commands *pause* the connection until they have their answer: a later command needs the result, or the answer is costly.
+//!
+//! Redis's clients pass each error on to their program, but connect again after a closed connection. So a command that fails
+//! because a node stops gets no answer, and ends the connection.
 
 mod catalog;
 mod connection;
@@ -70,6 +73,7 @@ pub struct Resp {
     shapes_bytes: usize,
     /// The next request of a sweep.
     follow_up: Option<(Request, Box<Sweep>)>,
+    is_node_stopping: bool,
 }
 
 /// The meaning of an open answer.
@@ -89,7 +93,18 @@ type Reaction = Result<Next, RespValue>;
 impl Resp {
     pub fn new(host: Arc<dyn RespHost>) -> Resp {
         let (name, version, reader, multi, open, follow_up) = Default::default();
-        Resp { id: host.new_client_id(), host, name, version, reader, multi, open, shapes_bytes: 0, follow_up }
+        Resp {
+            id: host.new_client_id(),
+            host,
+            name,
+            version,
+            reader,
+            multi,
+            open,
+            shapes_bytes: 0,
+            follow_up,
+            is_node_stopping: false,
+        }
     }
 
     fn on_command(&mut self, words: &[Bytes]) -> Reaction {
@@ -162,6 +177,13 @@ impl Resp {
         Some(self.ask(request, Awaited::Sets(count)))
     }
 
+    /// A write with an unknown outcome keeps its error, because a repetition could apply it twice.
+    fn is_caused_by_stop(&self, code: ErrorCode) -> bool {
+        code == ErrorCode::ShuttingDown
+            || (self.is_node_stopping
+                && matches!(code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::Timeout))
+    }
+
     fn react(&mut self, input: &mut BytesMut) -> Reaction {
         if let Some(follow_up) = self.follow_up.take() {
             return self.sweep(follow_up);
@@ -202,6 +224,9 @@ impl Protocol for Resp {
     }
 
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
+        if reply.result.as_ref().is_err_and(|error| self.is_caused_by_stop(error.code)) {
+            return Rest::Close;
+        }
         let (awaited, version) = self.open.take_oldest();
         self.shapes_bytes -= awaited.held_bytes();
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
@@ -222,6 +247,14 @@ impl Protocol for Resp {
         let (Ok(answer) | Err(answer)) = answer;
         (0..times).for_each(|_| answer.write(version, out));
         Rest::Nothing
+    }
+
+    fn on_node_stopping(&mut self) {
+        self.is_node_stopping = true;
+    }
+
+    fn closes_at_stop(&self) -> bool {
+        true
     }
 
     fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
