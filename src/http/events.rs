@@ -1,6 +1,9 @@
 //! `/v1/watch`: a watch as server-sent events. Pure.
 //!
 //! The `id` of the stream is the last complete revision. A browser sends it back after a broken connection.
+//!
+//! A browser's `EventSource` connects again after the end of a stream, but gives up after any other status than 200. So it gets
+//! a transient error as a stream that ends at once.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -12,11 +15,34 @@ use raftkv_base::{Revision, api};
 use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Handled, HttpStep, Site, ask, unexpected};
+use super::routes::{Handled, HttpStep, Site, ask, respond, unexpected};
 use crate::json::change_json;
 
 /// Each poll ends with an `id`, which also keeps proxies from closing a quiet stream.
 pub const POLL_WAIT: Duration = Duration::from_secs(10);
+
+const EVENT_STREAM: &str = "text/event-stream";
+
+/// A watch before its first page. The head waits for that page, so that an error at the start can get its own status.
+struct Opening {
+    is_event_source: bool,
+    last_id: Option<u64>,
+}
+
+impl Opening {
+    fn refuse(&self, error: HttpError) -> Handled {
+        if !self.is_event_source || !error.is_transient() {
+            return Err(error);
+        }
+        // By the standard, an event without an id makes a new connection forget the last id.
+        let id = self.last_id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+        respond(HttpResponse::new(200, EVENT_STREAM, id + &end_event(&error)))
+    }
+}
+
+fn end_event(error: &HttpError) -> String {
+    format!("event: end\ndata: {}\n\n", error.json())
+}
 
 pub fn check_room(site: &Site) -> Result<(), api::Error> {
     match site.is_full_of_watches {
@@ -33,7 +59,6 @@ pub fn stream_head(content_type: &str) -> HttpResponse {
 }
 
 pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
-    check_room(site)?;
     let query = Query::parse(&request.query, &["prefix", "key", "start", "before", "from", "previous"])?;
     let mut range = match (query.bytes("key"), query.bytes("prefix")) {
         (Some(key), None) => api::check_key(&key).map(|()| KeyRange::key(key))?,
@@ -44,26 +69,33 @@ pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
     range = query.bytes("before").iter().fold(range, |range, key| range.before(key, Order::Ascending));
     let last = request.header("last-event-id").map(|id| query::number("Last-Event-ID", id)).transpose()?;
     let from = last.map(|last| last + 1).or(query.number("from")?).map(Revision);
-    let mut head = BytesMut::new();
-    stream_head("text/event-stream").write_head(&mut head);
-    poll(WatchCursor::new(Watch::new(range, from, query.flag("previous")?)), Some(head))
+    let cursor = WatchCursor::new(Watch::new(range, from, query.flag("previous")?));
+    let is_event_source =
+        request.header("accept").is_some_and(|types| types.to_ascii_lowercase().contains(EVENT_STREAM));
+    let opening = Opening { is_event_source, last_id: last };
+    match check_room(site) {
+        Ok(()) => poll(cursor, Some(opening)),
+        Err(error) => opening.refuse(error.into()),
+    }
 }
 
-/// The `head` waits for the first page, so that an error at the start gets its own status.
-fn poll(mut cursor: WatchCursor, head: Option<BytesMut>) -> Handled {
+fn poll(mut cursor: WatchCursor, opening: Option<Opening>) -> Handled {
     ask(cursor.request(POLL_WAIT), move |outcome, _| match outcome {
         Ok(Outcome::Changes { revision, page }) => {
-            let mut out = head.unwrap_or_default();
+            let mut out = BytesMut::new();
+            if opening.is_some() {
+                stream_head(EVENT_STREAM).write_head(&mut out);
+            }
             write_events(&page, &mut out).expect("the buffer grows");
             cursor.advance(revision, &page);
             Ok(HttpStep::Stream(out.into(), Some(Box::new(poll(cursor, None)?))))
         }
         Ok(_) => unexpected(),
-        Err(error) if head.is_some() => Err(error.into()),
-        Err(error) if cursor.survive(&error) => poll(cursor, None),
-        Err(error) => {
-            Ok(HttpStep::Stream(format!("event: end\ndata: {}\n\n", HttpError::from(error).json()).into(), None))
-        }
+        Err(error) => match opening {
+            Some(opening) => opening.refuse(error.into()),
+            None if cursor.survive(&error) => poll(cursor, None),
+            None => Ok(HttpStep::Stream(end_event(&error.into()).into(), None)),
+        },
     })
 }
 

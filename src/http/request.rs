@@ -22,6 +22,14 @@ pub struct HttpRequest {
     pub body: BytesMut,
     /// The connection ends after the answer.
     pub is_last: bool,
+    pub version: HttpVersion,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpVersion {
+    /// It knows neither chunks nor `100 Continue`. nginx speaks it to its upstream servers by default.
+    Http10,
+    Http11,
 }
 
 impl HttpRequest {
@@ -40,7 +48,7 @@ impl HttpRequest {
 
 #[derive(Debug, Default)]
 pub struct RequestParser {
-    /// The head does not end before this place.
+    /// The head, or the trailers, do not end before this place.
     scanned: usize,
     begun: Option<(HttpRequest, BodyLength)>,
     /// The client waits for `100 Continue`. The caller resets this flag.
@@ -51,6 +59,8 @@ pub struct RequestParser {
 enum BodyLength {
     Bytes(usize),
     Chunked,
+    /// The last chunk has come. The input begins with the end of its line.
+    Trailers,
 }
 
 impl RequestParser {
@@ -69,18 +79,22 @@ impl RequestParser {
         {
             let request = parse_head(&head)?;
             let length = body_length(&request)?;
-            self.owes_continue = request.has_token("expect", "100-continue");
+            self.owes_continue = request.version == HttpVersion::Http11 && request.has_token("expect", "100-continue");
             self.begun = Some((request, length));
+        }
+        if let Some((request, length @ BodyLength::Chunked)) = &mut self.begun
+            && take_chunks(input, &mut request.body)?
+        {
+            *length = BodyLength::Trailers;
         }
         match &mut self.begun {
             Some((request, BodyLength::Bytes(length))) if input.len() >= *length => {
                 request.body = input.split_to(*length)
             }
-            Some((request, BodyLength::Chunked)) => {
-                if !take_chunks(input, &mut request.body)? {
-                    return Ok(None);
-                }
-            }
+            Some((_, BodyLength::Trailers)) => match self.take_section(input, "the section of trailers")? {
+                Some(section) => check_trailers(&section)?,
+                None => return Ok(None),
+            },
             _ => return Ok(None),
         }
         self.owes_continue = false;
@@ -94,11 +108,16 @@ impl RequestParser {
                 "this port speaks HTTP; TLS needs --certs on the node, and frames need the node's other port",
             ));
         }
+        self.take_section(input, "the head")
+    }
+
+    /// Takes the lines up to the first empty one.
+    fn take_section(&mut self, input: &mut BytesMut, name: &str) -> Result<Option<BytesMut>, HttpError> {
         let searched = input.len().min(HTTP_HEAD_BYTES_MAX);
         let end = (self.scanned..=searched)
             .find(|end| input[..*end].ends_with(b"\n\r\n") || input[..*end].ends_with(b"\n\n"));
         if end.is_none() && searched == HTTP_HEAD_BYTES_MAX {
-            return Err(HttpError::bad(format!("the head has more than {HTTP_HEAD_BYTES_MAX} bytes")).with_status(431));
+            return Err(HttpError::bad(format!("{name} has more than {HTTP_HEAD_BYTES_MAX} bytes")).with_status(431));
         }
         self.scanned = if end.is_some() { 0 } else { searched };
         Ok(end.map(|end| input.split_to(end)))
@@ -121,7 +140,13 @@ fn parse_head(head: &[u8]) -> Result<HttpRequest, HttpError> {
             None => headers.push((name, value.into_owned())),
         }
     }
+    let (authority, target) = split_target(target)?;
+    if let Some(authority) = authority {
+        headers.retain(|(name, _)| name != "host");
+        headers.push(("host".into(), authority.into()));
+    }
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let path = if path.is_empty() { "/" } else { path };
     let mut request = HttpRequest {
         method: method.to_ascii_uppercase(),
         path: path.into(),
@@ -129,9 +154,33 @@ fn parse_head(head: &[u8]) -> Result<HttpRequest, HttpError> {
         headers,
         body: BytesMut::new(),
         is_last: false,
+        version: if parsed.version == Some(0) { HttpVersion::Http10 } else { HttpVersion::Http11 },
     };
-    request.is_last = parsed.version == Some(0) || request.has_token("connection", "close");
+    request.is_last = request.version == HttpVersion::Http10 || request.has_token("connection", "close");
     Ok(request)
+}
+
+/// Splits the authority off an absolute target. The authority replaces `Host` (RFC 9112, section 3.2.2).
+fn split_target(target: &str) -> Result<(Option<&str>, &str), HttpError> {
+    let is_http = |scheme: &str| scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
+    let Some((_, rest)) = target.split_once("://").filter(|(scheme, _)| is_http(scheme)) else {
+        return Ok((None, target));
+    };
+    let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    if authority.is_empty() || authority.contains('@') {
+        return Err(HttpError::bad("an absolute target needs a host, and takes no name of a user"));
+    }
+    Ok((Some(authority), rest))
+}
+
+/// Trailers have no effect. A proxy checks only the head, so a trailer must not count as a header.
+fn check_trailers(section: &[u8]) -> Result<(), HttpError> {
+    let has_whole_line_ends = section.split_inclusive(|byte| *byte == b'\n').all(|line| line.ends_with(b"\r\n"));
+    let mut fields = [httparse::EMPTY_HEADER; HTTP_HEADERS_MAX];
+    match httparse::parse_headers(&section[b"\r\n".len()..], &mut fields) {
+        Ok(Status::Complete(_)) if has_whole_line_ends => Ok(()),
+        _ => Err(HttpError::bad("the trailers after the body are malformed")),
+    }
 }
 
 fn body_length(request: &HttpRequest) -> Result<BodyLength, HttpError> {
@@ -153,9 +202,9 @@ fn within_limit(bytes: u64) -> Result<usize, HttpError> {
     usize::try_from(bytes).ok().filter(|bytes| *bytes <= HTTP_BODY_BYTES_MAX).ok_or_else(too_large)
 }
 
-/// Moves complete chunks to `body`. Returns whether the last one has come.
+/// Moves complete chunks to `body`. Returns whether the last one has come. The end of its line stays in `input`.
 fn take_chunks(input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, HttpError> {
-    let malformed = || HttpError::bad("a chunk of the body is malformed, or trailers follow the body");
+    let malformed = || HttpError::bad("a chunk of the body is malformed");
     loop {
         let (start, size) = match httparse::parse_chunk_size(&input[..input.len().min(CHUNK_LINE_BYTES_MAX)]) {
             Ok(Status::Complete((start, size)))
@@ -166,6 +215,10 @@ fn take_chunks(input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, HttpEr
             Ok(Status::Partial) if input.len() < CHUNK_LINE_BYTES_MAX => return Ok(false),
             _ => return Err(malformed()),
         };
+        if size == 0 {
+            input.advance(start - b"\r\n".len());
+            return Ok(true);
+        }
         let end = start + within_limit(size.saturating_add(body.len() as u64))? - body.len();
         match input.get(end..end + 2) {
             None => return Ok(false),
@@ -173,8 +226,5 @@ fn take_chunks(input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, HttpEr
             Some(_) => return Err(malformed()),
         }
         input.advance(end + 2);
-        if size == 0 {
-            return Ok(true);
-        }
     }
 }

@@ -1,8 +1,11 @@
-//! Answers and errors in HTTP. Pure.
+//! Answers and errors in HTTP. It reads the time of day for `Date`, and does no input or output.
 
 use std::fmt::Write;
+use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimePrinter;
 use raftkv_base::api::{Applied, Error, ErrorCode};
 use serde_json::Value;
 
@@ -43,8 +46,14 @@ impl HttpResponse {
     }
 
     pub fn write_head(&self, out: &mut BytesMut) {
-        write!(out, "HTTP/1.1 {} {}\r\n{}{ALWAYS}\r\n", self.status, phrase(self.status), self.headers)
-            .expect("the buffer grows");
+        write!(out, "HTTP/1.1 {} {}\r\n", self.status, phrase(self.status)).expect("the buffer grows");
+        // Without a valid time of day, an answer has no date (RFC 9110, section 6.6.1).
+        if let Ok(now) = Timestamp::try_from(SystemTime::now())
+            && let Ok(date) = DateTimePrinter::new().timestamp_to_rfc9110_string(&now)
+        {
+            write!(out, "Date: {date}\r\n").expect("the buffer grows");
+        }
+        write!(out, "{}{ALWAYS}\r\n", self.headers).expect("the buffer grows");
     }
 }
 
@@ -89,6 +98,11 @@ impl HttpError {
 
     pub fn with_status(self, status: u16) -> HttpError {
         HttpError { status, ..self }
+    }
+
+    /// Whether the same request may succeed soon, or on another node.
+    pub fn is_transient(&self) -> bool {
+        self.status == 503
     }
 
     pub fn json(&self) -> Value {

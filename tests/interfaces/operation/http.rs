@@ -4,7 +4,7 @@ use std::io::{BufReader, Write, read_to_string};
 
 use serde_json::{Value, json};
 
-use crate::common::site::{Site, connect};
+use crate::common::site::{Site, connect, eventually};
 use crate::common::talk::Talk;
 
 #[track_caller]
@@ -125,6 +125,63 @@ fn the_pages_of_other_sites_are_refused() {
             ("/v1/kv/k -H 'Sec-Fetch-Site: same-site'", 403, "other sites"),
             ("/ -H 'Sec-Fetch-Site: cross-site'", 200, "X-Frame-Options: DENY"),
             ("/v1/txn -d {}", 403, "X-Raftkv"),
+        ],
+    );
+}
+
+#[test]
+fn an_absolute_target_replaces_the_host_and_each_answer_has_a_date() {
+    let site = Site::prepare(1).start(&[]);
+    check(
+        &site,
+        &[
+            (" --request-target 'HTTP://localhost:80/v1/keys?limit=1' -H 'Host: other.test'", 200, "\"keys\":[]"),
+            (" --request-target 'https://[::1]?a=/b'", 200, "text/html"),
+            (" --request-target http://other.test/v1/keys", 403, "other.test is no name"),
+            (" --request-target http://other.test@localhost/v1/keys", 400, "no name of a user"),
+            (" --request-target http:///v1/keys", 400, "needs a host"),
+            ("/v1/kv/http://other.test/a", 404, "absent"),
+            ("/health", 200, " GMT\r\n"),
+            ("/v2", 404, "\r\nDate: "),
+        ],
+    );
+}
+
+#[test]
+fn trailers_are_accepted_and_count_as_no_headers() {
+    let site = Site::prepare(1).start(&[]);
+    let endless = "A: b".repeat(20_000);
+    for (headers, trailers, statuses) in [
+        ("X-Raftkv: 1\r\n", "", "200 200"),
+        ("X-Raftkv: 1\r\n", "Digest: x\r\nIf-Match: \"99\"\r\nContent-Length: 5\r\n", "200 200"),
+        ("", "X-Raftkv: 1\r\n", "403 200"),
+        ("X-Raftkv: 1\r\n", "GET / HTTP/1.1\r\n", "400"),
+        ("X-Raftkv: 1\r\n", "Digest: x\n", "400"),
+        ("X-Raftkv: 1\r\n", &endless, "431"),
+    ] {
+        let mut stream = connect(&site.http(1));
+        let put = format!(
+            "PUT /v1/kv/k HTTP/1.1\r\n{headers}Transfer-Encoding: chunked\r\n\r\n3\r\nnew\r\n0\r\n{trailers}\r\n"
+        );
+        write!(stream, "{put}GET /v1/kv/k HTTP/1.0\r\n\r\n").unwrap();
+        let answers = read_to_string(stream).unwrap();
+        let got: Vec<_> = answers.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
+        assert_eq!(got.join(" "), statuses, "{trailers:.40}");
+        assert!(got.len() == 1 || answers.ends_with("\r\n\r\nnew"), "{answers}");
+    }
+}
+
+#[test]
+fn only_an_event_source_gets_a_transient_error_as_a_stream() {
+    let mut site = Site::prepare(2).start(&[]);
+    site.cluster.kill(2);
+    eventually("no leader is known", || site.succeed("curl $HTTP/health").contains("\"false\""));
+    check(
+        &site,
+        &[
+            ("/v1/watch", 503, "no_leader"),
+            ("/v1/watch -H 'Accept: text/event-stream' -H 'Last-Event-ID: 7'", 200, "\r\n\r\nid: 7\nevent: end\n"),
+            ("/v1/watch?form=1 -H 'Accept: text/event-stream'", 400, "'form' is unknown"),
         ],
     );
 }

@@ -5,7 +5,7 @@ use raftkv::base::Operation;
 use raftkv::client::Client;
 use serde_json::json;
 
-use crate::common::site::Site;
+use crate::common::site::{Site, eventually};
 use crate::common::{has, skip};
 use crate::operation::browser::Browser;
 
@@ -31,6 +31,34 @@ fn the_page_shows_and_edits_a_live_cluster() {
     assert_eq!(browser.evaluate("document.documentElement.scrollWidth"), 360);
     site.cluster.kill(leader % 3 + 1);
     browser.shows("#state", "Not connected");
+}
+
+#[test]
+fn an_event_source_outlasts_a_lost_majority_and_the_stop_of_its_node() {
+    if !has("chromedriver", "--version") {
+        return skip(
+            "an_event_source_outlasts_a_lost_majority_and_the_stop_of_its_node",
+            "chromium-driver is not installed",
+        );
+    }
+    let mut site = Site::prepare(2).start(&[]);
+    let browser = Browser::open(&format!("http://{}/", site.http(1)), &site.path("profile"));
+    browser.evaluate(
+        "void (window.seen = [], window.ends = 0, window.source = new EventSource('v1/watch?from=1'),
+           source.onmessage = (event) => seen.push(JSON.parse(event.data).key), source.addEventListener('end', () => ends++))",
+    );
+    let write = |site: &Site, keys: &[&str]| {
+        site.cluster.client().put(keys[keys.len() - 1], "v").unwrap();
+        eventually("each key arrives once", || browser.evaluate("seen") == json!(keys));
+    };
+    write(&site, &["a"]);
+    site.cluster.kill(2);
+    eventually("a new connection finds no leader", || browser.evaluate("ends >= 2") == true);
+    site.cluster.start_all();
+    write(&site, &["a", "b"]);
+    assert_eq!(site.cluster.stop(1), Some(0));
+    site.cluster.start_all();
+    write(&site, &["a", "b", "c"]);
 }
 
 fn edit_a_key(browser: &Browser, client: &mut Client) {
