@@ -18,6 +18,9 @@
 //! ```
 //!
 //! The history never shrinks by itself. The leader chooses a revision with [`History::trim_for`], and proposes it.
+//!
+//! A trim that empties the history leaves the names of the keys that the last revision has changed. etcd's clients watch from the
+//! current revision, however old it is. Neither snapshots nor the digest contain these names, so a loaded state lacks them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,11 +35,15 @@ use super::size::allocation_bytes;
 const INDEX_STRIDE: u64 = 32;
 /// An estimate of the memory of one key in the index, without the key's bytes.
 const INDEX_BYTES: u64 = 128;
+/// The most memory of [`History::oldest_keys`]. No budget counts it.
+const OLDEST_KEYS_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug)]
 pub struct History {
     /// The first readable revision. All versions in the queue were replaced after it.
     oldest: Revision,
+    /// All keys that the revision `oldest` has changed, ascending, if they are known.
+    oldest_keys: Option<Vec<Box<[u8]>>>,
     versions: ChunkedQueue<PastVersion>,
     creations: ChunkedQueue<Creation>,
     /// For each key, the revisions that replaced its indexed versions, ascending.
@@ -88,7 +95,7 @@ fn whole_seconds(time_ms: u64) -> u32 {
 impl History {
     pub(super) fn new(oldest: Revision) -> History {
         let (versions, creations, index, digest) = Default::default();
-        History { oldest, versions, creations, index, end_bytes: 0, digest }
+        History { oldest, oldest_keys: None, versions, creations, index, end_bytes: 0, digest }
     }
 
     /// The first revision that can be read.
@@ -166,6 +173,26 @@ impl History {
         })
     }
 
+    /// The changes of the oldest revision from `key` on, without their previous records. `None`: `revision` is another one, or
+    /// its changes are unknown.
+    pub(super) fn changes_of_oldest<'a>(
+        &'a self,
+        revision: Revision,
+        key: &[u8],
+    ) -> Option<impl Iterator<Item = KeyChange<'a>> + use<'a>> {
+        let keys = self.oldest_keys.as_ref().filter(|_| revision == self.oldest)?;
+        let rest = &keys[keys.partition_point(|changed| **changed < *key)..];
+        Some(rest.iter().map(move |key| KeyChange { revision, key, previous: None }))
+    }
+
+    /// The keys that `revision` has changed, if it is the last one in the history, and if they fit their bound.
+    fn keys_of_last(&self, revision: Revision) -> Option<Vec<Box<[u8]>>> {
+        let keys = || self.changes_from(revision, &[]).map(|change| change.key);
+        let is_last = self.changes_from(revision.next(), &[]).next().is_none();
+        let fits = || keys().map(|key| key.len() + size_of::<Box<[u8]>>()).sum::<usize>() <= OLDEST_KEYS_BYTES_MAX;
+        (is_last && fits()).then(|| keys().map(Box::from).collect())
+    }
+
     /// Whether a version of `key` that `revision` replaced belongs at the end of the queue.
     pub(super) fn may_follow(&self, revision: Revision, key: &[u8]) -> bool {
         revision > self.oldest && self.versions.back().is_none_or(|last| last.is_before(revision, key))
@@ -186,7 +213,10 @@ impl History {
 
     /// Drops the versions that no revision from `oldest` on needs. Returns their number.
     pub(super) fn trim(&mut self, oldest: Revision) -> u64 {
-        self.oldest = self.oldest.max(oldest);
+        if oldest > self.oldest {
+            self.oldest_keys = self.keys_of_last(oldest);
+            self.oldest = oldest;
+        }
         let (versions, creations) = self.count_until(oldest);
         for _ in 0..creations {
             self.creations.pop_front();

@@ -2,6 +2,9 @@
 //!
 //! In etcd, a watch can begin at each readable revision. Here, it needs the revision before its first one. So the gateway hides
 //! the store's oldest revision, and calls the next one the *compacted* revision.
+//!
+//! On an idle cluster, the oldest revision is the current one. The store then remembers the keys that this revision has changed,
+//! so a watch can begin there too.
 
 use raftkv_base::api::{Action, Condition, Error, ErrorCode, Request, Transaction};
 use raftkv_base::{Instruction, Revision, RoutineResult};

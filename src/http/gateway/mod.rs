@@ -7,6 +7,7 @@
 //! | `txn` | puts, deletes and transactions, each as one routine |
 //! | `history` | compaction, and etcd's view of the oldest revision |
 //! | `lease`, `watch`, `cluster` | the other services |
+//! | `stream` | the body of a watch, with or without chunks |
 
 mod cluster;
 mod error;
@@ -15,6 +16,7 @@ mod lease;
 mod message;
 mod object;
 mod range;
+mod stream;
 mod txn;
 mod watch;
 

@@ -1,22 +1,25 @@
-//! `watch`: a stream of messages. Each message is one chunk of the body, because some clients parse each chunk by itself.
+//! `watch`: a stream of messages.
 //!
 //! The body may create several watches. One series of polls covers all their ranges, and each watch takes its changes from it.
+//!
+//! A client resumes after the revision of a progress message. So that revision lies neither after an unsent event, nor before the
+//! start of the watch: a watch gets progress only while its next revision is the store's next one.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use raftkv_base::api::{Change, ChangePage, Error, ErrorCode, KeyRange, Outcome, Request, Watch, WatchCursor};
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_WATCHES_MAX};
-use raftkv_base::{Instruction, Revision, Role};
+use raftkv_base::{Instruction, Revision, Role, RoutineResult};
 
-use super::super::events::{POLL_WAIT, check_room, stream_head};
+use super::super::events::{POLL_WAIT, check_room};
 use super::super::request::HttpRequest;
 use super::super::routes::{HttpStep, Site};
 use super::error::GatewayError;
 use super::history::compacted_revision;
 use super::message::JsonMessage;
 use super::object::JsonObject;
+use super::stream::MessageStream;
 use super::{GatewayStep, ask, read_revisions};
 
 /// The id in an answer that belongs to no watch.
@@ -49,7 +52,9 @@ enum WatchMessage {
 
 struct WatchStream {
     subscriptions: BTreeMap<i64, Subscription>,
-    out: BytesMut,
+    out: MessageStream,
+    /// The number of `progress_request` messages that wait until all watches have caught up.
+    owed_progress: usize,
     /// As in etcd, the stream outlasts a time without a leader unless its client asks otherwise.
     requires_leader: bool,
 }
@@ -59,11 +64,12 @@ pub fn serve(request: &HttpRequest, site: &Site) -> GatewayStep {
     let messages: Vec<_> =
         JsonMessage::all(&request.body, GATEWAY_WATCHES_MAX)?.into_iter().map(parse).collect::<Result<_, _>>()?;
     let requires_leader = request.header("grpc-metadata-hasleader") == Some("true");
+    let version = request.version;
     read_revisions(move |now, site| {
-        let mut stream = WatchStream { subscriptions: BTreeMap::new(), out: BytesMut::new(), requires_leader };
-        stream_head("application/json").with("Transfer-Encoding", "chunked").write_head(&mut stream.out);
+        let out = MessageStream::new(version);
+        let mut stream = WatchStream { subscriptions: BTreeMap::new(), out, owed_progress: 0, requires_leader };
         messages.into_iter().for_each(|message| stream.on_message(message, now.revision, site));
-        stream.begin(compacted_revision(&now), site)
+        stream.begin(now.oldest, &now, site)
     })
 }
 
@@ -91,11 +97,6 @@ fn parse(mut message: JsonMessage) -> Result<WatchMessage, GatewayError> {
     Ok(WatchMessage::Create(create.number("watch_id")?, subscription))
 }
 
-fn write_chunk(message: JsonObject, out: &mut BytesMut) {
-    let line = message.line();
-    write!(out, "{:x}\r\n{line}\r\n", line.len()).expect("the buffer grows");
-}
-
 fn answer(site: &Site, revision: Revision, id: i64) -> JsonObject {
     JsonObject::answer(site, revision).number("watch_id", id)
 }
@@ -114,12 +115,21 @@ impl WatchStream {
                 answer(site, now, id).flag("canceled", true)
             }
             WatchMessage::Cancel(_) => return,
-            // A client may resume after this revision, so it must not lie beyond an unsent event.
             WatchMessage::Progress => {
-                answer(site, self.subscriptions.values().map(|one| one.from.prev()).fold(now, Ord::min), NO_WATCH)
+                self.owed_progress += 1;
+                return self.maybe_answer_progress(now, site);
             }
         };
-        write_chunk(answer.in_stream(), &mut self.out);
+        self.out.write(answer.in_stream());
+    }
+
+    /// The answer to a `progress_request` speaks for all watches of the stream.
+    fn maybe_answer_progress(&mut self, now: Revision, site: &Site) {
+        if self.subscriptions.values().all(|subscription| subscription.is_at(now)) {
+            for _ in 0..std::mem::take(&mut self.owed_progress) {
+                self.out.write(answer(site, now, NO_WATCH).in_stream());
+            }
+        }
     }
 
     fn create(&mut self, wanted: i64, mut subscription: Subscription, now: Revision) -> Result<i64, &'static str> {
@@ -137,13 +147,15 @@ impl WatchStream {
         Ok(id)
     }
 
-    /// Cancels the watches that need a revision before `compacted`, and polls for the others.
-    fn begin(mut self, compacted: Revision, site: &Site) -> GatewayStep {
-        for (id, _) in self.subscriptions.extract_if(.., |_, subscription| subscription.from < compacted) {
+    /// Cancels the watches that need a revision before `first`, and polls for the others.
+    fn begin(mut self, first: Revision, now: &RoutineResult, site: &Site) -> GatewayStep {
+        let compacted = compacted_revision(now);
+        for (id, _) in self.subscriptions.extract_if(.., |_, subscription| subscription.from < first) {
             let canceled =
                 answer(site, Revision::ZERO, id).flag("canceled", true).number("compact_revision", compacted.0);
-            write_chunk(canceled.in_stream(), &mut self.out);
+            self.out.write(canceled.in_stream());
         }
+        self.maybe_answer_progress(now.revision, site);
         let covering = self.subscriptions.values().map(Subscription::watch).reduce(|one, other| {
             let start = one.range.start.min(other.range.start);
             let end = one.range.end.zip(other.range.end).map(|(one, other)| one.max(other));
@@ -156,11 +168,11 @@ impl WatchStream {
     }
 
     fn poll(mut self, mut cursor: WatchCursor) -> GatewayStep {
-        let (written, request) = (std::mem::take(&mut self.out), cursor.request(POLL_WAIT));
+        let (written, request) = (self.out.take_unsent(), cursor.request(POLL_WAIT));
         let has_waited = request.describe().wait().is_some();
         let next = ask(request, move |outcome, site| match outcome {
             Ok(Outcome::Changes { revision, page }) => {
-                if self.deliver(&page, page.next.prev().min(revision), has_waited, site) {
+                if self.deliver(&page, revision, has_waited, site) {
                     cursor.advance(revision, &page);
                 }
                 self.poll(cursor)
@@ -169,15 +181,18 @@ impl WatchStream {
             Err(error @ Error { code: ErrorCode::NoLeader, .. }) if !self.requires_leader => {
                 self.poll_later(cursor, error)
             }
-            Err(Error { code: ErrorCode::RevisionCompacted, .. }) => {
-                ask(Instruction::nothing().into(), |now, site| match now {
-                    Ok(Outcome::Routine(now)) => self.begin(compacted_revision(&now), site),
-                    other => self.end(other.err()),
-                })
-            }
+            Err(Error { code: ErrorCode::RevisionCompacted, .. }) => self.on_compacted(cursor.next_revision()),
             other => self.end(other.err()),
         })?;
-        Ok(HttpStep::Stream(written.into(), Some(Box::new(next))))
+        Ok(HttpStep::Stream(written, Some(Box::new(next))))
+    }
+
+    /// The history lacks the changes of the revision `refused`. Only a poll shows whether it has those of its oldest revision.
+    fn on_compacted(self, refused: Option<Revision>) -> GatewayStep {
+        ask(Instruction::nothing().into(), move |now, site| match now {
+            Ok(Outcome::Routine(now)) => self.begin(now.oldest.max(refused.unwrap_or(now.oldest).next()), &now, site),
+            other => self.end(other.err()),
+        })
     }
 
     /// A removed node never gets a leader again, so its streams end with `error`.
@@ -190,29 +205,38 @@ impl WatchStream {
     }
 
     /// Returns whether all watches have got the page. Otherwise the output is full, and the next poll repeats the page.
-    fn deliver(&mut self, page: &ChangePage, complete: Revision, has_waited: bool, site: &Site) -> bool {
+    fn deliver(&mut self, page: &ChangePage, now: Revision, has_waited: bool, site: &Site) -> bool {
+        let complete = page.next.prev().min(now);
         for (id, subscription) in &mut self.subscriptions {
-            if self.out.len() >= ENCODED_BYTES_TARGET {
+            if self.out.unsent_bytes() >= ENCODED_BYTES_TARGET {
                 return false;
             }
-            let shows_progress = subscription.with_progress && has_waited && !subscription.owes_last_fragment;
             let message = subscription.take(page, |last| answer(site, complete.max(last), *id));
-            let message = message.or_else(|| shows_progress.then(|| answer(site, complete, *id)));
-            message.into_iter().for_each(|message| write_chunk(message.in_stream(), &mut self.out));
+            let shows_progress = subscription.with_progress && has_waited && subscription.is_at(now);
+            if let Some(message) = message.or_else(|| shows_progress.then(|| answer(site, now, *id))) {
+                self.out.write(message.in_stream());
+            }
         }
+        self.maybe_answer_progress(now, site);
         true
     }
 
     fn end(mut self, error: Option<Error>) -> GatewayStep {
-        error.into_iter().for_each(|error| write_chunk(GatewayError::from(error).in_stream(), &mut self.out));
-        self.out.extend_from_slice(b"0\r\n\r\n");
-        Ok(HttpStep::Stream(self.out.into(), None))
+        if let Some(error) = error {
+            self.out.write(GatewayError::from(error).in_stream());
+        }
+        Ok(HttpStep::Stream(self.out.end(), None))
     }
 }
 
 impl Subscription {
     fn watch(&self) -> Watch {
         Watch::new(self.range.clone(), Some(self.from), self.with_previous)
+    }
+
+    /// Whether the watch has got all events up to `revision`, and needs all later ones.
+    fn is_at(&self, revision: Revision) -> bool {
+        self.from == revision.next() && self.from_key.is_empty()
     }
 
     /// The message with its events in `page`, or with the end of its fragments. `head` gets the revision of the last event.

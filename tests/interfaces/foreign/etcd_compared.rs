@@ -51,17 +51,27 @@ fn next_events(watch: &mut impl Iterator<Item = Value>) -> Vec<Value> {
     events
 }
 
-fn start_etcd(site: &Site) -> (Original, String) {
+/// Reports `test` as skipped if Debian's etcd is missing.
+pub fn has_etcd(test: &str) -> bool {
+    let version = Command::new("etcd").arg("--version").output();
+    let is_installed = version.is_ok_and(|output| output.stdout.starts_with(b"etcd Version: 3.4."));
+    if !is_installed {
+        skip(test, "etcd-server 3.4 is not installed");
+    }
+    is_installed
+}
+
+pub fn start_etcd(site: &Site, options: &[&str]) -> (Original, String) {
     let ports = free_ports(2);
     let [clients, peers] = [0, 1].map(|at| format!("http://127.0.0.1:{}", ports[at]));
     let (mut etcd, address) = (Command::new("etcd"), format!("127.0.0.1:{}", ports[0]));
     etcd.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients, "--listen-peer-urls", &peers]);
-    (Original::start(etcd.current_dir(site.path("")), &address), address)
+    (Original::start(etcd.args(options).current_dir(site.path("")), &address), address)
 }
 
 fn compare(seed: u64) {
     let site = Site::prepare(3).start(&[]);
-    let (_etcd, address) = start_etcd(&site);
+    let (_etcd, address) = start_etcd(&site, &[]);
     let (mut nodes, mut etcd) = ([1, 2, 3].map(|node| Gateway::to(&site.http(node))), Gateway::to(&address));
     let mut current = revision(&nodes[0].succeed(r#"kv/range {"key":"YQ=="}"#)).unwrap();
     let mut watches = [site.http(1), address].map(|address| Gateway::watch(&address, WATCH_ALL).skip(1));
@@ -94,9 +104,7 @@ fn compare(seed: u64) {
 
 #[test]
 fn random_requests_get_the_answers_and_the_events_of_etcd() {
-    let version = Command::new("etcd").arg("--version").output();
-    if !version.is_ok_and(|output| output.stdout.starts_with(b"etcd Version: 3.4.")) {
-        return skip("random_requests_get_the_answers_and_the_events_of_etcd", "etcd-server 3.4 is not installed");
+    if has_etcd("random_requests_get_the_answers_and_the_events_of_etcd") {
+        seeds().for_each(compare);
     }
-    seeds().for_each(compare);
 }
