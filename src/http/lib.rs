@@ -11,7 +11,8 @@
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
 //! | `keys`, `transaction`, `events` | keys and listings; transactions; watches |
 //! | `gateway` | the interface of etcd |
-//! | `monitoring`, `metrics`, `page.html` | health and status; the text for Prometheus; the page |
+//! | `probes` | health and readiness, for load balancers |
+//! | `monitoring`, `metrics`, `page.html` | the status; the text for Prometheus; the page |
 
 mod connection;
 mod events;
@@ -21,6 +22,7 @@ mod keys;
 mod metrics;
 mod monitoring;
 mod origin;
+mod probes;
 mod query;
 pub mod request;
 pub mod response;

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_base::api::{ErrorCode, Status, StoredData};
-use raftkv_base::{CloseReason, Role};
+use raftkv_base::{CloseReason, Members, Role};
 use raftkv_server::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
 
 use super::routes::Site;
@@ -14,7 +14,7 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
     out.consensus(status);
     out.clients(&site.counters);
     stored.into_iter().for_each(|stored| out.storage(stored));
-    site.stages.iter().for_each(|stages| out.stages(stages));
+    site.stages.iter().for_each(|stages| out.stages(stages, &site.roster.get().known.members));
     out.0
 }
 
@@ -138,9 +138,9 @@ impl Exposition {
         );
     }
 
-    fn stages(&mut self, stages: &Stages) {
+    fn stages(&mut self, stages: &Stages, members: &Members) {
         self.head("stage_duration_seconds", "histogram", "Time in each stage of a request.");
-        for (stage, peer, buckets) in stages.buckets() {
+        for (stage, peer, buckets) in stages.buckets(members) {
             let mut labels = label("stage", stage.name().replace(' ', "_"));
             labels.extend(peer.map(|peer| format!(",{}", label("peer", peer))));
             let bounds = BUCKET_BOUNDS_US

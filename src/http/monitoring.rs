@@ -1,55 +1,16 @@
-//! `/health`, `/ready`, `/metrics` and `/v1/status`.
+//! `/metrics` and `/v1/status`.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
 use raftkv_base::NodeId;
-use raftkv_base::api::{
-    Action, ErrorCode, MemberList, MemberStatus, Outcome, Request, Status, StoredData, Transaction,
-};
+use raftkv_base::api::{MemberList, MemberStatus, Outcome, Request, Status, StoredData};
 use raftkv_server::metrics::BUCKET_BOUNDS_US;
 use serde_json::{Value, json};
 
 use super::metrics;
-use super::response::{HttpError, HttpResponse};
-use super::routes::{Caller, Handled, Site, ask, respond, unexpected};
+use super::response::HttpResponse;
+use super::routes::{Handled, Site, ask, respond, unexpected};
 use crate::json::{status_json, storage_json};
-
-/// A successful write counts this long, so that probes can't fill the log.
-const READY_FOR: Duration = Duration::from_secs(1);
-
-fn ok() -> Handled {
-    respond(HttpResponse::json(200, &json!({ "ok": true })))
-}
-
-/// The answer shows that the net thread and the consensus thread run.
-pub fn health() -> Handled {
-    ask(Request::Status, |outcome, _| {
-        let Outcome::Status(status) = outcome? else { return unexpected() };
-        // Probes for etcd look for the second field.
-        respond(HttpResponse::json(200, &json!({ "ok": true, "health": status.leader.is_some().to_string() })))
-    })
-}
-
-/// Commits an entry that changes nothing. Its put never runs, but a cluster without room refuses the entry for it.
-pub fn ready(site: &Site, caller: Caller) -> Handled {
-    if site.ready_at.is_some_and(|at| at.elapsed() < READY_FOR) {
-        return ok();
-    }
-    ask(Transaction::new().otherwise(Action::put("\0ready", vec![0; 256])).into(), move |outcome, site| match outcome {
-        // During an upgrade, the leader's refusal must do. Otherwise the upgrade would wait for this node for ever.
-        Err(mut error) if error.code != ErrorCode::UpgradeNeeded => {
-            if caller == Caller::Stranger {
-                error.message = "writes fail; raftkv status shows the cause".to_string();
-            }
-            Err(HttpError::from(error).with_status(503))
-        }
-        _ => {
-            site.ready_at = Some(Instant::now());
-            ok()
-        }
-    })
-}
 
 /// A node that can't report its storage still reports the rest.
 fn with_facts(then: impl FnOnce(&Status, Option<&StoredData>, &Site) -> Handled + 'static) -> Handled {
@@ -82,8 +43,9 @@ pub fn status() -> Handled {
     })
 }
 
-fn counts_json(Site { counters, stages, .. }: &Site) -> Value {
-    let stages = stages.iter().flat_map(|stages| stages.buckets()).map(|(stage, peer, buckets)| {
+fn counts_json(Site { counters, stages, roster, .. }: &Site) -> Value {
+    let roster = roster.get();
+    let stages = stages.iter().flat_map(|stages| stages.buckets(&roster.known.members)).map(|(stage, peer, buckets)| {
         json!({ "stage": stage.name().replace(' ', "_"), "peer": peer.map(NodeId::get), "cumulative": buckets.cumulative })
     });
     json!({ "reads": counters.reads.load(Ordering::Relaxed), "bounds_us": BUCKET_BOUNDS_US, "stages": stages.collect::<Value>() })

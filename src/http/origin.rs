@@ -7,6 +7,8 @@
 //! | submits a form in an old browser | the header `X-Raftkv`, which each write under `/v1/` needs |
 //!
 //! etcd's clients send no such header. Under `/v3/`, `Origin` stops a form; browsers have sent it with each `POST` since 2019.
+//!
+//! A load balancer may send the name of its pool as `Host`. So the probes take any `Host`, and tell a foreign one no details.
 
 use std::net::IpAddr;
 
@@ -14,13 +16,21 @@ use raftkv_base::guard::{Guard, holds};
 
 use super::request::HttpRequest;
 use super::response::HttpError;
-use super::routes::Site;
+use super::routes::{Site, is_probe};
+
+/// Browsers always send the header. Clients of HTTP/1.0 need not.
+fn authority_of(request: &HttpRequest) -> &str {
+    request.header("host").unwrap_or("localhost")
+}
+
+pub fn has_own_host(request: &HttpRequest, site: &Site) -> bool {
+    is_own(host_of(authority_of(request)), site)
+}
 
 pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     let forbidden = |message: &str| Err(HttpError::new(403, "forbidden", message));
-    // Browsers always send the header. The probes of some load balancers do not.
-    let authority = request.header("host").unwrap_or("localhost");
-    if !is_own(host_of(authority), site) && holds(Guard::HostChecked) {
+    let authority = authority_of(request);
+    if !is_probe(request) && !has_own_host(request, site) && holds(Guard::HostChecked) {
         return forbidden(&format!(
             "{:.255} is no name of this node; use its IP address, or start it with --http-host NAME",
             host_of(authority)

@@ -12,7 +12,7 @@ use raftkv_tls::Certificates;
 
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::{events, gateway, keys, monitoring, origin, transaction};
+use super::{events, gateway, keys, monitoring, origin, probes, transaction};
 
 /// The last rule makes the browser refuse each text that a script would insert as markup.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
@@ -33,7 +33,7 @@ pub struct Site {
     pub served: Arc<Served>,
     /// The memory of the gateway's ranges that wait for further pages.
     pub gathered_bytes: Arc<AtomicUsize>,
-    /// When the last write of `/ready` has succeeded.
+    /// When the last write of `/ready?write` has succeeded.
     pub ready_at: Option<Instant>,
     /// Watches are never idle, so they must leave slots for the probes.
     pub is_full_of_watches: bool,
@@ -76,9 +76,13 @@ pub fn is_watch(request: &HttpRequest) -> bool {
     request.path == WATCH_PATH || gateway::method_of(&request.path) == Some("watch")
 }
 
+pub fn is_probe(request: &HttpRequest) -> bool {
+    request.path == "/health" || request.path == "/ready"
+}
+
 pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
     let path = request.path.as_str();
-    if caller == Caller::Stranger && path != "/health" && path != "/ready" {
+    if caller == Caller::Stranger && !is_probe(&request) {
         let message =
             "this node requires https and a client's certificate: curl --cacert ca.pem --cert cert.pem --key key.pem";
         return Err(Error::new(ErrorCode::TlsRequired, message).into());
@@ -86,8 +90,9 @@ pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
     origin::check(&request, site)?;
     let (methods, handler): (&str, &dyn Fn(HttpRequest) -> Handled) = match path {
         "/" => ("GET, HEAD", &|_| page()),
-        "/health" => ("GET, HEAD", &|_| monitoring::health()),
-        "/ready" => ("GET, HEAD", &|_| monitoring::ready(site, caller)),
+        // HAProxy probes with OPTIONS by default.
+        "/health" => ("GET, HEAD, OPTIONS", &|_| probes::health()),
+        "/ready" => ("GET, HEAD, OPTIONS", &|request| probes::ready(&request, caller, site)),
         "/metrics" => ("GET, HEAD", &|_| monitoring::metrics()),
         "/v1/status" => ("GET, HEAD", &|_| monitoring::status()),
         "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),

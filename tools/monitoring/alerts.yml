@@ -87,7 +87,10 @@ groups:
           summary: "{{ $labels.instance }} has a certificate for less than 7 days"
           description: Run raftkv certs renew, and copy the folders.
       - alert: RaftkvBackupOld
-        expr: time() - max by (job) (raftkv_backup_timestamp_seconds) > 2 * 86400
+        # Only the node that gave a backup knows its date, and that node may be down. No node has a date before the first backup.
+        expr: >-
+          time() - max by (job) (max_over_time(raftkv_backup_timestamp_seconds[2d])) > 2 * 86400
+          or (count by (job) (raftkv_node_info) unless max by (job) (max_over_time(raftkv_backup_timestamp_seconds[2d])))
         for: 10m
         labels: { severity: warning }
         annotations:

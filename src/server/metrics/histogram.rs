@@ -94,6 +94,14 @@ impl Histogram {
         add(&self.sum_ns, nanos.wrapping_mul(times));
     }
 
+    /// Forgets all durations. Only the thread that records may call this.
+    pub fn clear(&self) {
+        let [even, odd] = &self.periods;
+        let counts = [&self.before, &even.counts, &odd.counts];
+        let fine = counts.into_iter().flat_map(|counts| counts.ranges.iter().chain([&counts.max_ns]));
+        fine.chain(&self.buckets).chain([&self.sum_ns]).for_each(|counter| counter.store(0, Ordering::Relaxed));
+    }
+
     pub fn buckets(&self) -> Buckets {
         let cumulative = self.buckets.iter().scan(0, |sum, bucket| {
             *sum += bucket.load(Ordering::Relaxed);

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use raftkv_base::api::{Latency, Outcome, Reply};
-use raftkv_base::{Moment, NodeId, Stage};
+use raftkv_base::{Members, Moment, NodeId, Stage};
 
 use super::Stages;
+use super::stages::is_current;
 
 /// Number of connections that share one reading of the clock. So the measured time of the later ones is some
 /// microseconds too short.
@@ -91,9 +92,10 @@ impl NetMeter {
     }
 
     /// The answer to a client that asks for the latencies. `id`: this node.
-    pub fn answer(&mut self, id: NodeId) -> Reply {
+    pub fn answer(&mut self, id: NodeId, members: &Members) -> Reply {
         let look = || self.stages.as_ref().map_or(Latency { id, stages: Vec::new() }, |stages| stages.latency(id));
-        let latency = self.told.get_or_insert_with(look).clone();
+        let mut latency = self.told.get_or_insert_with(look).clone();
+        latency.stages.retain(|stage| is_current(stage.peer, members));
         Reply { result: Ok(Outcome::Latency(Box::new(latency))), leader: None }
     }
 }

@@ -23,12 +23,13 @@
 //!
 //! With 64 clients, the rate is the same with and without these measurements.
 
-use std::sync::OnceLock;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use raftkv_base::api::{Latency, StageLatency};
-use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
-use raftkv_base::{Moment, NodeId, Stage};
+use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, LATENCY_PERIOD};
+use raftkv_base::{Members, Moment, NodeId, Stage};
 
 use super::histogram::{Buckets, Histogram};
 
@@ -38,7 +39,16 @@ pub struct Stages {
     /// One histogram for each stage. The one of [`Stage::SendToAck`] stays empty.
     own: [Histogram; Stage::ALL.len()],
     /// One histogram for each follower that has acknowledged an append since the start.
-    acks: [OnceLock<(NodeId, Histogram)>; CLUSTER_MEMBERS_MAX],
+    acks: [PeerAcks; CLUSTER_MEMBERS_MAX],
+}
+
+#[derive(Debug, Default)]
+struct PeerAcks {
+    /// The id of the follower, or 0 while the place is free.
+    peer: AtomicU32,
+    /// The time of its last acknowledgement.
+    last_ns: AtomicU64,
+    histogram: Histogram,
 }
 
 impl Stages {
@@ -62,13 +72,25 @@ impl Stages {
         self.own[place(stage)].record(now, took, times);
     }
 
-    /// Records how long `peer` took to acknowledge an append. Only the consensus thread may call this. It measures the first
-    /// [`CLUSTER_MEMBERS_MAX`] peers since the start of the process. Members that come later are ignored.
+    /// Records how long `peer` took to acknowledge an append. Only the consensus thread may call this. It measures
+    /// [`CLUSTER_MEMBERS_MAX`] peers at a time.
     pub fn record_ack(&self, peer: NodeId, now: Moment, took: Duration) {
-        let mut places = self.acks.iter().map(|place| place.get_or_init(|| (peer, Histogram::default())));
-        if let Some((_, histogram)) = places.find(|(id, _)| *id == peer) {
-            histogram.record(now, took, 1);
+        let known = self.acks.iter().find(|acks| acks.peer.load(Relaxed) == peer.get());
+        if let Some(acks) = known.or_else(|| self.make_place(peer, now)) {
+            acks.last_ns.store(now.0, Relaxed);
+            acks.histogram.record(now, took, 1);
         }
+    }
+
+    /// Takes a free place, or that of the follower that has been silent longest. So removed members keep no place.
+    fn make_place(&self, peer: NodeId, now: Moment) -> Option<&PeerAcks> {
+        let is_available = |acks: &&PeerAcks| {
+            acks.peer.load(Relaxed) == 0 || now.since(Moment(acks.last_ns.load(Relaxed))) >= LATENCY_PERIOD
+        };
+        let acks = self.acks.iter().filter(is_available).min_by_key(|acks| acks.last_ns.load(Relaxed))?;
+        acks.histogram.clear();
+        acks.peer.store(peer.get(), Relaxed);
+        Some(acks)
     }
 
     /// The answer to a client. `id`: this node.
@@ -83,8 +105,11 @@ impl Stages {
         Latency { id, stages: self.histograms().map(said).collect() }
     }
 
-    pub fn buckets(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, Buckets)> {
-        self.histograms().map(|(stage, peer, histogram)| (stage, peer, histogram.buckets()))
+    /// Leaves out the followers that are no `members` any more.
+    pub fn buckets(&self, members: &Members) -> impl Iterator<Item = (Stage, Option<NodeId>, Buckets)> {
+        self.histograms()
+            .filter(|(_, peer, _)| is_current(*peer, members))
+            .map(|(stage, peer, histogram)| (stage, peer, histogram.buckets()))
     }
 
     /// In the order of the stages, and then of the followers.
@@ -96,12 +121,16 @@ impl Stages {
         let acks = self
             .acks
             .iter()
-            .filter_map(OnceLock::get)
-            .map(|(peer, histogram)| (Stage::SendToAck, Some(*peer), histogram));
+            .filter_map(|acks| Some((Stage::SendToAck, Some(NodeId::new(acks.peer.load(Relaxed))?), &acks.histogram)));
         let mut all: Vec<_> = own.chain(acks).collect();
         all.sort_by_key(|(stage, peer, _)| (*stage, *peer));
         all.into_iter()
     }
+}
+
+/// Whether the figures about `peer` still describe a member. `None` stands for this node's own stages.
+pub(super) fn is_current(peer: Option<NodeId>, members: &Members) -> bool {
+    peer.is_none_or(|peer| members.get(peer).is_some())
 }
 
 fn place(stage: Stage) -> usize {
@@ -110,8 +139,6 @@ fn place(stage: Stage) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::limits::LATENCY_PERIOD;
-
     use super::*;
 
     fn node(id: u32) -> NodeId {
@@ -146,6 +173,21 @@ mod tests {
         );
         assert_eq!(stages[5].total.max, Duration::from_millis(31));
         assert!(stages.iter().all(|said| said.lately == said.total));
+    }
+
+    #[test]
+    fn a_new_follower_takes_the_place_of_a_silent_one_without_its_figures() {
+        let stages = Stages::new(|| Moment(1));
+        let most = CLUSTER_MEMBERS_MAX as u32;
+        (1..=most).for_each(|peer| stages.record_ack(node(peer), Moment(1), Duration::from_millis(1)));
+        (2..=most + 1)
+            .for_each(|peer| stages.record_ack(node(peer), Moment(1) + LATENCY_PERIOD, Duration::from_millis(1)));
+        let acks =
+            stages.latency(node(1)).stages.into_iter().filter_map(|said| Some((said.peer?.get(), said.total.count)));
+        assert_eq!(
+            acks.collect::<Vec<_>>(),
+            (2..=most).map(|peer| (peer, 2)).chain([(most + 1, 1)]).collect::<Vec<_>>()
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod etcd_watches;
 mod libraries;
 mod original;
 mod patroni;
+mod proxies;
 mod redis;
 mod redis_compared;
 mod redis_stops;

@@ -125,6 +125,11 @@ fn the_pages_of_other_sites_are_refused() {
             ("/v1/kv/k -H 'Sec-Fetch-Site: same-site'", 403, "other sites"),
             ("/ -H 'Sec-Fetch-Site: cross-site'", 200, "X-Frame-Options: DENY"),
             ("/v1/txn -d {}", 403, "X-Raftkv"),
+            ("/ready -X OPTIONS -H 'Host: pool_1'", 200, "\"ok\":true"),
+            ("/health -X OPTIONS -H 'Host: pool_1'", 200, "\"ok\":true"),
+            ("/ready -H 'Origin: http://other.test'", 403, "other sites"),
+            ("/metrics -H 'Host: pool_1'", 403, "--http-host"),
+            ("/version -H 'Host: pool_1'", 403, "--http-host"),
         ],
     );
 }

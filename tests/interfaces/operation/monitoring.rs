@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
+use crate::common::{has, skip};
 
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let words = text
@@ -44,7 +45,7 @@ fn a_node_without_a_majority_is_healthy_but_not_ready() {
 }
 
 #[test]
-fn a_cluster_without_memory_for_data_is_not_ready() {
+fn a_cluster_without_memory_for_data_is_ready_only_for_reads() {
     let site = Site::prepare(1).start(&["--data-mib", "1"]);
     let (mut client, mut keys) = (site.cluster.client_of(&[1], std::time::Duration::from_millis(500)), 0..);
     for bytes in [100_000, 3000, 100] {
@@ -53,5 +54,70 @@ fn a_cluster_without_memory_for_data_is_not_ready() {
             .is_err_and(|error| error.code() == "no_space")
         {}
     }
-    site.expect("curl $HTTP/ready", 0, "no_space");
+    site.expect("curl $HTTP/ready?write", 0, "no_space");
+    site.expect("curl \"$HTTP/ready?probe=%&write=true\"", 0, "no_space");
+    site.succeed("curl -f $HTTP/ready $HTTP/ready?write=false $HTTP/ready?probe=1");
+}
+
+#[test]
+fn a_node_that_counts_in_no_majority_names_its_problems_only_under_its_own_name() {
+    let mut site = Site::prepare(3).start(&[]);
+    site.succeed("raftkv put a 1");
+    site.cluster.kill(1);
+    std::fs::remove_dir_all(site.cluster.data_dir(1)).unwrap();
+    site.cluster.spawn(1);
+    let mut body = String::new();
+    eventually("it knows its state", || {
+        body = site.shell("curl $HTTP/ready").1;
+        assert!(!body.contains("\"ok\""));
+        body.contains("\"code\":\"uncounted\"")
+    });
+    assert!(body.contains("\"problems\":[\""), "{body}");
+    site.expect("curl $HTTP/ready -H 'Host: other.test'", 0, "\"problems\":[]");
+}
+
+#[test]
+fn a_voter_that_has_lost_its_data_is_not_ready_while_it_loads_a_snapshot() {
+    let mut site = Site::prepare(3).start(&["--snapshot-log-mib", "4"]);
+    site.cluster.kill(1);
+    std::fs::remove_dir_all(site.cluster.data_dir(1)).unwrap();
+    let (mut client, mut keys) = (site.cluster.client(), 0..);
+    let segments = [2, 3].map(|node| (node, site.cluster.first_segment(node)));
+    while keys.start < 30 || segments.iter().any(|(node, first)| site.cluster.first_segment(*node) == *first) {
+        assert!(keys.start < 300, "the logs keep their start");
+        client.put(keys.next().unwrap().to_string(), vec![0; 1 << 20]).unwrap();
+    }
+    site.cluster.spawn(1);
+    eventually("it knows its state", || {
+        let body = site.shell("curl $HTTP/ready $HTTP/ready?write").1;
+        assert!(!body.contains("\"ok\""), "{body}");
+        body.contains("\"code\":\"uncounted\"")
+    });
+}
+
+#[test]
+fn the_metrics_of_a_removed_member_disappear() {
+    let mut site = Site::prepare(3).start(&[]);
+    let leader = site.cluster.leader();
+    let (removed, http) = (leader % 3 + 1, site.http(leader));
+    let is_measured =
+        || site.succeed(&format!("curl -f {http}/metrics")).contains(&format!("ack\",peer=\"{removed}\""));
+    eventually("the member is measured", || site.shell("raftkv put a 1").0 == 0 && is_measured());
+    site.succeed(&format!("raftkv member remove {removed} --force"));
+    eventually("its figures are gone", || {
+        let text = site.succeed(&format!("curl -f {http}/metrics {http}/v1/status"));
+        !text.contains(&format!("peer=\"{removed}\"")) && !text.contains(&format!("\"peer\":{removed}"))
+    });
+    let latency = site.cluster.client().latency(&site.cluster.address(leader)).unwrap();
+    assert!(latency.stages.iter().all(|stage| stage.peer != Some(crate::common::id(removed as u32))));
+}
+
+#[test]
+fn prometheus_fires_the_alerts_that_their_test_expects() {
+    if !has("promtool", "--version") {
+        return skip("prometheus_fires_the_alerts_that_their_test_expects", "promtool is not installed");
+    }
+    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/monitoring/alerts_test.yml");
+    let output = std::process::Command::new("promtool").args(["test", "rules", cases]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }

@@ -197,7 +197,7 @@ impl Net {
             self.counters.count_request(&request);
             if let Request::Latency = request {
                 // Latencies are no part of the state. This thread answers even if consensus hangs.
-                let reply = self.stopwatch.answer(self.me.id);
+                let reply = self.stopwatch.answer(self.me.id, &self.me.known.members);
                 self.admission.give_back(1);
                 self.spent_bytes += reply_cost_bytes(&reply);
                 conversation.on_reply(sequence, reply, &self.admission);
