@@ -13,19 +13,19 @@ pub const CERTS_VARIABLE: &str = "RAFTKV_CERTS";
 
 #[derive(Args, Clone, Debug)]
 pub struct NodeTlsArgs {
-    /// This node's folder from raftkv certs. The node then accepts only TLS, and follows changes of the files [default: no TLS]
+    /// This node's folder from raftkv certs, or a Kubernetes Secret. The node then accepts only TLS, and follows changes of the files [default: no TLS]
     #[arg(long, value_name = "DIR")]
     certs: Option<PathBuf>,
 
-    /// This node's certificate in PEM, with the name nodeID.raftkv.internal [default: cert.pem in --certs]
+    /// This node's certificate in PEM, with the name nodeID.raftkv.internal [default: cert.pem or tls.crt in --certs]
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
 
-    /// The certificate's key [default: key.pem in --certs]
+    /// The certificate's key [default: key.pem or tls.key in --certs]
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
-    /// The authorities of the nodes [default: ca.pem in --certs]
+    /// The authorities of the nodes [default: ca.pem or ca.crt in --certs]
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
@@ -33,7 +33,7 @@ pub struct NodeTlsArgs {
     #[arg(long, value_name = "FILE")]
     tls_client_ca: Option<PathBuf>,
 
-    /// Revocation lists [default: crl.pem in --certs, if it exists]
+    /// Revocation lists [default: crl.pem or ca.crl in --certs, if it exists]
     #[arg(long, value_name = "FILE")]
     tls_crl: Option<PathBuf>,
 
@@ -96,7 +96,7 @@ fn in_folder(folder: &Path, example: &str) -> Result<TlsFiles, String> {
 
 #[derive(Args, Clone, Debug)]
 pub struct ClientTlsArgs {
-    /// Use TLS with this folder from raftkv certs. It holds cert.pem, key.pem and ca.pem [default: no TLS]
+    /// Use TLS with this folder from raftkv certs. It holds cert.pem, key.pem and ca.pem, or tls.crt, tls.key and ca.crt [default: no TLS]
     #[arg(long, value_name = "DIR", env = CERTS_VARIABLE, hide_env_values = true, value_parser = FolderParser)]
     certs: Option<ClientFolder>,
 }

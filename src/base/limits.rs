@@ -251,7 +251,7 @@ pub const TURN_HANDSHAKES_MAX: usize = 4;
 pub const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a change of the files, a node checks open connections this often for expired certificates.
 pub const TLS_RECHECK_INTERVAL: Duration = Duration::from_secs(600);
-/// A node reports a problem this long before its certificate expires.
+/// A node reports a problem at most this long before its certificate expires. A short lifetime shortens this time.
 pub const CERTIFICATE_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Largest file with certificates, a key or revocation lists.
 pub const TLS_FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;

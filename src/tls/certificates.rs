@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Instant, SystemTime};
 use std::{fmt, io};
 
-use raftkv_base::limits::{CERTIFICATE_WARNING, TLS_RELOAD_INTERVAL};
-use raftkv_base::{NodeId, counted};
+use raftkv_base::NodeId;
+use raftkv_base::limits::TLS_RELOAD_INTERVAL;
 
 use super::files::PemFiles;
-use super::trust::check_lists_stay;
 use super::{CertificateError, TlsFiles, TlsSession, Trust};
+
+/// Most reports about single blocks of the files. A system's bundle of authorities could fill each status otherwise.
+const BLOCK_PROBLEMS_MAX: usize = 16;
 
 /// A certificate, its key, and the authorities to trust. Connections follow changes of the files. Clones share all this.
 #[derive(Clone)]
@@ -44,7 +46,7 @@ impl Certificates {
     #[doc(hidden)]
     pub fn load_as(files: TlsFiles, node: Option<NodeId>) -> Result<Certificates, CertificateError> {
         let read = files.read(None)?;
-        let trust = Trust::new(&read, node)?;
+        let trust = Trust::new(&read, node, None)?;
         trust.expired.clone().map_or(Ok(()), Err)?;
         if trust.is_revoked {
             return Err(read.certificate.error("it is revoked; raftkv certs add makes a new certificate"));
@@ -86,9 +88,10 @@ impl Certificates {
         *looked_at = Instant::now();
         let reloaded = self.0.files.read(Some(in_use)).and_then(|read| {
             if read != *in_use {
-                check_lists_stay(in_use, &read)?;
-                let trust = Arc::new(Trust::new(&read, self.0.node)?);
-                trust.expired.clone().filter(|_| read.certificate != in_use.certificate).map_or(Ok(()), Err)?;
+                let before = self.trust();
+                let trust = Arc::new(Trust::new(&read, self.0.node, Some(&before))?);
+                let is_new_fault = read.certificate != in_use.certificate || before.expires > SystemTime::now();
+                trust.expired.clone().filter(|_| is_new_fault).map_or(Ok(()), Err)?;
                 (*locked(&self.0.trust), *in_use) = (trust, read);
             }
             Ok(())
@@ -99,16 +102,7 @@ impl Certificates {
     /// The problems of the own certificates, with their solutions.
     #[doc(hidden)]
     pub fn problems(&self) -> Vec<String> {
-        let when = match self.expires().duration_since(SystemTime::now()) {
-            Ok(left) if left > CERTIFICATE_WARNING => None,
-            Ok(left) => Some(format!("expires within {}", counted(left.as_secs() / 86_400 + 1, "day", "days"))),
-            Err(_) => Some("has expired".to_string()),
-        };
-        let trust = self.trust();
-        let expiry = when.map(|when| match trust.authority_ends_first {
-            true => format!("the authority of its certificate {when}: change the authority (raftkv manual tls)"),
-            false => format!("its certificate {when}: renew it (raftkv certs renew), and replace the file"),
-        });
+        let (trust, now) = (self.trust(), SystemTime::now());
         let revoked = trust.is_revoked.then(|| "its certificate is revoked: stop it, or replace the files".to_string());
         let unlisted = trust
             .lacks_list
@@ -116,8 +110,26 @@ impl Certificates {
         let failure = locked(&self.0.failure).clone();
         let failure = failure
             .map(|error| format!("it keeps its earlier certificates and revocations until this is fixed: {error}"));
-        expiry.into_iter().chain(revoked).chain(unlisted).chain(failure).collect()
+        let own = about_expiry(&trust, now).into_iter().chain(revoked).chain(unlisted).chain(failure);
+        own.chain(about_blocks(&trust, now)).collect()
     }
+}
+
+fn about_expiry(trust: &Trust, now: SystemTime) -> Option<String> {
+    let lifetimes = trust.authorities().own_lifetimes().enumerate();
+    let warnings = lifetimes.filter_map(|(depth, lifetime)| Some((lifetime.end, depth, lifetime.warning(now)?)));
+    let (_, depth, when) = warnings.min()?;
+    Some(match depth {
+        0 => format!("its certificate {when}: renew it (raftkv certs renew), and replace the file"),
+        _ => format!("the authority of its certificate {when}: change the authority (raftkv manual tls)"),
+    })
+}
+
+fn about_blocks(trust: &Trust, now: SystemTime) -> Vec<String> {
+    let mut all = trust.unused.iter().cloned().chain(trust.authorities().problems(now));
+    let mut shown: Vec<String> = all.by_ref().take(BLOCK_PROBLEMS_MAX).collect();
+    shown.extend(all.next().map(|_| "further blocks of its files have problems; correct these ones first".to_string()));
+    shown
 }
 
 #[cfg(test)]

@@ -7,12 +7,19 @@ use std::path::{Path, PathBuf};
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::TLS_FILE_BYTES_MAX;
-use rustls::pki_types::pem::PemObject;
+
+use super::pem::{Block, pem_blocks, pem_text};
 
 /// Why certificates can't be used. The sentence names the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CertificateError(String);
+
+impl CertificateError {
+    pub(super) fn new(place: impl Display, why: impl Display) -> CertificateError {
+        CertificateError(format!("{place}: {why}"))
+    }
+}
 
 /// The PEM files of a client or a node.
 #[derive(Clone, Debug)]
@@ -45,29 +52,42 @@ impl TlsFiles {
     }
 
     /// `cert.pem`, `key.pem` and `ca.pem`, as `raftkv certs` writes them. Also `client-ca.pem` and `crl.pem`, once they exist.
+    ///
+    /// The files of a Kubernetes Secret stand in for missing ones: `tls.crt`, `tls.key`, `ca.crt` and `ca.crl`.
     pub fn in_directory(directory: impl AsRef<Path>) -> TlsFiles {
-        let path = |name| directory.as_ref().join(name);
-        let directory = Some(directory.as_ref().to_path_buf());
-        TlsFiles { directory, ..TlsFiles::new(path("cert.pem"), path("key.pem"), path("ca.pem")) }
+        let directory = directory.as_ref();
+        let is_secret = first_present(directory, &["cert.pem", "tls.crt"]) == Some(directory.join("tls.crt"));
+        // The error for a missing file uses the name that fits the other files.
+        let path = |own, of_secret| {
+            first_present(directory, &[own, of_secret])
+                .unwrap_or_else(|| directory.join(if is_secret { of_secret } else { own }))
+        };
+        let files = TlsFiles::new(path("cert.pem", "tls.crt"), path("key.pem", "tls.key"), path("ca.pem", "ca.crt"));
+        TlsFiles { directory: Some(directory.to_path_buf()), ..files }
     }
 
     /// An optional file that is `in_use` becomes required. Otherwise its loss would lift all revocations.
     pub(super) fn read(&self, in_use: Option<&PemFiles>) -> Result<PemFiles, CertificateError> {
-        let optional = |named: &Option<PathBuf>, name: &str, is_in_use: bool| {
-            let found = self.directory.as_ref().map(|directory| directory.join(name));
-            let found = found.filter(|path| is_in_use || path.symlink_metadata().is_ok());
-            named.as_deref().or(found.as_deref()).map(PemFile::read).transpose()
+        let optional = |named: &Option<PathBuf>, names: &[&str], in_use: Option<&PemFile>| {
+            let found = self.directory.as_ref().and_then(|directory| first_present(directory, names));
+            let path = named.as_ref().or(found.as_ref()).or(in_use.map(|file| &file.path));
+            path.map(|path| PemFile::read(path)).transpose()
         };
-        let (has_clients, has_lists) =
-            in_use.map_or((false, false), |files| (files.client_authority.is_some(), files.revocations.is_some()));
+        let clients_in_use = in_use.and_then(|files| files.client_authority.as_ref());
+        let lists_in_use = in_use.and_then(|files| files.revocations.as_ref());
         Ok(PemFiles {
             certificate: PemFile::read(&self.certificate)?,
             key: PemFile::read(&self.key)?,
             authority: PemFile::read(&self.authority)?,
-            client_authority: optional(&self.client_authority, "client-ca.pem", has_clients)?,
-            revocations: optional(&self.revocations, "crl.pem", has_lists)?,
+            client_authority: optional(&self.client_authority, &["client-ca.pem"], clients_in_use)?,
+            revocations: optional(&self.revocations, &["crl.pem", "ca.crl"], lists_in_use)?,
         })
     }
+}
+
+/// A broken link counts as present, so that reading it fails.
+fn first_present(directory: &Path, names: &[&str]) -> Option<PathBuf> {
+    names.iter().map(|name| directory.join(name)).find(|path| path.symlink_metadata().is_ok())
 }
 
 /// Refuses the content of a PEM file in place of its name, before any message can show it.
@@ -111,26 +131,14 @@ impl PemFile {
         if read.map_err(|error| file.error(error))? as u64 > TLS_FILE_BYTES_MAX {
             return Err(file.error(format_args!("it has more than {} MiB", TLS_FILE_BYTES_MAX >> 20)));
         }
-        // PEM is ASCII. So this drops byte-order marks, and decodes UTF-16.
-        file.content.retain(|byte| (1..128).contains(byte));
         Ok(file)
     }
 
-    /// All items of one `kind`, at least one.
-    pub fn items<T: PemObject>(&self, kind: &str) -> Result<Vec<T>, CertificateError> {
-        match T::pem_slice_iter(&self.content).collect::<Result<Vec<T>, _>>() {
-            Ok(items) if !items.is_empty() => Ok(items),
-            _ if String::from_utf8_lossy(&self.content).contains("ENCRYPTED") => {
-                Err(self.error("it has a passphrase; remove that with openssl pkey"))
-            }
-            Ok(_) => {
-                Err(self.error(format_args!("it has no {kind} in the PEM format; openssl converts DER and PKCS #12")))
-            }
-            Err(_) => Err(self.error("its PEM text is damaged or incomplete")),
-        }
+    pub fn blocks(&self) -> Result<Vec<Block>, CertificateError> {
+        pem_blocks(&pem_text(&self.content)).map_err(|damage| self.error(damage))
     }
 
     pub fn error(&self, why: impl Display) -> CertificateError {
-        CertificateError(format!("{}: {why}", self.path.display()))
+        CertificateError::new(self.path.display(), why)
     }
 }

@@ -1,5 +1,5 @@
-//! Certificates for clients and nodes. Both sides of a connection show one, over TLS 1.3. See the page `tls` of the
-//! manual.
+//! Certificates for clients and nodes. Both sides of a connection show one. raftkv dials with TLS 1.3, and a node
+//! also accepts TLS 1.2 from other clients. See the page `tls` of the manual.
 //!
 //! # For maintainers
 //!
@@ -8,24 +8,39 @@
 //! | file | content |
 //! |---|---|
 //! | `files` | reads PEM files, and never shows their content |
+//! | `pem` | splits a file into blocks |
+//! | `contents` | sorts the blocks by their use, and reports the unused ones |
+//! | `x509`, `lifetime` | the facts of a certificate or a revocation list |
+//! | `revocations` | assigns each list to its authority |
+//! | `authorities` | decides which authorities still count |
+//! | `verifier` | checks the chain of the other side |
 //! | `trust` | one reading of the files: the settings for rustls, and the checks of certificates |
 //! | `certificates` | the current reading, which all ports of a process share |
 //! | `session` | encrypts one connection, and behaves like its socket |
 //! | `reasons` | sentences for the errors of rustls |
 
+mod authorities;
 mod certificates;
+mod contents;
 mod files;
+mod lifetime;
+mod pem;
 mod reasons;
+mod revocations;
 mod session;
 mod trust;
+mod verifier;
+mod x509;
 
 pub use certificates::Certificates;
 pub use files::{CertificateError, TlsFiles};
 #[doc(hidden)]
 pub use {
     files::check_file_name,
+    pem::{Block, BlockKind, pem_blocks, pem_text},
     session::TlsSession,
-    trust::{AUTHORITY_NAME, Anonymous, ListSummary, NODE_DOMAIN, Trust, node_name},
+    trust::{AUTHORITY_NAME, Anonymous, NODE_DOMAIN, Trust, node_name},
+    x509::RevocationList,
 };
 
 /// The connections that a node with certificates accepts.

@@ -16,16 +16,18 @@ pub fn reason(error: &Error) -> String {
             "it refuses this side's certificate, which is revoked".into()
         }
         Error::AlertReceived(Alert::CertificateExpired) => {
-            "it refuses this side's certificate, which has expired".into()
+            "it refuses this side's certificate, which has expired or has an expired authority".into()
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             "it does not trust the authority of this side's certificate".into()
         }
-        Error::AlertReceived(Alert::BadCertificate) => {
+        Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) => {
             "it refuses this side's certificate; its own message names the cause".into()
         }
         Error::NoCertificatesPresented => "it has shown no certificate".into(),
-        Error::PeerIncompatible(what) => format!("it does not speak TLS 1.3 with a common cipher ({what:?})"),
+        Error::PeerIncompatible(what) => {
+            format!("it offers no common version and cipher ({what:?}); a client needs TLS 1.2 or 1.3, a node TLS 1.3")
+        }
         Error::General(sentence) => sentence.clone(),
         other => other.to_string(),
     }
@@ -34,8 +36,11 @@ pub fn reason(error: &Error) -> String {
 fn of_fault(fault: &Fault) -> String {
     match fault {
         Fault::Revoked => "is revoked".into(),
-        Fault::Expired | Fault::ExpiredContext { .. } => "has expired; renew it".into(),
-        Fault::NotValidYet | Fault::NotValidYetContext { .. } => "is not valid yet; check the clocks".into(),
+        Fault::Expired => "is from an authority that has expired; renew or change the authority".into(),
+        Fault::ExpiredContext { .. } => "has expired; renew it".into(),
+        Fault::NotValidYet => "is from an authority that is not valid yet; check the clocks".into(),
+        Fault::UnknownRevocationStatus => "may be revoked: the list of its authority has no valid signature".into(),
+        Fault::NotValidYetContext { .. } => "is not valid yet; check the clocks".into(),
         Fault::UnknownIssuer | Fault::BadSignature => "is from another authority".into(),
         Fault::NotValidForNameContext { expected, presented } => {
             // rustls writes DnsName("a") and IpAddress(::1).

@@ -49,6 +49,10 @@ impl TlsSession {
         !self.is_handshaking() && !self.chain().is_empty()
     }
 
+    pub(super) fn is_tls_1_3(&self) -> bool {
+        self.connection.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3)
+    }
+
     pub(super) fn chain(&self) -> &[CertificateDer<'static>] {
         self.connection.peer_certificates().unwrap_or_default()
     }

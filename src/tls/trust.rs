@@ -4,31 +4,32 @@
 //! |---|---|---|
 //! | any that connects | a client | from the nodes' or the clients' authority |
 //! | a node, to a client | the dialed host | from the nodes' authority, with this host name |
-//! | a node, to a peer | node 7 | from the nodes' authority, with the name `node7.raftkv.internal` |
+//! | a node, to a peer | node 7 | from the nodes' authority, with the name `node7.raftkv.internal`, over TLS 1.3 |
 //!
 //! Sessions are never resumed, because a resumed session would skip the revocation lists.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use raftkv_base::NodeId;
+use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::TLS13;
-use rustls::{ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig, ServerConnection};
+use rustls::version::{TLS12, TLS13};
+use rustls::{CertificateError as Fault, ClientConfig, ClientConnection, Error, ServerConfig, ServerConnection};
 use x509_parser::extensions::GeneralName;
-use x509_parser::num_bigint::BigUint;
-use x509_parser::revocation_list::CertificateRevocationList;
 
-use super::files::{PemFile, PemFiles};
+use super::authorities::Authorities;
+use super::contents::Contents;
+use super::files::PemFiles;
 use super::reasons::{reason, refusal};
+use super::verifier::Verifier;
 use super::{CertificateError, TlsSession};
 
 /// Nobody looks these names up, and no public authority can certify them.
@@ -56,65 +57,71 @@ pub enum Anonymous {
 #[doc(hidden)]
 pub struct Trust {
     own: Arc<CertifiedKey>,
-    nodes: Arc<WebPkiServerVerifier>,
-    clients: Arc<dyn ClientCertVerifier>,
+    verifier: Arc<Verifier>,
     dialing: Arc<ClientConfig>,
     /// In the order of [`Anonymous`].
     accepting: [Arc<ServerConfig>; 2],
     /// The first expiry in the own chain, including its authority.
     pub expires: SystemTime,
-    pub(super) authority_ends_first: bool,
+    /// A sentence for each block of the files that has no use.
+    pub(super) unused: Vec<String>,
     /// `raftkv certs` has made the certificate, and gives each folder a revocation list. But there is none.
     pub(super) lacks_list: bool,
     /// A running node takes a list that revokes itself. Otherwise it would miss the other revocations in that list.
     pub(super) is_revoked: bool,
-    /// The error for an expired own certificate. A running node still takes new lists beside that certificate.
+    /// The error for an expired own certificate or authority. A running node still takes new lists beside them.
     pub(super) expired: Option<CertificateError>,
 }
 
 impl Trust {
     /// With `node`, the own certificate must pass the checks of that node's peers.
-    pub(super) fn new(files: &PemFiles, node: Option<NodeId>) -> Result<Trust, CertificateError> {
+    /// The files must keep the revocations of the reading `in_use`.
+    pub(super) fn new(
+        files: &PemFiles,
+        node: Option<NodeId>,
+        in_use: Option<&Trust>,
+    ) -> Result<Trust, CertificateError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         // The first random number takes milliseconds, which must not stall the first handshake of a node.
         let _ = provider.secure_random.fill(&mut [0]);
-        let own = Arc::new(own_key(files, &provider)?);
-        let (lists, _) = files.revocations.as_ref().map_or(Ok(Default::default()), revocation_lists)?;
-        let bad_list = |error| files.revocations.as_ref().unwrap_or(&files.authority).error(error);
-        let nodes = WebPkiServerVerifier::builder_with_provider(roots([&files.authority])?, provider.clone());
-        let nodes = nodes.with_crls(lists.clone()).allow_unknown_revocation_status().build().map_err(bad_list)?;
-        let all_roots = roots(files.client_authority.iter().chain([&files.authority]))?;
-        let clients = WebPkiClientVerifier::builder_with_provider(all_roots, provider.clone())
-            .with_crls(lists)
-            .allow_unknown_revocation_status();
-        let anybody = clients.clone().allow_unauthenticated().build().map_err(bad_list)?;
-        let clients = clients.build().map_err(bad_list)?;
-        let expires = first_expiry(&own.cert, &files.authority.items("certificate")?);
+        let (contents, algorithms) = (Contents::new(files)?, provider.signature_verification_algorithms);
+        let own = Arc::new(own_key(&contents, &provider)?);
+        let mut authorities = Authorities::new(&contents, algorithms.all)?;
+        if let Some(in_use) = in_use {
+            authorities.succeed(in_use.authorities())?;
+        }
+        let authorities = Arc::new(authorities);
+        let [verifier, lenient] = [Anonymous::Refused, Anonymous::Admitted]
+            .map(|anonymous| Arc::new(Verifier::new(authorities.clone(), algorithms, anonymous)));
+        let expires = authorities.own_lifetimes().map(|lifetime| lifetime.end).min();
         let mut trust = Trust {
-            authority_ends_first: expires < first_expiry(&own.cert[..1], &[]),
-            lacks_list: node.is_some() && files.revocations.is_none() && is_from_own_authority(&own.cert[0]),
+            unused: contents.unused,
+            lacks_list: node.is_some() && !authorities.has_lists() && is_from_own_authority(&own.cert[0]),
             is_revoked: false,
             expired: None,
-            dialing: dialing(&provider, &own, nodes.clone()),
-            accepting: [clients.clone(), anybody].map(|verifier| accepting(&provider, &own, verifier)),
-            expires: expires.ok_or_else(|| files.certificate.error("a certificate in it is malformed"))?,
+            dialing: dialing(&provider, &own, verifier.clone()),
+            accepting: [verifier.clone(), lenient].map(|verifier| accepting(&provider, &own, verifier)),
+            expires: expires.expect("the own certificate has a lifetime"),
             own,
-            nodes,
-            clients,
+            verifier,
         };
         if let Some(id) = node {
             let checked = trust.verify(&trust.own.cert, node).and_then(|()| trust.verify(&trust.own.cert, None));
             let unusable = |error| files.certificate.error(format_args!("node {id} can't use it: {}", reason(&error)));
             match checked {
                 Ok(()) => {}
-                Err(Error::InvalidCertificate(rustls::CertificateError::Revoked)) => trust.is_revoked = true,
-                Err(error @ Error::InvalidCertificate(rustls::CertificateError::ExpiredContext { .. })) => {
+                Err(Error::InvalidCertificate(Fault::Revoked)) => trust.is_revoked = true,
+                Err(error @ Error::InvalidCertificate(Fault::Expired | Fault::ExpiredContext { .. })) => {
                     trust.expired = Some(unusable(error))
                 }
                 Err(error) => return Err(unusable(error)),
             }
         }
         Ok(trust)
+    }
+
+    pub(super) fn authorities(&self) -> &Authorities {
+        &self.verifier.authorities
     }
 
     pub fn accept(&self, anonymous: Anonymous) -> io::Result<TlsSession> {
@@ -135,6 +142,10 @@ impl Trust {
 
     /// Checks the certificate of the other side as that of `node`, or else of a client.
     pub fn check(&self, session: &TlsSession, node: Option<NodeId>) -> io::Result<()> {
+        // Peers and clients share a port, so the handshake can't apply this rule.
+        if node.is_some() && !session.is_tls_1_3() {
+            return Err(refusal(&Error::General("it speaks TLS 1.2, and nodes need TLS 1.3".to_string())));
+        }
         self.verify(session.chain(), node).map_err(|error| refusal(&error))
     }
 
@@ -148,10 +159,10 @@ impl Trust {
         let (first, rest) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         match node {
             Some(id) => self
-                .nodes
+                .verifier
                 .verify_server_cert(first, rest, &server_name(&node_name(id))?, &[], UnixTime::now())
                 .and_then(|_| check_exact_name(first, &node_name(id))),
-            None => self.clients.verify_client_cert(first, rest, UnixTime::now()).map(drop),
+            None => self.verifier.verify_client_cert(first, rest, UnixTime::now()).map(drop),
         }
     }
 }
@@ -174,139 +185,45 @@ fn check_exact_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), 
     }
 }
 
-/// The lists by the names of their authorities, in DER.
-type Issuers = BTreeMap<Vec<u8>, ListSummary>;
-
-/// The facts of a revocation list that decide whether it may replace another list.
-#[doc(hidden)]
-pub struct ListSummary {
-    /// The name of the authority, in DER.
-    pub issuer: Vec<u8>,
-    pub number: Option<BigUint>,
-    /// The serial numbers.
-    revoked: BTreeSet<BigUint>,
-}
-
-impl ListSummary {
-    /// Reads the first PEM block of `text`. `None`: the block is no revocation list.
-    pub fn from_pem(text: &str) -> Option<ListSummary> {
-        let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
-        let (_, list) = x509_parser::parse_x509_crl(&pem.contents).ok()?;
-        Some(ListSummary::of(&list))
-    }
-
-    fn of(list: &CertificateRevocationList<'_>) -> ListSummary {
-        ListSummary {
-            issuer: list.issuer().as_raw().to_vec(),
-            number: list.crl_number().cloned(),
-            revoked: list.iter_revoked_certificates().map(|entry| entry.serial().clone()).collect(),
-        }
-    }
-}
-
-/// rustls reads only the first list of each authority, so a second one would silently have no effect.
-fn revocation_lists(file: &PemFile) -> Result<(Vec<CertificateRevocationListDer<'static>>, Issuers), CertificateError> {
-    let (lists, mut issuers) = (file.items::<CertificateRevocationListDer<'_>>("revocation list")?, Issuers::new());
-    for (_, list) in lists.iter().flat_map(|list| x509_parser::parse_x509_crl(list)) {
-        if list.extensions().is_empty() {
-            return Err(file.error("a list needs version 2 and a number; set crlnumber for openssl ca"));
-        }
-        let summary = ListSummary::of(&list);
-        if issuers.insert(summary.issuer.clone(), summary).is_some() {
-            return Err(file.error("it has two lists of one authority; keep only the newer list"));
-        }
-    }
-    Ok((lists, issuers))
-}
-
 fn server_name(host: &str) -> Result<ServerName<'static>, Error> {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_string());
     name.map_err(|_| Error::General(format!("no certificate can have the name {host}")))
 }
 
-fn own_key(files: &PemFiles, provider: &CryptoProvider) -> Result<CertifiedKey, CertificateError> {
-    let (chain, key) = (files.certificate.items("certificate")?, files.key.items("private key")?.remove(0));
-    CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
+fn own_key(
+    Contents { chain, key, .. }: &Contents,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, CertificateError> {
+    let unusable = || key.place.error("use a key of the kind P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits");
+    let certificates = chain.iter().map(|item| CertificateDer::from(item.block.der.clone())).collect();
+    let secret = PrivateKeyDer::from_pem_slice(key.block.text.as_bytes()).map_err(|_| unusable())?;
+    CertifiedKey::from_der(certificates, secret, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => {
-            files.key.error(format_args!("it is not the key of {}", files.certificate.path.display()))
+            key.place.error(format_args!("it is not the key of {}", chain[0].place.path.display()))
         }
-        Error::InvalidCertificate(_) => files.certificate.error(reason(&error)),
-        _ => files.key.error("use a key of the kind P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits"),
+        Error::InvalidCertificate(_) => chain[0].place.error(reason(&error)),
+        _ => unusable(),
     })
 }
 
-fn roots<'a>(files: impl IntoIterator<Item = &'a PemFile>) -> Result<Arc<RootCertStore>, CertificateError> {
-    let mut roots = RootCertStore::empty();
-    for file in files {
-        for certificate in file.items("certificate")? {
-            roots.add(certificate).map_err(|error| file.error(reason(&error)))?;
-        }
-    }
-    Ok(Arc::new(roots))
-}
-
-fn dialing(
-    provider: &Arc<CryptoProvider>,
-    own: &Arc<CertifiedKey>,
-    nodes: Arc<WebPkiServerVerifier>,
-) -> Arc<ClientConfig> {
+fn dialing(provider: &Arc<CryptoProvider>, own: &Arc<CertifiedKey>, nodes: Arc<Verifier>) -> Arc<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
         .expect("the provider has ciphers for TLS 1.3");
-    let mut config =
-        builder.with_webpki_verifier(nodes).with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
+    let mut config = builder
+        .dangerous()
+        .with_custom_certificate_verifier(nodes)
+        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
     config.resumption = Resumption::disabled();
     Arc::new(config)
 }
 
-fn accepting(
-    provider: &Arc<CryptoProvider>,
-    own: &Arc<CertifiedKey>,
-    clients: Arc<dyn ClientCertVerifier>,
-) -> Arc<ServerConfig> {
+fn accepting(provider: &Arc<CryptoProvider>, own: &Arc<CertifiedKey>, clients: Arc<Verifier>) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])
-        .expect("the provider has ciphers for TLS 1.3");
+        .with_protocol_versions(&[&TLS13, &TLS12])
+        .expect("the provider has ciphers for both versions");
     let mut config =
         builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
     (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
     Arc::new(config)
-}
-
-fn first_expiry<'a>(chain: &'a [CertificateDer<'_>], authorities: &'a [CertificateDer<'_>]) -> Option<SystemTime> {
-    let parse = |der: &'a CertificateDer<'_>| x509_parser::parse_x509_certificate(der).ok().map(|(_, parsed)| parsed);
-    let chain: Vec<_> = chain.iter().map(parse).collect::<Option<_>>()?;
-    let issuer = chain.last()?.issuer().as_raw();
-    let own_authorities =
-        authorities.iter().filter_map(parse).filter(|authority| authority.subject().as_raw() == issuer);
-    let of_authority = own_authorities.map(|authority| authority.validity().not_after).max();
-    let first = chain.iter().map(|certificate| certificate.validity().not_after).chain(of_authority).min()?;
-    Some(UNIX_EPOCH + Duration::from_secs(first.timestamp().try_into().unwrap_or(0)))
-}
-
-/// Refuses files that keep an authority but lack its latest list. The wrong `crl.pem` would lift its revocations.
-pub(super) fn check_lists_stay(before: &PemFiles, after: &PemFiles) -> Result<(), CertificateError> {
-    let (Some(old), Some(new)) = (&before.revocations, &after.revocations) else { return Ok(()) };
-    let ((_, old_issuers), (_, new_issuers)) = (revocation_lists(old)?, revocation_lists(new)?);
-    let trusted = roots(after.client_authority.iter().chain([&after.authority]))?.subjects();
-    let keeps_authorities = before.authority == after.authority && before.client_authority == after.client_authority;
-    for (issuer, in_use) in &old_issuers {
-        // No file names an intermediate authority, so an unknown issuer may still count.
-        let may_count =
-            trusted.iter().any(|name| name.as_ref() == issuer) || (keeps_authorities && !in_use.revoked.is_empty());
-        let list = match new_issuers.get(issuer) {
-            Some(list) => list,
-            None if may_count => {
-                return Err(
-                    new.error("it lacks the list of an authority that had one; put it back, or restart to drop it")
-                );
-            }
-            None => continue,
-        };
-        // A newer list may drop expired certificates. An older list must keep every revocation.
-        if list.number < in_use.number && !list.revoked.is_superset(&in_use.revoked) {
-            return Err(new.error("its list is older than the list in use; copy the newest crl.pem"));
-        }
-    }
-    Ok(())
 }

@@ -15,8 +15,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use raftkv_base::text::decode_file;
 use raftkv_http::json::hex;
-use raftkv_tls::{AUTHORITY_NAME, ListSummary};
+use raftkv_tls::{AUTHORITY_NAME, Block, BlockKind, RevocationList, pem_blocks, pem_text};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
@@ -46,7 +47,8 @@ struct Issued {
 
 pub struct Authority {
     folder: PathBuf,
-    certificate: String,
+    /// The authority's certificate, then those of its issuers.
+    certificates: Vec<Block>,
     issuer: Issuer<'static, KeyPair>,
     issued: Vec<Issued>,
     /// Keeps two commands from taking the same serial number.
@@ -77,22 +79,26 @@ impl Authority {
         let _lock = lock.map_err(|error| {
             about(folder, format!("it has no usable authority ({error}); name the folder of raftkv certs new-cluster"))
         })?;
-        let certificate = read(&folder.join(CERTIFICATE))?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate, read_key(&folder.join(KEY))?);
-        let issuer = issuer.map_err(|_| about(&folder.join(CERTIFICATE), "it holds no certificate"))?;
-        let issued = read(&folder.join(ISSUED))?.lines().map(Issued::parse).collect::<Option<_>>();
+        let mut certificates = blocks_in(&folder.join(CERTIFICATE))?;
+        certificates.retain(|block| block.kind == BlockKind::Certificate);
+        let key = read_key(&folder.join(KEY))?;
+        let issuer = certificates.first().and_then(|own| Issuer::from_ca_cert_pem(&own.text, key).ok());
+        let issuer = issuer.ok_or_else(|| about(&folder.join(CERTIFICATE), "it holds no certificate"))?;
+        let issued = decode_file(&read(&folder.join(ISSUED))?).map_err(|error| about(&folder.join(ISSUED), error))?;
+        let issued = issued.lines().map(Issued::parse).collect::<Option<_>>();
         let issued =
             issued.ok_or_else(|| about(&folder.join(ISSUED), "a line is damaged; put its newest copy back"))?;
-        let authority = Authority { folder: folder.to_path_buf(), certificate, issuer, issued, _lock };
+        let authority = Authority { folder: folder.to_path_buf(), certificates, issuer, issued, _lock };
         authority.check_current().map(|()| authority)
     }
 
     /// An older copy of `issued.txt` would lift revocations, and use serial numbers again. The folders' lists expose it.
     fn check_current(&self) -> io::Result<()> {
-        let own = ListSummary::from_pem(&self.revocations()?).expect("rcgen writes valid lists");
+        let own = own_list(&self.revocations()?);
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path().join("crl.pem");
-            if lists_in(&read_or_empty(&path)?).any(|(list, _)| list.issuer == own.issuer && list.number > own.number) {
+            let mut lists = blocks_with_lists(&path)?.into_iter().filter_map(|(_, list)| list);
+            if lists.any(|list| list.has_issuer_name_of(&own) && list.number > own.number) {
                 let advice = format!("it is older than {}; put its newest copy back", path.display());
                 return Err(about(&self.folder.join(ISSUED), advice));
             }
@@ -124,13 +130,20 @@ impl Authority {
         // The key comes first. Otherwise a retry after a failure would keep a revoked key.
         write(&folder.join("key.pem"), &key.serialize_pem())?;
         self.write_issued()?;
-        // The operator may have appended another authority.
-        let trusted = read_or_empty(&folder.join("ca.pem"))?;
-        if !trusted.contains(&self.certificate) {
-            write(&folder.join("ca.pem"), &(self.certificate.clone() + &trusted))?;
-        }
+        self.add_own_certificates(&folder.join("ca.pem"))?;
         replace_list(&folder.join("crl.pem"), &self.revocations()?)?;
         write(&folder.join("cert.pem"), &params.signed_by(&key, &self.issuer).map_err(io::Error::other)?.pem())
+    }
+
+    /// The operator may have appended another authority.
+    fn add_own_certificates(&self, path: &Path) -> io::Result<()> {
+        let trusted = if path.exists() { pem_text(&read(path)?) } else { String::new() };
+        // The damage stays in the file, and the node or client reports it.
+        let present = pem_blocks(&trusted).unwrap_or_default();
+        let is_missing =
+            |own: &&Block| present.iter().all(|block| block.der != own.der) && !trusted.starts_with(&own.text);
+        let missing: String = self.certificates.iter().filter(is_missing).map(|own| own.text.as_str()).collect();
+        if missing.is_empty() { Ok(()) } else { write(path, &(missing + &trusted)) }
     }
 
     pub fn revoke(&mut self, name: &str) -> io::Result<()> {
@@ -205,31 +218,45 @@ fn about(path: &Path, what: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("{}: {what}", path.display()))
 }
 
-fn read(path: &Path) -> io::Result<String> {
-    fs::read_to_string(path).map_err(|error| about(path, error))
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    fs::read(path).map_err(|error| about(path, error))
 }
 
-fn read_or_empty(path: &Path) -> io::Result<String> {
-    if path.exists() { read(path) } else { Ok(String::new()) }
+fn blocks_in(path: &Path) -> io::Result<Vec<Block>> {
+    pem_blocks(&pem_text(&read(path)?)).map_err(|damage| about(path, damage))
+}
+
+fn own_list(text: &str) -> RevocationList {
+    let blocks = pem_blocks(text).expect("rcgen writes valid PEM");
+    RevocationList::parse(&blocks[0].der).expect("rcgen writes valid lists")
 }
 
 /// Keeps the revocation lists of other authorities.
-fn replace_list(path: &Path, list: &str) -> io::Result<()> {
-    let (own, before) = (ListSummary::from_pem(list).expect("rcgen writes valid lists"), read_or_empty(path)?);
-    let others: String =
-        lists_in(&before).filter(|(other, _)| other.issuer != own.issuer).map(|(_, text)| text).collect();
-    write(path, &(others + list))
+fn replace_list(path: &Path, text: &str) -> io::Result<()> {
+    let own = own_list(text);
+    let mut others = blocks_with_lists(path)?;
+    others.retain(|(_, list)| list.as_ref().is_none_or(|list| !list.has_issuer_name_of(&own)));
+    write(path, &(others.into_iter().map(|(block, _)| block.text).collect::<String>() + text))
 }
 
-/// The readable revocation lists in a file, each with its text.
-fn lists_in(file: &str) -> impl Iterator<Item = (ListSummary, String)> {
-    let texts = file.split_inclusive("-----END X509 CRL-----").map(|text| format!("{}\n", text.trim()));
-    texts.filter_map(|text| Some((ListSummary::from_pem(&text)?, text)))
+/// The blocks of a `crl.pem`, each with its list. Unreadable data is an error, because rewriting the file would drop
+/// the revocations in that data.
+fn blocks_with_lists(path: &Path) -> io::Result<Vec<(Block, Option<RevocationList>)>> {
+    let advise = |error| io::Error::other(format!("{error}; repair the file, or remove it to get a new one"));
+    let blocks = if path.exists() { blocks_in(path).map_err(advise)? } else { Vec::new() };
+    let with_list = |block: Block| match (block.kind, RevocationList::parse(&block.der)) {
+        (BlockKind::List | BlockKind::Unknown, None) => {
+            Err(advise(about(path, format_args!("line {} starts no revocation list in the PEM format", block.line))))
+        }
+        (_, list) => Ok((block, list)),
+    };
+    blocks.into_iter().map(with_list).collect()
 }
 
 /// The parser's own error may quote the key.
 fn read_key(path: &Path) -> io::Result<KeyPair> {
-    KeyPair::from_pem(&read(path)?).map_err(|_| about(path, "it holds no usable key"))
+    let block = blocks_in(path)?.into_iter().find(|block| block.kind == BlockKind::Key);
+    block.and_then(|block| KeyPair::from_pem(&block.text).ok()).ok_or_else(|| about(path, "it holds no usable key"))
 }
 
 fn write(path: &Path, text: &str) -> io::Result<()> {

@@ -6,5 +6,7 @@ mod http;
 mod http_limits;
 mod monitoring;
 mod page;
+mod revocation;
 mod strangers;
 mod tls;
+mod tls_clients;

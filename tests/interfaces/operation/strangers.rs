@@ -2,6 +2,9 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
 
 use bytes::BytesMut;
 use raftkv::base::{ClusterId, InstanceId, LogIndex};
@@ -59,6 +62,29 @@ fn only_the_certificate_of_a_node_passes_as_that_node() {
     }
     assert!(greet_as_node_2(connect(&address), None).refusal.unwrap().contains("without TLS"));
     assert_eq!(greet("certs/node2"), None);
+}
+
+#[test]
+fn a_peer_needs_tls_1_3() {
+    let mut site = Site::prepare(2).secured();
+    site.cluster.spawn(1);
+    site.cluster.await_log(1, "ready on", 1);
+    let [old, new] = ["-tls1_2", "-tls1_3"].map(|version| {
+        let (own, other) = UnixStream::pair().unwrap();
+        let mut openssl = Command::new("openssl");
+        openssl.args(["s_client", "-quiet", version, "-connect", &site.cluster.address(1)]);
+        openssl
+            .args(["-CAfile", "ca.pem", "-cert", "cert.pem", "-key", "key.pem"])
+            .current_dir(site.path("certs/node2"));
+        openssl.stdin(OwnedFd::from(other.try_clone().unwrap())).stdout(OwnedFd::from(other));
+        let mut child = openssl.spawn().unwrap();
+        drop(openssl);
+        let refusal = greet_as_node_2(own, None).refusal;
+        child.kill().and_then(|()| child.wait()).unwrap();
+        refusal
+    });
+    assert!(old.unwrap().contains("nodes need TLS 1.3"));
+    assert_eq!(new, None);
 }
 
 #[test]

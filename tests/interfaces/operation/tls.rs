@@ -113,7 +113,14 @@ fn a_revocation_ends_open_connections_on_both_ports_and_the_links_of_a_node() {
 #[test]
 fn both_ports_take_a_renewed_certificate_and_keep_it_while_a_file_is_faulty() {
     let site = Site::prepare(1).secured().start(&[]);
-    site.succeed("raftkv certs renew certs --days 29");
+    site.succeed("raftkv certs renew certs --days 21");
+    site.cluster.await_log(1, "changed files of the certificates are in use", 1);
+    assert!(!site.succeed("raftkv status --certs certs/client").contains("expires within"));
+    site.succeed(&format!(
+        "{}\nmkdir root; cp certs/authority/ca.pem root/cert.pem; cp certs/authority/key.pem root
+         cp -r certs/node1 aged; issue leaf aged root 77 -startdate 20200101000000Z -days 29; install cert.pem < aged/cert.pem",
+        include_str!("authority.sh")
+    ));
     site.cluster.await_log(1, "expires within 29 days", 1);
     let renewed = site.succeed("cat certs/node1/cert.pem; echo damage > certs/node1/cert.pem");
     site.cluster.await_log(1, "it keeps its earlier certificates", 1);

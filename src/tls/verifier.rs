@@ -1,0 +1,159 @@
+//! Checks the chain of the other side for rustls. webpki builds and verifies the chain, and [`Authorities::check`] adds
+//! the revocations and the anchor's dates.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError as Fault, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
+    SignatureScheme,
+};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+
+use super::Anonymous;
+use super::authorities::Authorities;
+
+#[derive(Debug)]
+pub(super) struct Verifier {
+    pub authorities: Arc<Authorities>,
+    algorithms: WebPkiSupportedAlgorithms,
+    anonymous: Anonymous,
+    /// A browser selects its certificate by these names.
+    hints: Vec<DistinguishedName>,
+}
+
+impl Verifier {
+    pub fn new(authorities: Arc<Authorities>, algorithms: WebPkiSupportedAlgorithms, anonymous: Anonymous) -> Verifier {
+        let hints = RootCertStore { roots: authorities.of_clients().to_vec() }.subjects();
+        Verifier { authorities, algorithms, anonymous, hints }
+    }
+
+    fn verify_chain(
+        &self,
+        first: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        anchors: &[TrustAnchor<'_>],
+        usage: KeyUsage,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let refusal = Cell::new(None);
+        // After a refusal, webpki tries the other chains. One of them may end at a renewed authority.
+        let check = |path: &VerifiedPath<'_>| {
+            self.authorities.check(path, UNIX_EPOCH + Duration::from_secs(now.as_secs())).map_err(|error| {
+                refusal.set(Some(error));
+                webpki::Error::UnknownIssuer
+            })
+        };
+        let first = EndEntityCert::try_from(first).map_err(fault)?;
+        match first.verify_for_usage(self.algorithms.all, anchors, rest, now, usage, None, Some(&check)) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(refusal.take().unwrap_or_else(|| fault(error).into())),
+        }
+    }
+}
+
+/// The fault selects the alert for the other side. rustls keeps its own conversion private.
+fn fault(error: webpki::Error) -> Fault {
+    use webpki::Error as Pki;
+    match error {
+        Pki::BadDer | Pki::BadDerTime | Pki::TrailingData(_) | Pki::InvalidCertValidity => Fault::BadEncoding,
+        Pki::CertNotValidYet { time, not_before } => Fault::NotValidYetContext { time, not_before },
+        Pki::CertExpired { time, not_after } => Fault::ExpiredContext { time, not_after },
+        Pki::UnknownIssuer => Fault::UnknownIssuer,
+        Pki::InvalidSignatureForPublicKey | Pki::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            Fault::BadSignature
+        }
+        Pki::UnsupportedSignatureAlgorithmContext(context) => Fault::UnsupportedSignatureAlgorithmContext {
+            signature_algorithm_id: context.signature_algorithm_id,
+            supported_algorithms: context.supported_algorithms,
+        },
+        Pki::RequiredEkuNotFoundContext(_) => Fault::InvalidPurpose,
+        other => Fault::Other(OtherError(Arc::new(other))),
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        first: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.verify_chain(first, rest, self.authorities.of_nodes(), KeyUsage::server_auth(), now)?;
+        verify_server_name(&ParsedCertificate::try_from(first)?, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.anonymous == Anonymous::Refused
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        first: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.verify_chain(first, rest, self.authorities.of_clients(), KeyUsage::client_auth(), now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
