@@ -7,7 +7,7 @@
 //! While the caller stores a chunk, the node already makes the next one.
 
 use std::io::{self, ErrorKind};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftkv_base::api::{IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request};
@@ -17,9 +17,14 @@ use super::call::{another_answer, unreachable_at};
 use super::retry::{Failure, Pacing, retry};
 use super::{Channel, Client, Error, Patience};
 
+/// Longest wait for the node to hear that an image is released.
+const RELEASE_WAIT: Duration = Duration::from_secs(1);
+
 /// An image of the data at one revision, which a node holds while the cluster goes on.
 ///
-/// A node forgets an image 60 s after the last request for a chunk, and at once when its memory is scarce. The next
+/// Dropping the value releases the image on the node, and waits up to 1 s for that.
+///
+/// A node forgets an idle image when a new one needs its place, and all images when its memory is scarce. The next
 /// call then fails with [`ErrorCode::NoSnapshot`](raftkv_base::api::ErrorCode::NoSnapshot), and the caller begins another image.
 #[derive(Debug)]
 pub struct Image {
@@ -37,6 +42,8 @@ pub struct Image {
     is_asked: bool,
     /// All chunks have arrived.
     is_complete: bool,
+    /// The node probably holds the image, and answers.
+    needs_release: bool,
 }
 
 impl Client {
@@ -91,7 +98,7 @@ impl Client {
         let first = std::mem::take(&mut about.data);
         let (next, is_complete) = (about.chunk + 1, about.is_last);
         let (address, channel, first) = (address.to_string(), Some(channel), Some(first));
-        Ok(Image { client, address, channel, about, first, next, is_asked: false, is_complete })
+        Ok(Image { client, address, channel, about, first, next, is_asked: false, is_complete, needs_release: true })
     }
 
     /// Connects to a node that has room for this client.
@@ -133,7 +140,20 @@ fn may_pass(error: &Error) -> bool {
     }
 }
 
+impl Drop for Image {
+    fn drop(&mut self) {
+        if self.needs_release {
+            // After a failure, the image stays until the node needs its place.
+            let _ = self.release();
+        }
+    }
+}
+
 impl Image {
+    /// In place of the number of a chunk: the client needs the image no longer. An older node refuses this number.
+    #[doc(hidden)]
+    pub const RELEASE: u32 = u32::MAX;
+
     /// The last log entry that the image includes.
     pub fn index(&self) -> LogIndex {
         self.about.index
@@ -186,7 +206,24 @@ impl Image {
     /// If [`Image::next_chunk`] has not returned all chunks.
     pub fn confirm(mut self) -> Result<(), Error> {
         assert!(self.is_complete && self.first.is_none(), "an image is confirmed before all its chunks were read");
-        self.fetch().map(drop)
+        self.fetch()?;
+        self.needs_release = false;
+        Ok(())
+    }
+
+    /// Also works after an interrupt. Waits for the answer, because closing a socket with unread data resets the
+    /// connection, and the node could lose the request.
+    fn release(&mut self) -> io::Result<()> {
+        let patience = Patience::until(Instant::now() + RELEASE_WAIT);
+        let mut channel = match self.channel.take() {
+            Some(channel) => channel,
+            None => self.client.greeted(&self.address, patience).map_err(io::Error::other)?,
+        };
+        let request = Request::ImageChunk { image: self.about.image, chunk: Image::RELEASE };
+        let id = channel.queue(&request, IfNotLeading::Refuse);
+        channel.flush(patience)?;
+        while channel.receive(patience)?.0 != id {}
+        Ok(())
     }
 
     /// Asks for the next chunk before the caller wants it. If that fails, the next call connects again.
@@ -206,10 +243,12 @@ impl Image {
     fn fetch(&mut self) -> Result<ImageChunk, Error> {
         let settings = self.client.settings().clone();
         let patience = settings.patience();
-        retry(patience, Pacing::Steady, || {
+        let fetched = retry(patience, Pacing::Steady, || {
             self.attempt(patience)
                 .map_err(|error| if may_pass(&error) { Failure::Again(error) } else { Failure::Final(error) })
-        })
+        });
+        self.needs_release = matches!(fetched, Ok(_) | Err(Error::Interrupted));
+        fetched
     }
 
     fn attempt(&mut self, patience: Patience<'_>) -> Result<ImageChunk, Error> {

@@ -106,3 +106,14 @@ fn an_image_that_its_node_has_forgotten_ends_at_once_and_a_busy_node_is_asked_ag
     assert_eq!(image.next_chunk().map_err(|error| error.code()), Err("no_snapshot"));
     assert_eq!(chunks_asked(&server), [0, 1, 1, 2]);
 }
+
+#[test]
+fn an_image_that_is_dropped_is_released() {
+    for (chunks, asked) in [(0, &[0][..]), (1, &[0, 1]), (3, &[0, 1, 2])] {
+        let server = Server::start(1, |_, request| give(request));
+        let mut image = client(&[&server.address], 60_000).image("").unwrap();
+        assert!((0..chunks).all(|_| image.next_chunk().unwrap().is_some()));
+        drop(image);
+        assert_eq!(chunks_asked(&server), [asked, &[Image::RELEASE]].concat());
+    }
+}

@@ -5,21 +5,22 @@
 //!
 //! ```text
 //! begin --first chunk--> held --next chunk--> ... --last chunk--> the copy is freed --confirmation--> forgotten
-//!                          | no request for a while, scarce memory, or a wrong state
+//!                          | a release, a new image that needs the place, scarce memory, or a wrong state
 //!                          +--> forgotten
 //! ```
 //!
-//! A copy costs memory for each key that changes while the copy exists. So the number of images has a limit, and an
-//! image is forgotten as soon as possible. An image without its copy costs nothing. It waits for the confirmation until
-//! another image needs its place, because a client may take minutes to store much data and to read it back.
+//! A copy costs memory for each key that changes while the copy exists. So the number of images has a limit, and a
+//! client releases an image that it no longer reads. Time alone ends no image: a reader may pause, connect again, or
+//! take minutes to store the data. When a new image needs a place, the image that has been idle longest gives way.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftkv_base::api::{Error, ErrorCode, ImageChunk, Outcome};
-use raftkv_base::limits::{IMAGE_IDLE_MAX, IMAGES_MAX};
+use raftkv_base::limits::IMAGES_MAX;
 use raftkv_base::{LogIndex, Moment, Revision};
+use raftkv_client::Image;
 use raftkv_disk::{ChunkMaker, Pace, SnapshotAbout};
 use raftkv_kv::Frozen;
 
@@ -29,6 +30,9 @@ use crate::node::exits::Exits;
 
 /// Longest rest between two chunks.
 const REST_MAX: Duration = Duration::from_secs(1);
+/// An incomplete image gives way only after this time without a request. Otherwise one reader too many would end an
+/// image between two chunks, and the readers would displace each other in turn.
+const IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// Everything that an image needs at its beginning.
 #[derive(Debug)]
@@ -71,7 +75,7 @@ struct HeldImage {
     made: Option<ImageChunk>,
     /// The request that waits for the next chunk.
     asked: Option<u64>,
-    /// The time of the last request.
+    /// The time of the last request, or of its answer.
     asked_at: Moment,
 }
 
@@ -92,6 +96,15 @@ fn answer(request: u64, result: Result<ImageChunk, Error>, exits: &mut impl Exit
     exits.to_consensus(ConsensusEvent::Answered { request, result });
 }
 
+/// The answer to the last request for an image.
+fn without_data(image: u64, chunk: u32) -> ImageChunk {
+    let mut done = ImageChunk::default();
+    done.image = image;
+    done.chunk = chunk;
+    done.is_last = true;
+    done
+}
+
 fn refuse(request: u64, code: ErrorCode, why: impl Into<String>, exits: &mut impl Exits) {
     answer(request, Err(Error::new(code, why)), exits);
 }
@@ -103,30 +116,21 @@ impl Images {
     }
 
     pub fn due_at(&self) -> Option<Moment> {
-        let due = |image: &HeldImage| match image.asked {
-            Some(_) => Some(self.due_at),
-            None => image.chunks.is_some().then(|| image.asked_at + IMAGE_IDLE_MAX),
-        };
-        self.held.iter().filter_map(due).min()
+        self.held.iter().any(|image| image.asked.is_some()).then_some(self.due_at)
     }
 
     /// Begins an image, whose first chunk is the answer to `request`.
     pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl Exits) {
         let ImageStart { prefix, state: FrozenState { about, records }, data_bytes } = start;
-        self.forget_idle(now, exits);
-        // Some clients never confirm an image, such as an export. A complete image costs no memory, so it makes room.
-        let complete = self.held.iter().enumerate().filter(|(_, image)| image.chunks.is_none());
-        let oldest = complete.min_by_key(|(_, image)| image.asked_at).map(|(at, _)| at);
-        if let Some(oldest) = oldest.filter(|_| self.held.len() >= IMAGES_MAX) {
-            self.held.swap_remove(oldest);
+        if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
+            self.make_room(now, exits);
         }
         let refusal = if self.memory_is_scarce {
             Some("the memory of this node is nearly full, so it begins no image; ask another node".to_string())
         } else if self.held.len() >= IMAGES_MAX {
-            let idle = IMAGE_IDLE_MAX.as_secs();
             Some(format!(
                 "clients are reading {IMAGES_MAX} images from this node, which is the limit; try again, or ask another \
-                 node; an image without requests ends after {idle} s"
+                 node"
             ))
         } else {
             None
@@ -160,24 +164,24 @@ impl Images {
     ) -> Option<(LogIndex, Revision)> {
         let Some(at) = self.held.iter().position(|image| image.number == number) else {
             if self.stored.contains(&number) {
-                let mut done = ImageChunk::default();
-                done.image = number;
-                done.chunk = chunk;
-                done.is_last = true;
-                answer(request, Ok(done), exits);
+                answer(request, Ok(without_data(number, chunk)), exits);
                 return None;
             }
             let why = match self.given_up.iter().find(|(given_up, _)| *given_up == number) {
                 Some((_, why)) => why.to_string(),
                 None => format!(
-                    "this node has no image {number}: an image ends after {} s without a request, and when the node \
-                     restarts; begin another one",
-                    IMAGE_IDLE_MAX.as_secs()
+                    "this node has no image {number}: an idle image gives way to a new one, and all images end when the \
+                     node restarts; begin another one"
                 ),
             };
             refuse(request, ErrorCode::NoSnapshot, why, exits);
             return None;
         };
+        if chunk == Image::RELEASE {
+            self.forget("the client has released the image; begin another one", exits, |image| image.number == number);
+            answer(request, Ok(without_data(number, chunk)), exits);
+            return None;
+        }
         let image = &mut self.held[at];
         image.asked_at = now;
         let next = image.next();
@@ -210,10 +214,8 @@ impl Images {
         None
     }
 
-    /// Makes the next chunk that a client waits for, and forgets images without requests. `log_bytes` grows while
-    /// clients write.
+    /// Makes the next chunk that a client waits for. `log_bytes` grows while clients write.
     pub fn step(&mut self, now: Moment, pace: Pace, log_bytes: u64, exits: &mut impl Exits) {
-        self.forget_idle(now, exits);
         if now < self.due_at {
             return;
         }
@@ -228,6 +230,7 @@ impl Images {
             answer(request, Ok(made.clone()), exits);
         }
         image.made = Some(made);
+        image.asked_at = now;
         let is_idle = std::mem::replace(&mut self.log_bytes, log_bytes) == log_bytes;
         self.due_at = now + rest_after(begun, pace, if is_idle { 1 } else { RESTS });
     }
@@ -247,21 +250,22 @@ impl Images {
         self.forget(why, exits, |image| image.about.last.index > right_until);
     }
 
-    fn forget_idle(&mut self, now: Moment, exits: &mut impl Exits) {
-        let is_idle = |image: &HeldImage| image.asked.is_none() && image.asked_at + IMAGE_IDLE_MAX <= now;
-        self.forget("", exits, |image| image.chunks.is_some() && is_idle(image));
+    /// Forgets the image that has been idle longest, if any image is idle.
+    fn make_room(&mut self, now: Moment, exits: &mut impl Exits) {
+        let idle = self.held.iter().filter(|image| image.is_idle(now));
+        let Some(oldest) = idle.min_by_key(|image| image.asked_at).map(|image| image.number) else { return };
+        let why = "the image was idle, and this node needed its place for a new one; begin another one";
+        self.forget(why, exits, |image| image.number == oldest);
     }
 
-    /// Forgets images. Their clients learn the reason, now or with their next requests. Without a reason, nobody waits.
+    /// Forgets images. Their clients learn the reason, now or with their next requests.
     fn forget(&mut self, why: &'static str, exits: &mut impl Exits, is_over: impl Fn(&HeldImage) -> bool) {
         for image in self.held.extract_if(.., |image| is_over(image)) {
             if let Some(request) = image.asked {
                 refuse(request, ErrorCode::NoSnapshot, why, exits);
             }
-            if !why.is_empty() {
-                self.given_up.truncate(IMAGES_MAX - 1);
-                self.given_up.push_front((image.number, why));
-            }
+            self.given_up.truncate(IMAGES_MAX - 1);
+            self.given_up.push_front((image.number, why));
             self.unneeded.extend(image.chunks.map(ChunkMaker::into_state));
         }
     }
@@ -273,6 +277,11 @@ impl Images {
 }
 
 impl HeldImage {
+    /// A complete image is idle at once, because some clients neither confirm nor release it.
+    fn is_idle(&self, now: Moment) -> bool {
+        self.asked.is_none() && (self.chunks.is_none() || self.asked_at + IDLE_MIN <= now)
+    }
+
     /// The number of the next chunk.
     fn next(&self) -> u32 {
         self.made.as_ref().map_or(0, |made| made.chunk + 1)
@@ -298,195 +307,4 @@ impl HeldImage {
 }
 
 #[cfg(test)]
-mod tests {
-    use raftkv_base::limits::SNAPSHOTS_LEVEL;
-    use raftkv_base::{Command, EntryId, Operation, Term};
-    use raftkv_kv::Store;
-    use smallvec::smallvec;
-
-    use super::*;
-    use crate::net::ToNet;
-    use crate::node::background::BackgroundEvent;
-    use crate::node::replica::testing::members;
-    use crate::node::wal::WalEvent;
-
-    /// The answers, each with the number of its request.
-    #[derive(Default)]
-    struct Answers(Vec<(u64, Result<Outcome, Error>)>);
-
-    impl Exits for Answers {
-        fn to_consensus(&mut self, event: ConsensusEvent) {
-            if let ConsensusEvent::Answered { request, result } = event {
-                self.0.push((request, result));
-            }
-        }
-        fn to_wal(&mut self, _: WalEvent) {}
-        fn to_background(&mut self, _: BackgroundEvent) {}
-        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
-    }
-
-    /// Images, and a clock that moves only with the test.
-    #[derive(Default)]
-    struct Rig {
-        images: Images,
-        answers: Answers,
-        now: Moment,
-        requests: u64,
-    }
-
-    const LAST: LogIndex = LogIndex(9);
-
-    impl Rig {
-        /// Returns the answer to the last request, if there is one.
-        fn answer(&mut self) -> Option<Result<ImageChunk, ErrorCode>> {
-            self.images.step(self.now, Pace::AtOnce, 0, &mut self.answers);
-            let (_, result) = self.answers.0.extract_if(.., |(request, _)| *request == self.requests).next()?;
-            Some(match result {
-                Ok(Outcome::ImageChunk(chunk)) => Ok(*chunk),
-                Ok(other) => panic!("{other:?}"),
-                Err(error) => Err(error.code),
-            })
-        }
-
-        fn begin(&mut self, prefix: &'static str) -> Result<ImageChunk, ErrorCode> {
-            let mut store = Store::new();
-            for key in ["a", "b/1", "b/2"] {
-                let operation = Operation::Put { key: key.into(), value: "v".into() };
-                store.apply(&Command { operations: smallvec![operation], ..Command::default() });
-            }
-            let (records, last) = (store.freeze(), EntryId { index: LAST, term: Term(1) });
-            let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
-            let state = FrozenState { about, records };
-            let start = ImageStart { prefix: prefix.into(), state, data_bytes: store.view().bytes() };
-            self.requests += 1;
-            self.images.begin(self.now, self.requests, start, &mut self.answers);
-            self.answer().expect("it is answered at once")
-        }
-
-        fn ask(&mut self, image: u64, chunk: u32) -> (Option<(LogIndex, Revision)>, Result<ImageChunk, ErrorCode>) {
-            self.requests += 1;
-            let stored = self.images.on_request(self.now, self.requests, (image, chunk), &mut self.answers);
-            (stored, self.answer().expect("it is answered at once"))
-        }
-    }
-
-    #[test]
-    fn the_chunks_come_in_order_each_as_often_as_it_is_asked_for_until_the_client_has_stored_them() {
-        let mut rig = Rig::default();
-        let first = rig.begin("").unwrap();
-        assert_eq!((first.chunk, first.is_last, first.index, first.keys), (0, false, LAST, 3));
-        assert!(first.bytes > 0);
-        let image = first.image;
-        assert_eq!(rig.ask(image, 0).1, Ok(first));
-        assert_eq!(rig.ask(image, 2).1, Err(ErrorCode::BadArguments));
-        let records = rig.ask(image, 1).1.unwrap();
-        assert_eq!(rig.ask(image, 1).1, Ok(records));
-        assert_eq!(rig.images.take_unneeded().count(), 0);
-        let end = rig.ask(image, 2).1.unwrap();
-        assert!(end.is_last);
-        assert_eq!(rig.images.take_unneeded().count(), 1, "the state is of no more use");
-        assert_eq!(rig.ask(image, 2).1, Ok(end));
-        assert_eq!(rig.ask(image, 1).1, Err(ErrorCode::BadArguments));
-        let (stored, done) = rig.ask(image, 3);
-        assert_eq!((stored, done.unwrap().data.len()), (Some((LAST, Revision(3))), 0));
-        // The answer was lost.
-        let (stored, done) = rig.ask(image, 3);
-        assert_eq!((stored, done.unwrap().data.len()), (None, 0), "one backup is noted once");
-        assert_eq!(rig.images.due_at(), None, "nothing is left");
-    }
-
-    #[test]
-    fn a_part_of_the_data_is_no_backup() {
-        let mut rig = Rig::default();
-        let first = rig.begin("b/").unwrap();
-        assert_eq!((first.keys, first.bytes), (3, 0), "the size is unknown");
-        assert!(rig.ask(first.image, 1).1.is_ok() && rig.ask(first.image, 2).1.unwrap().is_last);
-        assert_eq!(rig.ask(first.image, 3).0, None);
-    }
-
-    #[test]
-    fn an_image_without_requests_makes_room_for_another_one() {
-        let mut rig = Rig::default();
-        let images: Vec<u64> = (0..IMAGES_MAX).map(|_| rig.begin("").unwrap().image).collect();
-        assert_eq!(rig.begin(""), Err(ErrorCode::Busy));
-        rig.now = rig.now + IMAGE_IDLE_MAX - Duration::from_secs(1);
-        assert!(rig.ask(images[0], 1).1.is_ok());
-        rig.now = rig.now + Duration::from_secs(1);
-        assert_eq!(rig.images.due_at(), Some(rig.now));
-        assert!(rig.begin("").is_ok());
-        assert_eq!(rig.ask(images[1], 1).1, Err(ErrorCode::NoSnapshot));
-        assert!(rig.ask(images[0], 2).1.is_ok(), "this one is in use");
-        let (refused, idle, complete) = (1, IMAGES_MAX - 1, 1);
-        assert_eq!(rig.images.take_unneeded().count(), refused + idle + complete);
-    }
-
-    #[test]
-    fn a_node_gives_the_next_chunk_soon_after_it_was_stopped() {
-        let begun = Instant::now().checked_sub(Duration::from_secs(10)).expect("the machine runs for longer");
-        assert_eq!(rest_after(begun, Pace::WithRests, RESTS), REST_MAX);
-    }
-
-    /// A backup service reads its file back from the disk before it confirms the image.
-    #[test]
-    fn a_complete_image_can_be_confirmed_late() {
-        let mut rig = Rig::default();
-        let image = rig.begin("").unwrap().image;
-        assert!(rig.ask(image, 1).1.is_ok() && rig.ask(image, 2).1.unwrap().is_last);
-        rig.now = rig.now + 10 * IMAGE_IDLE_MAX;
-        assert_eq!(rig.images.due_at(), None, "nothing is to be done");
-        assert_eq!(rig.ask(image, 3).0, Some((LAST, Revision(3))));
-    }
-
-    #[test]
-    fn a_complete_image_that_nobody_confirms_makes_room_for_another_one() {
-        let mut rig = Rig::default();
-        for _ in 0..2 * IMAGES_MAX {
-            let image = rig.begin("").unwrap().image;
-            assert!(rig.ask(image, 1).1.is_ok() && rig.ask(image, 2).1.unwrap().is_last);
-        }
-    }
-
-    #[test]
-    fn a_request_that_is_repeated_before_its_answer_replaces_the_earlier_one() {
-        let mut rig = Rig::default();
-        let image = rig.begin("").unwrap().image;
-        for request in [10, 11] {
-            rig.images.on_request(rig.now, request, (image, 1), &mut rig.answers);
-        }
-        rig.images.step(rig.now, Pace::AtOnce, 0, &mut rig.answers);
-        let answers: Vec<_> = rig.answers.0.iter().map(|(request, result)| (*request, result.is_ok())).collect();
-        assert_eq!(answers, [(10, false), (11, true)]);
-    }
-
-    /// The backup may be wrong, although its bytes are those that the node has sent.
-    #[test]
-    fn who_confirms_an_image_of_a_wrong_state_learns_that() {
-        let mut rig = Rig::default();
-        let image = rig.begin("").unwrap().image;
-        assert!(rig.ask(image, 1).1.is_ok() && rig.ask(image, 2).1.unwrap().is_last);
-        rig.images.on_memory(true, &mut rig.answers);
-        rig.images.on_wrong_state(LAST.prev(), &mut rig.answers);
-        assert_eq!(rig.images.on_request(rig.now, 10, (image, 3), &mut rig.answers), None);
-        let [(10, Err(error))] = &rig.answers.0[..] else { panic!("{:?}", rig.answers.0) };
-        assert!(error.code == ErrorCode::NoSnapshot && error.message.contains("is damaged"), "{error}");
-    }
-
-    #[test]
-    fn scarce_memory_and_a_wrong_state_end_images_at_once() {
-        let mut rig = Rig::default();
-        let image = rig.begin("").unwrap().image;
-        rig.images.on_request(rig.now, 10, (image, 1), &mut rig.answers);
-        rig.images.on_wrong_state(LAST, &mut rig.answers);
-        assert!(rig.answers.0.is_empty(), "the state was right up to its last entry");
-        rig.images.on_wrong_state(LAST.prev(), &mut rig.answers);
-        let (10, Err(error)) = &rig.answers.0[0] else { panic!("{:?}", rig.answers.0) };
-        assert!(error.code == ErrorCode::NoSnapshot && error.message.contains("damaged"), "{error}");
-        let image = rig.begin("").unwrap().image;
-        rig.images.on_memory(true, &mut rig.answers);
-        assert_eq!(rig.ask(image, 1).1, Err(ErrorCode::NoSnapshot));
-        assert_eq!(rig.begin(""), Err(ErrorCode::Busy));
-        assert_eq!(rig.images.take_unneeded().count(), 3);
-        rig.images.on_memory(false, &mut rig.answers);
-        assert!(rig.begin("").is_ok());
-    }
-}
+mod tests;
