@@ -14,7 +14,7 @@ use super::leases::parse_lease;
 use super::quote::{bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
 use super::ranges::{parse_extent, parse_listing, parse_watch};
 use super::visible::Purpose;
-use super::words::{parsed, shown, take_verb};
+use super::words::{parsed, shown, shown_verb, take_verb};
 
 /// The answer to HELP.
 pub const HELP: &str = "\
@@ -180,7 +180,7 @@ fn unknown(verb: &[u8]) -> Error {
         }
         None => "HELP lists them".to_string(),
     };
-    Error::new(ErrorCode::UnknownCommand, format!("{} is not a command; {way_out}", shown(verb)))
+    Error::new(ErrorCode::UnknownCommand, format!("{} is not a command; {way_out}", shown_verb(verb)))
 }
 
 pub(super) fn checked(request: Request, read_by: ReadBy, form: LineForm) -> Result<LineCommand, Error> {

@@ -121,7 +121,7 @@ pub fn take_word(rest: &mut &[u8]) -> Result<Option<Word>, Error> {
         Some(b'"') => {
             let bytes = unquote(rest)?;
             if !matches!(rest.first(), None | Some(b' ')) {
-                return Err(bad_arguments("a closing quote must end its word; write \\\" for a quote inside"));
+                return Err(text_after_word(rest));
             }
             Ok(Some(Word { bytes, quoted: true }))
         }
@@ -140,10 +140,25 @@ pub fn read_value(mut rest: &[u8]) -> Result<Bytes, Error> {
         return Ok(Bytes::copy_from_slice(rest));
     }
     let value = unquote(&mut rest)?;
+    if !rest.is_empty() && is_white_space(rest) {
+        return Err(bad_arguments("white space follows the closing quote; remove it, or move it inside the quotes"));
+    }
     if !rest.is_empty() {
         return Err(bad_arguments("a closing quote must end the line; write \\\" for a quote inside"));
     }
     Ok(value)
+}
+
+/// The error for `rest`, which directly follows the closing quote of a word.
+fn text_after_word(rest: &[u8]) -> Error {
+    if String::from_utf8_lossy(rest).starts_with(char::is_whitespace) {
+        return bad_arguments("a tab or similar white space follows the closing quote; use a plain space");
+    }
+    bad_arguments("a closing quote must end its word; write \\\" for a quote inside")
+}
+
+fn is_white_space(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok_and(|text| text.trim().is_empty())
 }
 
 /// Takes a quoted string off the start of `rest`.
@@ -282,7 +297,10 @@ mod tests {
             assert_eq!(read_value(wrong.as_bytes()).unwrap_err().code, ErrorCode::BadArguments, "{wrong}");
             assert_eq!(read_key(wrong.as_bytes()).unwrap_err().code, ErrorCode::BadArguments, "{wrong}");
         }
-        assert!(read_value(b"\"a\" ").is_err());
+        for spaced in ["\"a\" ", "\"a\"\t ", "\"a\"\u{a0}"] {
+            assert!(read_value(spaced.as_bytes()).unwrap_err().message.starts_with("white space follows"), "{spaced}");
+        }
+        assert!(read_key(b"\"a\"\tb").unwrap_err().message.contains("plain space"));
         assert!(read_key(b"\"a\" ").is_ok());
         assert_eq!(read_value(b"\"\\x00\\xFf\""), Ok(Bytes::from_static(b"\0\xff")));
     }

@@ -23,6 +23,20 @@ pub fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
+/// An unknown verb for an error message. A line of another file, such as `PASSWORD=...` or a token, is one such verb,
+/// and messages end up in logs. So the text ends before a value could begin.
+pub fn shown_verb(verb: &[u8]) -> String {
+    /// No mistyped command is longer.
+    const VERB_BYTES_MAX: usize = 20;
+    let separator = verb.iter().position(|byte| b"=:,".contains(byte));
+    let second_tab = verb.iter().enumerate().filter(|(_, byte)| **byte == b'\t').nth(1).map(|(at, _)| at);
+    match separator.into_iter().chain(second_tab).min().map(|at| at + 1).filter(|end| *end < verb.len()) {
+        Some(end) if end <= VERB_BYTES_MAX => format!("{}...", shown(&verb[..end])),
+        None if verb.len() <= VERB_BYTES_MAX => shown(verb),
+        _ => "the first word".to_string(),
+    }
+}
+
 /// The number that `word` spells.
 pub fn parsed<T: FromStr>(word: &[u8]) -> Option<T> {
     str::from_utf8(word).ok()?.parse().ok()

@@ -212,3 +212,11 @@ fn help_names_every_verb_and_ends() {
     }
     assert!(HELP.ends_with("\nEND\n"));
 }
+
+#[test]
+fn an_unknown_command_is_not_repeated_where_it_may_hold_a_secret() {
+    for line in ["PASSWORD=hunter2", "ada:hunter2", "ada,hunter2", "PUT\tk\thunter2", "hunter2hunter2hunter2hunter2"] {
+        let error = parse_line(line.as_bytes()).unwrap_err();
+        assert!(error.code == ErrorCode::UnknownCommand && !error.message.contains("hunter2"), "{error}");
+    }
+}
