@@ -16,9 +16,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Cursor, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
+use bytes::BytesMut;
 use clap::Args;
 use orion::aead::SecretKey;
 use orion::kdf::Password;
+use raftkv_base::text::{Decoder, UnknownEncoding, decode_file};
 use raftkv_http::json::hex;
 use stream::{HEAD_BYTES, Head, KeyKind, Opened, Sealer};
 
@@ -228,19 +230,43 @@ fn new_passphrase() -> Result<Password, String> {
     }
 }
 
+/// The same bytes must give the same passphrase in every version, or a backup becomes unreadable. So a line with a zero
+/// byte or a CR counts as it is, although [`decode_file`] would refuse or split it.
 fn passphrase_in(path: &Path) -> Result<Password, String> {
+    let (mut decoder, mut text) = (Decoder::new(), BytesMut::new());
+    let decoded = decoder.decode(&secret_file(path)?, &mut text).and_then(|()| decoder.finish(&mut text));
+    decoded.map_err(|_| format!("{}: {UnknownEncoding}", path.display()))?;
     let named = |why| format!("the first line of {} {why}", path.display());
-    passphrase(&secret_file(path)?).map_err(named)
+    let passphrase = passphrase(&text).map_err(named)?;
+    if let Some(oddity) = oddity(first_line(&text)) {
+        complain(&named(oddity));
+    }
+    Ok(passphrase)
+}
+
+/// Why a passphrase is probably not the text that an editor shows.
+fn oddity(line: &[u8]) -> Option<&'static str> {
+    if line.contains(&0) {
+        Some("has zero bytes, like UTF-16 without a byte-order mark; they count as a part of the passphrase")
+    } else if line.contains(&b'\r') {
+        Some("has a CR alone, which ends no line; the CR and the text after it count as a part of the passphrase")
+    } else {
+        None
+    }
+}
+
+fn passphrase(bytes: &[u8]) -> Result<Password, &'static str> {
+    let line = first_line(bytes);
+    if str::from_utf8(line).is_err() {
+        return Err("is not UTF-8; save the text as UTF-8");
+    }
+    Password::try_from(line).map_err(|_| "is empty")
 }
 
 /// The first line, however an editor has saved it: after a byte order mark, with any line end or none.
-fn passphrase(bytes: &[u8]) -> Result<Password, &'static str> {
+fn first_line(bytes: &[u8]) -> &[u8] {
     let line = without_mark(bytes).split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
-    if str::from_utf8(line).is_err() {
-        return Err("is not UTF-8");
-    }
-    Password::try_from(line).map_err(|_| "is empty")
+    line.strip_suffix(b"\r").unwrap_or(line)
 }
 
 fn without_mark(bytes: &[u8]) -> &[u8] {
@@ -259,8 +285,10 @@ fn secret_file(path: &Path) -> Result<Vec<u8>, String> {
 
 /// The messages never show what is in the file.
 fn key_in(path: &Path) -> Result<SecretKey, String> {
-    let bytes = secret_file(path)?;
-    let key = hex::decode(without_mark(&bytes).trim_ascii()).filter(|key| key.len() == KEY_BYTES);
+    let text = decode_file(&secret_file(path)?).map_err(|why| {
+        format!("{} is no key file: {why}, with the digits that openssl rand -hex {KEY_BYTES} prints", path.display())
+    })?;
+    let key = hex::decode(text.as_bytes().trim_ascii()).filter(|key| key.len() == KEY_BYTES);
     key.and_then(|key| SecretKey::try_from(&key).ok()).ok_or_else(|| {
         format!(
             "{} is no key file: a key is {} hexadecimal digits and nothing else; openssl rand -hex {KEY_BYTES} makes one",
@@ -315,7 +343,8 @@ mod tests {
         assert!(read(&sealed, &with_key(&file("x"))).unwrap_err().contains("encrypted with a passphrase"));
         for (wrong, why) in [
             (b"\n".to_vec(), "is empty"),
-            (b"\xff\xfea\0".to_vec(), "is not UTF-8"),
+            (b"caf\xe9".to_vec(), "is not UTF-8"),
+            (b"\xff\xfea".to_vec(), "save it as UTF-8"),
             (vec![b'a'; 70_000], "is it the right file?"),
         ] {
             assert!(passphrase_in(file(wrong).path()).unwrap_err().contains(why), "{why}");
@@ -336,6 +365,30 @@ mod tests {
         {
             let error = key_in(file(wrong).path()).unwrap_err();
             assert!(error.contains("openssl rand") && !error.contains("SECRET") && !error.contains("0123"), "{error}");
+        }
+    }
+
+    #[test]
+    fn secret_files_in_utf_16_give_the_same_secrets_or_name_their_encoding() {
+        let digits = "0123456789abcdef".repeat(4);
+        for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+            let wide = |text: &str| file(text.encode_utf16().flat_map(unit).collect::<Vec<u8>>());
+            assert!(passphrase_in(wide("\u{feff}s\u{e9}same\r\n").path()).unwrap() == *"s\u{e9}same".as_bytes());
+            let key = key_in(wide(&format!("\u{feff}{digits}\r\n")).path()).unwrap();
+            assert!(key == key_in(file(&digits).path()).unwrap());
+            assert!(key_in(wide(&digits).path()).unwrap_err().contains("save it as UTF-8"));
+        }
+    }
+
+    #[test]
+    fn an_odd_passphrase_file_keeps_its_passphrase() {
+        for (content, line, is_odd) in [
+            (&b"a\0b\0\r\0\n\0"[..], &b"a\0b\0\r\0"[..], true),
+            (b"a\rb\r", b"a\rb", true),
+            (b"a\ncaf\xe9\0", b"a", false),
+        ] {
+            assert!(passphrase_in(file(content).path()).unwrap() == *line, "{content:?}");
+            assert_eq!(oddity(line).is_some(), is_odd);
         }
     }
 
