@@ -17,10 +17,7 @@ pub(crate) mod restore;
 mod service;
 pub(crate) mod verify;
 
-use std::fs::File;
-use std::io::{self, IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -35,7 +32,8 @@ use service::Service;
 use super::Exit;
 use super::arguments::client::TransferArgs;
 use super::input::interrupt::Interrupt;
-use super::output::new_file::{IfExists, NewFile};
+use super::output::destination::{self, Destination};
+use super::output::new_file::IfExists;
 use super::output::progress::Progress;
 use super::output::{self, complain, emit, emit_json};
 
@@ -151,8 +149,8 @@ impl Backup {
 }
 
 pub fn run(args: BackupArgs) -> Exit {
-    let to_stdout = args.file.as_deref() == Some(Path::new("-"));
-    if to_stdout && io::stdout().is_terminal() {
+    let destination = args.file.as_deref().map(Destination::claim);
+    if destination.as_ref().is_some_and(Destination::is_terminal) {
         complain("a backup is no text for a terminal; name a file, or send the output into a pipe or a file");
         return Exit::Usage;
     }
@@ -160,6 +158,7 @@ pub fn run(args: BackupArgs) -> Exit {
     let encryption = match args.encryption.for_writing() {
         Ok(encryption) => encryption,
         Err(why) => {
+            destination::give_up();
             complain(&why);
             return Exit::Usage;
         }
@@ -173,44 +172,34 @@ pub fn run(args: BackupArgs) -> Exit {
     if let (Some(every), Some(directory)) = (args.every, args.directory) {
         return Service { client, encryption, interrupt, directory, every, keep, json }.run();
     }
-    let Some(path) = args.file else { return Exit::Usage };
-    let result = match to_stdout {
-        true => into_pipe(&mut client, &encryption, &interrupt),
-        false => {
-            let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
-            into_file(&path, if_exists, &mut client, &encryption, &interrupt)
-        }
-    };
-    let exit = report(&result, json, to_stdout);
+    let Some(destination) = destination else { return Exit::Usage };
+    let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
+    let result = store(&destination, if_exists, &mut client, &encryption, &interrupt);
+    if result.is_err() {
+        destination::give_up();
+    }
+    let exit = report(&result, json, destination.shares_stdout());
     interrupt.pass_on();
     exit
 }
 
-/// The node does not hear that this backup is durable, because only the reader of the pipe knows that.
-fn into_pipe(client: &mut Client, encryption: &Encryption, interrupt: &Interrupt) -> Result<Backup, Failure> {
-    let pipe = Pipe::stdout()?;
-    let mut begun = Begun::begin(client, &[])?;
-    let tally = begun.write_to(pipe, encryption, interrupt, Some(Progress::new("backup")))?;
-    Ok(Backup::new("standard output".to_string(), &begun, tally.bytes))
-}
-
-fn into_file(
-    path: &Path,
+fn store(
+    destination: &Destination,
     if_exists: IfExists,
     client: &mut Client,
     encryption: &Encryption,
     interrupt: &Interrupt,
 ) -> Result<Backup, Failure> {
     // A pipe or a device keeps a part of each attempt, and does not say whether anybody stores the backup.
-    let is_stream = path.metadata().is_ok_and(|found| !found.is_file());
+    let is_stream = destination.is_stream();
     let mut attempt = |failed: &[String]| {
         // Before the image, so that a wrong path costs the cluster no work.
-        let file = NewFile::create(path, if_exists)?;
+        let file = destination.open(if_exists)?;
         let mut begun = Begun::begin(client, failed)?;
         let tally = begun.write_to(file, encryption, interrupt, Some(Progress::new("backup")))?;
         let bytes = tally.bytes;
         tally.output.publish()?;
-        let stored = Backup::new(path.display().to_string(), &begun, bytes);
+        let stored = Backup::new(destination.name(), &begun, bytes);
         if !is_stream && let Err(error) = begun.confirm() {
             complain(&format!("the backup is complete, but raftkv status will not show it: {}", error.message()));
         }
@@ -240,35 +229,13 @@ fn report(result: &Result<Backup, Failure>, as_json: bool, to_stdout: bool) -> E
     if to_stdout {
         let mut line = BytesMut::new();
         output::line(&mut line, &said);
-        // There is no other place to report a failure.
-        let _ = io::stderr().lock().write_all(&line);
+        output::tell(&line);
         return exit;
     }
     let printed = emit_json(&said);
     match result {
         Ok(stored) => output::confirm(printed, &stored.sentence()),
         Err(_) => exit.max(printed),
-    }
-}
-
-/// Standard output without a buffer. `io::stdout` would look for line ends in the backup.
-struct Pipe(File);
-
-impl Pipe {
-    fn stdout() -> io::Result<Pipe> {
-        output::check_stdout()?;
-        Ok(Pipe(File::from(io::stdout().as_fd().try_clone_to_owned()?)))
-    }
-}
-
-impl Write for Pipe {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let named = |error: io::Error| io::Error::new(error.kind(), format!("standard output: {error}"));
-        self.0.write(bytes).map_err(named)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 

@@ -5,8 +5,10 @@
 //! | `results` | prints the results of transactions, scans, leases and watches |
 //! | `table`, `utc` | tables; dates |
 //! | `progress`, `new_file` | for long commands: progress; files that appear when complete |
+//! | `destination` | keeps the messages of a command out of its data |
 //! | `log_filter` | reads the filters of `RUST_LOG` |
 
+pub(crate) mod destination;
 pub(crate) mod log_filter;
 pub(crate) mod new_file;
 pub(crate) mod progress;
@@ -27,6 +29,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat, stat};
 use serde_json::{Value, json};
 
+use self::destination::Messages;
 use super::Exit;
 use super::input::interrupt;
 
@@ -121,11 +124,18 @@ pub fn emit_json(value: &Value) -> Exit {
     emit(&out)
 }
 
-/// Prints a message to standard error. Ignores failures, because there is no other place to report them.
+/// Prints a message to standard error, unless that stream has the data of the command.
 pub fn complain(text: &str) {
-    if await_room(&io::stderr()) {
-        let _ = writeln!(io::stderr().lock(), "raftkv: {}", raftkv_wire::sentence(text));
-    }
+    tell(format!("raftkv: {}\n", raftkv_wire::sentence(text)).as_bytes());
+}
+
+/// Prints whole lines where [`complain`] prints. Ignores failures, because there is no other place to report them.
+pub fn tell(lines: &[u8]) {
+    let _ = match destination::messages() {
+        Messages::Stderr if await_room(&io::stderr()) => io::stderr().lock().write_all(lines),
+        Messages::Stdout if await_room(&io::stdout()) => io::stdout().lock().write_all(lines),
+        _ => Ok(()),
+    };
 }
 
 /// Reports the error of a command: on standard error, or as the answer of `--json`. `said` is its sentence.

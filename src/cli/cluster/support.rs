@@ -4,8 +4,8 @@
 //! none. Errors are the exception: a program that is no node may answer with anything, so [`without_answer`] removes the part
 //! of an error that quotes an answer.
 
-use std::io::{self, IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::Args;
@@ -24,7 +24,8 @@ use super::status;
 use super::status::storage::Stored;
 use crate::arguments::client::{ServerList, number_within};
 use crate::input::interrupt::Interrupt;
-use crate::output::new_file::{IfExists, NewFile};
+use crate::output::destination::{self, Destination};
+use crate::output::new_file::IfExists;
 use crate::output::utc::Utc;
 use crate::output::{complain, emit};
 use crate::{Exit, output};
@@ -72,6 +73,7 @@ pub fn run(args: SupportArgs) -> Exit {
         Err(exit) => return exit,
     };
     let exit = write(&args, &interrupt).unwrap_or_else(|why| {
+        destination::give_up();
         complain(&why);
         Exit::Refused
     });
@@ -80,36 +82,34 @@ pub fn run(args: SupportArgs) -> Exit {
 }
 
 fn write(args: &SupportArgs, interrupt: &Interrupt) -> Result<Exit, String> {
-    let to_stdout = args.file == Path::new("-");
-    if to_stdout && io::stdout().is_terminal() {
+    let destination = Destination::claim(&args.file);
+    if destination.is_terminal() {
         return Err("an archive is not text for a terminal; name a file, or pass it on to another program".to_string());
     }
-    if to_stdout {
-        output::check_stdout().map_err(|error| error.to_string())?;
-    }
     let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
-    let file = (!to_stdout).then(|| NewFile::create(&args.file, if_exists)).transpose();
-    let file = file.map_err(|error| error.to_string())?;
+    let mut file = destination.open(if_exists).map_err(|error| error.to_string())?;
     let nodes = collect(&args.list, Duration::from_millis(args.timeout_ms), interrupt);
     if interrupt.is_set() {
         return Err("interrupted; no archive was written".to_string());
     }
     let now = SystemTime::now();
     let archive = archive(&entries(&nodes, now), now).expect("a vector takes all bytes");
-    let written = match file {
-        None => emit(&archive),
-        Some(mut file) => {
-            file.write_all(&archive).and_then(|()| file.publish()).map_err(|error| error.to_string())?;
-            let summary = summary(&args.file, &nodes);
-            output::confirm(emit(summary.as_bytes()), summary.trim_end())
-        }
-    };
-    Ok(written.max(verdict(&nodes)))
+    if destination.is_stdout() {
+        return Ok(emit(&archive).max(verdict(&nodes)));
+    }
+    file.write_all(&archive).and_then(|()| file.publish()).map_err(|error| error.to_string())?;
+    let summary = summary(&destination.name(), &nodes);
+    if destination.shares_stdout() {
+        complain(summary.trim_end());
+    } else {
+        output::confirm(emit(summary.as_bytes()), summary.trim_end());
+    }
+    Ok(verdict(&nodes))
 }
 
-fn summary(file: &Path, nodes: &[NodeFacts]) -> String {
+fn summary(file: &str, nodes: &[NodeFacts]) -> String {
     let reached = nodes.iter().filter(|node| node.seen.status.is_ok()).count();
-    let (file, known) = (file.display(), counted(nodes.len() as u64, "node", "nodes"));
+    let known = counted(nodes.len() as u64, "node", "nodes");
     let line = format!("{file} describes {reached} of {known}, and holds no keys, values or secrets");
     raftkv_wire::sentence(&line) + "\n"
 }

@@ -3,9 +3,9 @@
 //! Each line stores one key: as a `PUT` command, which `raftkv import`, `raftkv client` and every node accept, or as an
 //! object with `--json`. The records come from an image of one node, or from a backup file.
 //!
-//! If the export fails half-way, its last line on standard output is an error (`ERR ...`, or an object with `error`). No
-//! reader accepts this line, so `raftkv export | raftkv import` does not take a part of the data for all of it, unless the
-//! export is killed.
+//! If the export fails half-way, its last line in a stream is an error (`ERR ...`, or an object with `error`). No reader
+//! accepts this line, so `raftkv export | raftkv import` does not take a part of the data for all of it. A killed export
+//! can't write that line. So each write stops short of a line end, and the import sees a cut line.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
@@ -26,9 +26,10 @@ use crate::arguments::client::TransferArgs;
 use crate::backup::crypt::KeyArgs;
 use crate::backup::file::{BackupFile, Refusal};
 use crate::input::interrupt::Interrupt;
+use crate::output::destination::{self, Destination};
 use crate::output::new_file::{IfExists, NewFile};
 use crate::output::progress::{Progress, Waiting};
-use crate::output::{Format, complain, emit, emit_json};
+use crate::output::{Format, complain, emit};
 use crate::{Exit, output};
 
 /// Writes all keys and values as text, as of one moment
@@ -104,27 +105,24 @@ pub fn run(args: ExportArgs) -> Exit {
         );
         return Exit::Usage;
     }
+    let destination = Destination::claim(args.output.as_deref().unwrap_or(Path::new("-")));
     // Before the signals are caught, so that they still end a question for a passphrase.
     let backup = args.from.as_ref().map(|path| BackupFile::open(path, &args.keys));
     let interrupt = match Interrupt::watch() {
         Ok(interrupt) => interrupt,
         Err(exit) => return exit,
     };
-    let path = args.output.clone().filter(|path| !["-", "/dev/stdout"].iter().any(|name| path == Path::new(name)));
     let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
-    let file = match path.as_ref().map(|path| NewFile::create(path, if_exists)).transpose() {
-        Ok(file) => file,
-        Err(error) => return refused(&error),
-    };
-    let exit = match path.zip(file) {
-        None => to_standard_output(&args, backup, &interrupt),
-        Some((path, file)) => to_file(&args, backup, &interrupt, &path, file),
+    let exit = match destination.open(if_exists) {
+        Ok(file) => export(&args, backup, &interrupt, &destination, file),
+        Err(error) => refused(&error),
     };
     interrupt.pass_on();
     exit
 }
 
 fn refused(error: &io::Error) -> Exit {
+    destination::give_up();
     complain(&error.to_string());
     Exit::Refused
 }
@@ -139,57 +137,66 @@ fn why(error: &Error) -> String {
     }
 }
 
-fn to_standard_output(args: &ExportArgs, backup: Option<Opened>, interrupt: &Interrupt) -> Exit {
-    if let Err(error) = output::check_stdout() {
+fn export(
+    args: &ExportArgs,
+    backup: Option<Opened>,
+    interrupt: &Interrupt,
+    destination: &Destination,
+    mut file: NewFile,
+) -> Exit {
+    // A bar would disturb a pager, or the text itself on a terminal.
+    let is_file = || fstat(io::stdout()).is_ok_and(|found| FileType::from_raw_mode(found.st_mode).is_file());
+    let has_bar = !destination.is_terminal() && (!destination.is_stdout() || is_file());
+    let mut text = Text::new(&mut file, args.json);
+    let exported = text.write_all(args, backup, interrupt, has_bar.then(|| Progress::new("export")));
+    let revision = match exported {
+        Ok(revision) => revision,
+        Err(Failure::Sink(error)) => return unwritten(&error, destination),
+        Err(Failure::Source(error)) if destination.is_stream() => {
+            text.end_with(&error, if args.json { Format::Json } else { Format::Text });
+            // With both streams in one file, the last line has the reason.
+            complain(&format!("incomplete after {}: {}", counted(text.keys, "key", "keys"), why(&error)));
+            return Exit::from(&error);
+        }
+        Err(Failure::Source(error)) => {
+            destination::give_up();
+            complain(&format!("{}; no file was written", why(&error)));
+            return Exit::from(&error);
+        }
+    };
+    let Text { keys, bytes, .. } = text;
+    if let Err(error) = file.publish() {
         return refused(&error);
     }
-    let mut stdout = io::stdout().lock();
-    // A bar would disturb a pager, or the text itself on a terminal.
-    let is_file = fstat(io::stdout()).is_ok_and(|found| FileType::from_raw_mode(found.st_mode).is_file());
-    let mut text = Text::new(&mut stdout, args.json);
-    let exported = text.write_all(args, backup, interrupt, is_file.then(|| Progress::new("export")));
-    let keys = text.keys;
-    drop(stdout);
-    match exported {
-        Ok(_) if keys == 0 && !args.prefix.is_empty() => {
-            let prefix = raftkv_wire::key_text(args.prefix.as_bytes(), Quotes::IfNeeded);
-            complain(&format!("no key begins with {prefix}; to write to a file, use --output FILE"));
-            Exit::Done
-        }
-        Ok(_) => Exit::Done,
-        Err(Failure::Sink(error)) if error.kind() == ErrorKind::BrokenPipe => Exit::Done,
-        Err(Failure::Sink(error)) => refused(&io::Error::new(error.kind(), format!("standard output: {error}"))),
-        Err(Failure::Source(error)) => {
-            let format = if args.json { Format::Json } else { Format::Text };
-            emit(&output::failure(&error, format));
-            let written = counted(keys, "key", "keys");
-            complain(&format!("incomplete after {written}: {}", why(&error)));
-            Exit::from(&error)
-        }
+    if !destination.is_stdout() {
+        return report(args, destination, keys, bytes, revision);
     }
+    if keys == 0 && !args.prefix.is_empty() {
+        let prefix = raftkv_wire::key_text(args.prefix.as_bytes(), Quotes::IfNeeded);
+        complain(&format!("no key begins with {prefix}; to write to a file, use --output FILE"));
+    }
+    Exit::Done
 }
 
-fn to_file(args: &ExportArgs, backup: Option<Opened>, interrupt: &Interrupt, path: &Path, mut file: NewFile) -> Exit {
-    let mut text = Text::new(&mut file, args.json);
-    let exported = text.write_all(args, backup, interrupt, Some(Progress::new("export")));
-    let (keys, bytes) = (text.keys, text.bytes);
-    let exported = exported.and_then(|revision| file.publish().map(|()| revision).map_err(Failure::Sink));
-    match exported {
-        Ok(revision) => {
-            let (file, count, size) = (path.to_string_lossy(), counted(keys, "key", "keys"), mebibytes(bytes));
-            let sentence = raftkv_wire::sentence(&format!("{file}: {count} as of revision {revision}, {size}"));
-            let printed = match args.json {
-                true => emit_json(&json!({ "file": file, "keys": keys, "bytes": bytes, "revision": revision.0 })),
-                false => emit(format!("{sentence}\n").as_bytes()),
-            };
-            output::confirm(printed, &sentence)
-        }
-        Err(Failure::Sink(error)) => refused(&error),
-        Err(Failure::Source(error)) => {
-            complain(&format!("{}; no file was written", why(&error)));
-            Exit::from(&error)
-        }
+/// A reader of standard output may close the pipe, as `head` does.
+fn unwritten(error: &io::Error, destination: &Destination) -> Exit {
+    if error.kind() == ErrorKind::BrokenPipe && destination.is_stdout() { Exit::Done } else { refused(error) }
+}
+
+fn report(args: &ExportArgs, destination: &Destination, keys: u64, bytes: u64, revision: Revision) -> Exit {
+    let (file, count, size) = (destination.name(), counted(keys, "key", "keys"), mebibytes(bytes));
+    let sentence = raftkv_wire::sentence(&format!("{file}: {count} as of revision {revision}, {size}"));
+    let mut line = BytesMut::new();
+    if args.json {
+        output::line(&mut line, &json!({ "file": file, "keys": keys, "bytes": bytes, "revision": revision.0 }));
+    } else {
+        line.extend_from_slice(format!("{sentence}\n").as_bytes());
     }
+    if destination.shares_stdout() {
+        output::tell(&line);
+        return Exit::Done;
+    }
+    output::confirm(emit(&line), &sentence)
 }
 
 /// Writes records as lines.
@@ -199,6 +206,8 @@ struct Text<'a> {
     write_line: fn(&[u8], &[u8], &mut BytesMut),
     /// Lines that are not written yet.
     lines: BytesMut,
+    /// So many bytes of the last line wait for the next write: its LF, and the brace of an object.
+    held_bytes: usize,
     keys: u64,
     bytes: u64,
 }
@@ -206,7 +215,8 @@ struct Text<'a> {
 impl Text<'_> {
     fn new(sink: &mut dyn Write, json: bool) -> Text<'_> {
         let write_line = if json { output::record_line } else { raftkv_wire::write_put };
-        Text { sink, write_line, lines: BytesMut::new(), keys: 0, bytes: 0 }
+        let held_bytes = if json { 2 } else { 1 };
+        Text { sink, write_line, lines: BytesMut::new(), held_bytes, keys: 0, bytes: 0 }
     }
 
     /// Writes all lines, and returns the revision of the data.
@@ -218,10 +228,19 @@ impl Text<'_> {
         progress: Option<Progress>,
     ) -> Result<Revision, Failure> {
         let prefix = args.prefix.clone().into_vec();
-        match backup {
-            None => self.write_cluster(args, interrupt, prefix, progress),
-            Some(backup) => self.write_backup(backup?, interrupt, &prefix, progress),
-        }
+        let revision = match backup {
+            None => self.write_cluster(args, interrupt, prefix, progress)?,
+            Some(backup) => self.write_backup(backup?, interrupt, &prefix, progress)?,
+        };
+        self.write(self.lines.len())?;
+        Ok(revision)
+    }
+
+    /// Completes the last line, and adds a line that no reader accepts.
+    fn end_with(&mut self, error: &Error, format: Format) {
+        self.lines.extend_from_slice(&output::failure(error, format));
+        // The first error is the one to report.
+        let _ = self.write(self.lines.len());
     }
 
     fn write_cluster(
@@ -248,7 +267,7 @@ impl Text<'_> {
             }
         }
         let revision = image.revision();
-        // Lets the node forget the image. It would take a confirmed image of all keys for a backup.
+        // Lets an older node forget the image, too. It would take a confirmed image of all keys for a backup.
         if is_part {
             let _ = image.confirm();
         }
@@ -288,9 +307,27 @@ impl Text<'_> {
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
-        self.bytes += self.lines.len() as u64;
-        self.sink.write_all(&self.lines).map_err(Failure::Sink)?;
-        self.lines.clear();
-        Ok(())
+        self.write(self.lines.len().saturating_sub(self.held_bytes))
+    }
+
+    fn write(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.bytes += bytes as u64;
+        self.sink.write_all(&self.lines.split_to(bytes)).map_err(Failure::Sink)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_killed_export_does_not_end_with_a_whole_line() {
+        for (json, expected) in [(false, "PUT a 1"), (true, r#"{"key":"a","value":"1""#)] {
+            let mut written = Vec::new();
+            let mut text = Text::new(&mut written, json);
+            (text.write_line)(b"a", b"1", &mut text.lines);
+            assert!(text.flush().is_ok() && text.flush().is_ok());
+            assert_eq!(written, expected.as_bytes());
+        }
     }
 }

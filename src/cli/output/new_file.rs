@@ -9,15 +9,18 @@
 //! | an error, or the value is dropped, for example after Ctrl-C | as before | nothing |
 //! | the process is killed, or the power fails | as before | perhaps the temporary file |
 //!
-//! [`remove_abandoned`] removes the temporary files of killed processes. A running process holds a lock on its own.
+//! The next new file in the folder removes the temporary files of killed processes. A running process holds a lock on
+//! its own.
 //!
 //! Only the owner can read the file, because it holds the users' data.
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use raftkv_disk::sync_directory;
 use tempfile::NamedTempFile;
@@ -31,6 +34,11 @@ const NAME_BYTES_MAX: usize = 200;
 /// The data becomes durable in parts of this size, because a large fsync delays the fsyncs of nodes on the same disk. Parts
 /// of 8 MiB doubled the 99th percentile of writes during a backup, and parts of 1 MiB take no longer.
 const SYNC_BYTES: usize = 1024 * 1024;
+
+/// The first bytes of backups and exports.
+const BEGINNINGS: [&[u8]; 4] = [b"raftkvBK", b"raftkvEN", b"PUT ", b"{\"key\":"];
+/// A younger empty file may belong to a process that has not locked it yet.
+const EMPTY_AGE_MIN: Duration = Duration::from_secs(3600);
 
 /// The treatment of an older file with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +93,8 @@ impl NewFile {
             return refused(ErrorKind::InvalidInput, "this is not the name of a file");
         };
         let mut start = name.as_bytes()[..name.len().min(NAME_BYTES_MAX)].to_vec();
+        // Before the new file needs the room. A folder that can't be listed may still take the file.
+        let _ = remove_abandoned(folder_of(&path), |name| name == String::from_utf8_lossy(&start));
         start.push(b'.');
         let temporary = tempfile::Builder::new()
             .prefix(OsStr::from_bytes(&start))
@@ -101,6 +111,11 @@ impl NewFile {
         // On a file system without locks, `remove_abandoned` removes nothing.
         let _ = temporary.as_file().try_lock();
         Ok(new(path, Place::Temporary(temporary)))
+    }
+
+    /// Writes to a stream that is open already. `name` is for messages.
+    pub fn of_stream(name: PathBuf, stream: File) -> NewFile {
+        NewFile { path: name, if_exists: IfExists::Refuse, place: Place::Stream(stream), unsynced_bytes: 0 }
     }
 
     /// Makes the complete file durable, and gives it its name.
@@ -152,7 +167,8 @@ impl Write for NewFile {
 }
 
 /// Removes the temporary files of processes that have ended without removing them. `is_wanted` gets the final name of
-/// each such file.
+/// each such file. A file with another name is removed only if it is recognizably from raftkv: scripts put the date
+/// into their names, but other programs have such temporary files, too.
 pub fn remove_abandoned(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<()> {
     for entry in std::fs::read_dir(folder).map_err(|error| named(folder, &error))? {
         let path = entry.map_err(|error| named(folder, &error))?.path();
@@ -160,18 +176,32 @@ pub fn remove_abandoned(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::
         let Some((name, random)) = name.strip_suffix(PARTIAL).and_then(|start| start.rsplit_once('.')) else {
             continue;
         };
-        if random.len() != RANDOM_CHARS || !is_wanted(name) {
+        if random.len() != RANDOM_CHARS || !path.symlink_metadata().is_ok_and(|found| found.is_file()) {
             continue;
         }
         let Ok(file) = File::open(&path) else { continue };
-        if file.try_lock().is_ok() {
+        if (is_wanted(name) || is_from_raftkv(&file).unwrap_or(false)) && file.try_lock().is_ok() {
             std::fs::remove_file(&path).map_err(|error| named(&path, &error))?;
         }
     }
     Ok(())
 }
 
-fn folder_of(path: &Path) -> &Path {
+/// Whether the owner, the mode and the first bytes are those of a temporary file of this module.
+fn is_from_raftkv(file: &File) -> io::Result<bool> {
+    let found = file.metadata()?;
+    if found.uid() != rustix::process::geteuid().as_raw() || found.mode() & 0o777 != 0o600 {
+        return Ok(false);
+    }
+    if found.len() == 0 {
+        return Ok(found.modified()?.elapsed().is_ok_and(|age| age >= EMPTY_AGE_MIN));
+    }
+    let mut start = Vec::new();
+    file.take(8).read_to_end(&mut start)?;
+    Ok(BEGINNINGS.iter().any(|beginning| start.starts_with(beginning)))
+}
+
+pub(super) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -255,6 +285,28 @@ mod tests {
         let mut file = NewFile::create(Path::new("/dev/null"), IfExists::Refuse).unwrap();
         file.write_all(b"gone").unwrap();
         file.publish().unwrap();
+    }
+
+    #[test]
+    fn a_new_file_removes_the_remains_of_killed_commands_but_no_file_of_another_program() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut in_use = NewFile::create(&folder.path().join("running"), IfExists::Refuse).unwrap();
+        in_use.write_all(b"raftkvBK").unwrap();
+        for (name, content, mode) in [
+            ("new.123456.partial", "", 0o600),
+            ("monday.123456.partial", "raftkvBK...", 0o600),
+            ("text.123456.partial", "PUT a 1", 0o600),
+            ("download.123456.partial", "raftkvBK...", 0o644),
+            ("film.123456.partial", "RIFF", 0o600),
+            ("young.123456.partial", "", 0o600),
+        ] {
+            std::fs::write(folder.path().join(name), content).unwrap();
+            std::fs::set_permissions(folder.path().join(name), PermissionsExt::from_mode(mode)).unwrap();
+        }
+        NewFile::create(&folder.path().join("new"), IfExists::Refuse).unwrap().publish().unwrap();
+        in_use.publish().unwrap();
+        let left = ["download.123456.partial", "film.123456.partial", "new", "running", "young.123456.partial"];
+        assert_eq!(names(folder.path()), left);
     }
 
     #[test]
