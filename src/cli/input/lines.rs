@@ -11,6 +11,8 @@ use raftkv_base::api::{Error, ErrorCode};
 use raftkv_base::limits::LINE_BYTES_MAX;
 use raftkv_base::text::Decoder;
 
+use crate::output::complain;
+
 /// Bytes of one read: as many as a pipe holds.
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Most chunks that the thread reads ahead.
@@ -33,6 +35,25 @@ pub enum Next {
     End,
 }
 
+/// What follows a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    LineEnd,
+    /// The input ends without a line end.
+    Missing,
+    /// The line is too long, and goes on in the next part. Only [`Lines::in_parts`] gives parts.
+    Continued,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Content {
+    /// Commands, which all begin like the lines of an export so far.
+    Puts,
+    Commands,
+    /// The caller judges long lines and missing line ends.
+    Parts,
+}
+
 pub struct Lines {
     chunks: Receiver<io::Result<Vec<u8>>>,
     decoder: Decoder,
@@ -41,6 +62,9 @@ pub struct Lines {
     /// The text has no LF before this place.
     scanned: usize,
     line_bytes_max: usize,
+    content: Content,
+    /// Of the last line that was taken.
+    ending: Ending,
     /// Number of the last line that was taken. The first line has number 1.
     number: u64,
     /// Why the input after `text` can't be decoded.
@@ -52,11 +76,15 @@ pub struct Lines {
 impl Lines {
     /// Starts to read `input`, whose lines are commands.
     pub fn of(input: impl Read + Send + 'static) -> io::Result<Lines> {
-        Lines::up_to(LINE_BYTES_MAX, input)
+        Lines::start(Content::Puts, LINE_BYTES_MAX, input)
     }
 
-    /// Starts to read `input`. No line may be longer than `line_bytes_max`.
-    pub fn up_to(line_bytes_max: usize, mut input: impl Read + Send + 'static) -> io::Result<Lines> {
+    /// Starts to read `input`. A line that is longer than `line_bytes_max` may come in several parts with one number.
+    pub fn in_parts(line_bytes_max: usize, input: impl Read + Send + 'static) -> io::Result<Lines> {
+        Lines::start(Content::Parts, line_bytes_max, input)
+    }
+
+    fn start(content: Content, line_bytes_max: usize, mut input: impl Read + Send + 'static) -> io::Result<Lines> {
         let (to_lines, chunks) = bounded(CHUNKS_MAX);
         let read_ahead = move || {
             let mut buffer = vec![0; CHUNK_BYTES];
@@ -80,6 +108,8 @@ impl Lines {
             text: BytesMut::new(),
             scanned: 0,
             line_bytes_max,
+            content,
+            ending: Ending::LineEnd,
             number: 0,
             fault: None,
             ended: false,
@@ -89,6 +119,10 @@ impl Lines {
 
     pub fn number(&self) -> u64 {
         self.number
+    }
+
+    pub fn ending(&self) -> Ending {
+        self.ending
     }
 
     /// How much of the input was read for the lines so far.
@@ -102,15 +136,15 @@ impl Lines {
                 let end = self.scanned + at;
                 let mut line = self.text.split_to(end + 1);
                 line.truncate(end);
-                return Ok(self.take(line));
+                return Ok(self.take(line, Ending::LineEnd));
             }
             self.scanned = self.text.len();
             if self.scanned > self.line_bytes_max + 1 {
                 let line = self.text.split();
-                return Ok(self.take(line));
+                return Ok(self.take(line, Ending::Continued));
             }
             if let Some(error) = self.fault.take() {
-                self.number += 1;
+                self.number += u64::from(self.ending != Ending::Continued);
                 return Ok(self.end_with(error));
             }
             if self.ended {
@@ -141,22 +175,31 @@ impl Lines {
 
     /// The last line, which has no LF.
     fn take_last(&mut self, line: BytesMut) -> Next {
-        match raftkv_wire::check_returns(&line) {
-            Err(error) if self.number == 0 => {
-                self.number = 1;
-                self.end_with(error)
-            }
-            _ => self.take(line),
+        if let Some(error) = raftkv_wire::check_returns(&line).err().filter(|_| self.number == 0) {
+            self.number = 1;
+            return self.end_with(error);
         }
+        // The CR of a CRLF proves that the line is whole.
+        let ending = if line.ends_with(b"\r") { Ending::LineEnd } else { Ending::Missing };
+        let may_be_cut = ending == Ending::Missing && !line.ends_with(b"\"");
+        let next = self.take(line, ending);
+        if may_be_cut && self.content == Content::Puts && matches!(next, Next::Line(_)) {
+            complain(&format!("line {} has no line end; if the input is a cut export, its value is cut", self.number));
+        }
+        next
     }
 
-    fn take(&mut self, mut line: BytesMut) -> Next {
-        self.number += 1;
+    fn take(&mut self, mut line: BytesMut, ending: Ending) -> Next {
+        self.number += u64::from(self.ending != Ending::Continued);
+        self.ending = ending;
         self.scanned = 0;
-        if line.ends_with(b"\r") {
+        if self.content == Content::Puts && !line.starts_with(b"PUT ") {
+            self.content = Content::Commands;
+        }
+        if line.ends_with(b"\r") && ending != Ending::Continued {
             line.truncate(line.len() - 1);
         }
-        if line.len() <= self.line_bytes_max {
+        if line.len() <= self.line_bytes_max || self.content == Content::Parts {
             return Next::Line(line.freeze());
         }
         let limit = self.line_bytes_max;
@@ -236,6 +279,18 @@ mod tests {
         let found = all(std::io::repeat(b'x'));
         let [(1, Next::Fault(error))] = &found[..] else { panic!("{} lines", found.len()) };
         assert_eq!(error.code, ErrorCode::LineTooLong);
+    }
+
+    #[test]
+    fn the_parts_of_a_long_line_have_one_number() {
+        let input = io::repeat(b'x').take(3 * CHUNK_BYTES as u64).chain(&b"\ny"[..]);
+        let mut lines = Lines::in_parts(10, input).unwrap();
+        let mut found = Vec::new();
+        while let Next::Line(_) = lines.next(Wait::ForLine).unwrap() {
+            found.push((lines.number(), lines.ending()));
+        }
+        found.dedup();
+        assert_eq!(found, [(1, Ending::Continued), (1, Ending::LineEnd), (2, Ending::Missing)]);
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! `raftkv import`: stores the keys and values of a text.
 //!
-//! | line | effect |
+//! | file | content |
 //! |---|---|
-//! | `PUT key value` | as in `raftkv client` |
-//! | a JSON object with `key` and `value` | stores this value; see `records` |
-//! | empty | none |
-//! | any other | ends the import |
+//! | `records` | the thread that reads ahead |
+//! | `reader` | walks through commands, objects and arrays |
+//! | `commands` | reads a `PUT`, and names other kinds of files |
+//! | `scanner`, `objects` | find JSON objects; read them, also those of Consul and etcd |
+//! | `cut` | tells a cut export from a typed text |
 //!
 //! An input that can be read twice is checked to its end before the first write. So a wrong line in a file changes nothing.
 //! In the text of a pipe, the lines before the wrong one are stored.
@@ -13,7 +14,14 @@
 //! The writes take effect in the order of their lines. After an error, `--skip` goes on at the line where it happened. A
 //! write whose outcome stays unknown ends the import: a delayed copy of it could undo a later line.
 
+mod commands;
+mod cut;
+mod objects;
+mod reader;
 mod records;
+mod scanner;
+#[cfg(test)]
+mod tests;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -30,7 +38,8 @@ use raftkv_base::{Operation, Revision, api, counted};
 use raftkv_client::{Client, Error};
 use serde_json::json;
 
-use self::records::{Next, Records, Rules};
+use self::reader::Rules;
+use self::records::{Next, Place, Put, RECORD_BYTES_MAX, Records};
 use super::batched_writes::Writes;
 use crate::arguments::client::TransferArgs;
 use crate::input::interrupt::Interrupt;
@@ -41,7 +50,7 @@ use crate::{Exit, output};
 /// How often a wait for input checks for Ctrl-C.
 const INTERRUPT_CHECK: Duration = Duration::from_millis(50);
 
-/// Stores the keys and values of a text: PUT commands or JSON objects, one a line
+/// Stores the keys and values of a text: PUT commands, JSON objects, or an export of Consul or etcd
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Reads what raftkv export writes, and JSON Lines of other systems: {\"key\": \"a\", \"value\": \"1\"}. Bytes can be written as \
@@ -50,7 +59,8 @@ Reads what raftkv export writes, and JSON Lines of other systems: {\"key\": \"a\
 Examples:
   raftkv import data.txt
   raftkv export users/ | raftkv import --strip users/ --prefix people/
-  jq -c '.[]' array.json | raftkv import
+  consul kv export | raftkv import
+  etcdctl get --prefix '' -w json | raftkv import
 
 Exit status: 0 done, 1 a line is wrong or was refused, 3 unreachable, 4 outcome unknown. After an error, the command \
 says how many keys it has written, and how to go on.")]
@@ -85,7 +95,22 @@ struct Stop {
     error: Error,
 }
 
+fn wrong(message: impl Into<String>) -> api::Error {
+    api::Error::new(ErrorCode::BadArguments, message)
+}
+
 impl Stop {
+    fn at(line: u64, error: api::Error) -> Stop {
+        Stop { line: Some(line), error: Error::Refused(error) }
+    }
+
+    fn too_long(line: u64) -> Stop {
+        let message = format!(
+            "the line or object is longer than {RECORD_BYTES_MAX} bytes, the limit; the rest of the input is not read"
+        );
+        Stop::at(line, api::Error::new(ErrorCode::LineTooLong, message))
+    }
+
     fn without_line(error: Error) -> Stop {
         Stop { line: None, error }
     }
@@ -93,7 +118,7 @@ impl Stop {
 
 impl From<io::Error> for Stop {
     fn from(error: io::Error) -> Stop {
-        Stop::without_line(Error::Refused(api::Error::new(ErrorCode::BadArguments, error.to_string())))
+        Stop::without_line(Error::Refused(wrong(error.to_string())))
     }
 }
 
@@ -156,8 +181,8 @@ struct Import<'a> {
 #[derive(Default)]
 struct Group {
     operations: Vec<Operation>,
-    /// The number of each operation's line.
-    lines: Vec<u64>,
+    /// The place of each operation.
+    places: Vec<Place>,
     bytes: usize,
 }
 
@@ -178,11 +203,13 @@ impl Import<'_> {
     }
 
     /// Reads all lines, and writes nothing.
-    fn check(&self, mut records: Records, size: u64) -> Result<(), Stop> {
+    fn check(&mut self, mut records: Records, size: u64) -> Result<(), Stop> {
         let mut progress = Progress::new("check");
         loop {
-            if let Next::End = records.next(INTERRUPT_CHECK)? {
-                return Ok(());
+            match records.next(INTERRUPT_CHECK)? {
+                Next::End => return Ok(()),
+                Next::Put(put) if put.may_be_cut => self.refuse_shortening(&put)?,
+                Next::Put(_) | Next::Nothing => {}
             }
             self.stop_if_interrupted()?;
             progress.at(records.bytes_read(), size);
@@ -192,9 +219,10 @@ impl Import<'_> {
     /// Stores the records. None of them waits for more input.
     fn store(&mut self, mut records: Records, size: u64, mut progress: Option<Progress>) -> Result<(), Stop> {
         loop {
-            let wait = if self.group.lines.is_empty() { INTERRUPT_CHECK } else { Duration::ZERO };
+            let wait = if self.group.places.is_empty() { INTERRUPT_CHECK } else { Duration::ZERO };
             match records.next(wait) {
-                Ok(Next::Put { line, operation }) => self.take(line, operation)?,
+                Ok(Next::Put(put)) if put.may_be_cut => self.take_doubtful(put)?,
+                Ok(Next::Put(put)) => self.take(put)?,
                 Ok(Next::Nothing) => self.send()?,
                 Ok(Next::End) => return self.send(),
                 Err(stop) => {
@@ -213,24 +241,46 @@ impl Import<'_> {
         if self.interrupt.is_set() { Err(Stop::without_line(Error::Interrupted)) } else { Ok(()) }
     }
 
-    fn take(&mut self, line: u64, operation: Operation) -> Result<(), Stop> {
+    /// A value that may be cut must not replace a longer value with the same beginning.
+    fn refuse_shortening(&mut self, put: &Put) -> Result<(), Stop> {
+        let Operation::Put { key, value } = &put.operation else { return Ok(()) };
+        let stored = self.client.get(key.clone()).map_err(Stop::without_line)?;
+        if stored.is_some_and(|stored| stored.value.len() > value.len() && stored.value.starts_with(value)) {
+            let why = "the last line has no line end, and its value is the beginning of the stored value, so the input \
+                       was probably cut; export or copy it again, or add a line end if the text is complete";
+            return Err(Stop::at(put.place.line, wrong(why)));
+        }
+        Ok(())
+    }
+
+    fn take_doubtful(&mut self, put: Put) -> Result<(), Stop> {
+        self.send()?;
+        self.refuse_shortening(&put)?;
+        let line = put.place.line;
+        complain(&format!(
+            "line {line} has no line end; if the input is a cut export, its value is cut, and keys are missing"
+        ));
+        self.take(put)
+    }
+
+    fn take(&mut self, Put { place, operation, .. }: Put) -> Result<(), Stop> {
         let bytes = operation.cost_bytes();
         if self.group.bytes + bytes > self.writes.bytes_max() {
             self.send()?;
         }
         self.group.operations.push(operation);
-        self.group.lines.push(line);
+        self.group.places.push(place);
         self.group.bytes += bytes;
-        if self.group.lines.len() == WRITES_MAX { self.send() } else { Ok(()) }
+        if self.group.places.len() == WRITES_MAX { self.send() } else { Ok(()) }
     }
 
     /// Sends the group, and waits for its answers.
     fn send(&mut self) -> Result<(), Stop> {
-        let Group { operations, lines, .. } = std::mem::take(&mut self.group);
+        let Group { operations, places, .. } = std::mem::take(&mut self.group);
         let mut answered = 0;
-        let _waiting = (self.keys == 0 && !lines.is_empty()).then(|| Waiting::of(&self.client));
+        let _waiting = (self.keys == 0 && !places.is_empty()).then(|| Waiting::of(&self.client));
         self.writes.send(&mut self.client, &operations, |answer| {
-            let line = lines[answered];
+            let Place { line, skip } = places[answered];
             match answer {
                 Ok(outcome) => {
                     if let Outcome::Put { revision } = outcome {
@@ -238,12 +288,12 @@ impl Import<'_> {
                     }
                     answered += 1;
                     self.keys += 1;
-                    self.last_line = line;
+                    self.last_line = skip;
                     Ok(())
                 }
                 Err(error) => {
                     if error.applied() == Applied::Maybe {
-                        self.uncertain = (lines.len() - answered) as u64;
+                        self.uncertain = (places.len() - answered) as u64;
                     }
                     Err(Stop { line: Some(line), error })
                 }
@@ -268,6 +318,11 @@ impl Import<'_> {
         let written = counted(self.keys, "key was written", "keys were written");
         let more = if self.uncertain == 0 { String::new() } else { format!(", and perhaps {} more", self.uncertain) };
         let last = self.last_line;
+        if last == 0 && self.keys > 0 {
+            return format!(
+                "{why}; {written}{more}; go on with the whole text, because an array is read from its start"
+            );
+        }
         format!("{why}; {written}, up to line {last}{more}; go on with --skip {last}")
     }
 }

@@ -2,6 +2,8 @@
 
 mod backup;
 mod export;
+mod import;
 mod inspect;
 mod recover;
 mod restore;
+mod streams;

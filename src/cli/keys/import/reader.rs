@@ -1,0 +1,251 @@
+//! Walks through the text of an import, and turns its commands, objects and arrays into writes. Runs on the thread of
+//! `records`.
+
+use bytes::Bytes;
+use raftkv_base::Operation;
+use raftkv_base::api::{Error, Request};
+use raftkv_wire::Quotes;
+
+use super::commands::{self, CR_ALONE};
+use super::cut::{CUT, CUT_OR_UNENDED, Shape, Verdict};
+use super::objects::{Entry, Object, Objects, Within, why};
+use super::records::{Input, Place, Put, RECORD_BYTES_MAX};
+use super::scanner::Scanner;
+use super::{Stop, wrong};
+use crate::input::lines::Ending;
+
+/// Most keys of etcd without a value that wait for a key with a value.
+const VALUELESS_MAX: usize = 10_000;
+
+const KEYS_ONLY: &str = "the keys of etcd have no values, as after etcdctl get --keys-only; export them without this \
+                         option, or store empty values with jq -c '.kvs[] | .value //= \"\"'";
+const MORE_KEYS: &str = "etcd has more keys than this export, as after etcdctl get --limit; export them without this \
+                         option, or import this part with jq -c '.kvs[]'";
+
+/// Which lines count, and how their keys change.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    /// The first lines, which are left out.
+    pub skip: u64,
+    /// Each key must begin with this, and loses it.
+    pub strip: Vec<u8>,
+    /// Then each key gets this before it.
+    pub prefix: Vec<u8>,
+}
+
+impl Rules {
+    /// The write of a value under its new key.
+    pub fn operation(&self, key: Bytes, value: Bytes) -> Result<Operation, Error> {
+        let operation = Operation::Put { key: self.rename(key)?, value };
+        Request::Write(operation.clone()).check()?;
+        Ok(operation)
+    }
+
+    fn rename(&self, key: Bytes) -> Result<Bytes, Error> {
+        if self.strip.is_empty() && self.prefix.is_empty() {
+            return Ok(key);
+        }
+        match key.strip_prefix(&self.strip[..]) {
+            Some(rest) => Ok([&self.prefix[..], rest].concat().into()),
+            None => {
+                let [key, strip] = [&key[..], &self.strip].map(|key| raftkv_wire::key_text(key, Quotes::IfNeeded));
+                Err(wrong(format!("the key {key} does not begin with {strip}, which --strip removes")))
+            }
+        }
+    }
+}
+
+pub struct Reader<'a> {
+    input: &'a mut Input,
+    rules: Rules,
+    shape: Shape,
+    objects: Objects,
+    /// `jq -c '.[]'` has put the header of etcd's answer on a line. The other fields follow without their names.
+    is_after_header: bool,
+    /// The first writes, while none of them has a value. Empty values must not replace real ones by mistake.
+    valueless: Option<Vec<Put>>,
+}
+
+impl Reader<'_> {
+    pub fn new(input: &mut Input, rules: Rules, shape: Shape) -> Reader<'_> {
+        Reader { input, rules, shape, objects: Objects::default(), is_after_header: false, valueless: Some(Vec::new()) }
+    }
+
+    /// Reads the input to its end, or to its first fault.
+    pub fn read(mut self) -> Result<(), Stop> {
+        while let Some(line) = self.input.next_part()? {
+            if self.input.line() <= self.rules.skip {
+                self.shape.add_skipped(&line);
+            } else {
+                self.read_line(line.slice_ref(raftkv_wire::without_mark(&line)))?;
+            }
+        }
+        // Nobody lists one key without its value, so a single value is empty.
+        if self.valueless.as_ref().is_some_and(|held| held.len() > 1) {
+            return self.input.refuse(KEYS_ONLY);
+        }
+        self.pass_on_valueless()
+    }
+
+    fn read_line(&mut self, line: Bytes) -> Result<(), Stop> {
+        commands::check_kind(&line).map_err(|error| self.input.stop(error))?;
+        let text = line.trim_ascii();
+        match text.first() {
+            Some(b'{') => self.read_object_line(line),
+            Some(b'[') if !commands::is_heading(text) => self.read_document(line),
+            // The fields `more` and `count`.
+            _ if self.is_after_header && text == b"true" => self.input.refuse(MORE_KEYS),
+            _ if self.is_after_header && text.iter().all(|byte| byte.is_ascii_digit() || *byte == b'"') => Ok(()),
+            _ => self.read_command(&line),
+        }
+    }
+
+    fn read_command(&mut self, line: &[u8]) -> Result<(), Stop> {
+        let (number, ending) = (self.input.line(), self.input.ending());
+        if line.len() > RECORD_BYTES_MAX {
+            let has_returns = raftkv_wire::check_returns(line).is_err();
+            return if has_returns { self.input.refuse(CR_ALONE) } else { Err(Stop::too_long(number)) };
+        }
+        let (key, value) = match commands::read_put(line) {
+            Ok(Some(put)) => put,
+            Ok(None) => {
+                self.shape.add_other();
+                return Ok(());
+            }
+            Err(error) if ending == Ending::Missing && self.shape.may_begin(line) && may_be_from_cut(line, &error) => {
+                return self.input.refuse(format!("{CUT}; or, if it was typed: {}", error.message));
+            }
+            Err(error) => return Err(self.input.stop(error)),
+        };
+        let verdict = if ending == Ending::Missing { self.shape.judge(line, &key, &value) } else { Verdict::Whole };
+        if verdict == Verdict::Cut {
+            return self.input.refuse(CUT_OR_UNENDED);
+        }
+        self.shape.add_put(line, &key, &value);
+        let operation = self.rules.operation(key, value).map_err(|error| self.input.stop(error))?;
+        self.pass_on_valueless()?;
+        let place = Place { line: number, skip: number };
+        self.input.push(Put { place, operation, may_be_cut: verdict == Verdict::PerhapsCut })
+    }
+
+    /// Most objects fill one line, and need no scanner.
+    fn read_object_line(&mut self, line: Bytes) -> Result<(), Stop> {
+        let number = self.input.line();
+        if line.len() > RECORD_BYTES_MAX || self.input.ending() == Ending::Continued {
+            return self.read_document(line);
+        }
+        match Object::parse(line.trim_ascii_start()) {
+            Ok(object) if object.is_etcd_answer() => {}
+            Ok(object) => return self.take_single(&object, Place { line: number, skip: number }),
+            Err(error) if error.is_eof() => {}
+            // The scanner names the encoding or the line ends as the cause.
+            Err(_) if line.contains(&b'\r') || str::from_utf8(&line).is_err() => {}
+            Err(error) => {
+                return self.input.refuse(format!("no valid JSON at byte {}: {}", error.column(), why(&error)));
+            }
+        }
+        self.read_document(line)
+    }
+
+    /// Reads an array or object of any size, which begins on this line.
+    fn read_document(&mut self, line: Bytes) -> Result<(), Stop> {
+        self.shape.add_other();
+        let (mut scanner, first_line) = (Scanner(line), self.input.line());
+        if scanner.take(b'[', self.input)? {
+            let within = if self.is_after_header { Within::Kvs } else { Within::Array };
+            self.read_elements(&mut scanner, within, first_line - 1)?;
+            return scanner.finish(self.input);
+        }
+        let text = self.read_fields(&mut scanner, first_line - 1)?;
+        scanner.finish(self.input)?;
+        let object = parse(&text, first_line)?;
+        if object.is_etcd_answer() {
+            return if object.is_true("more") { self.input.refuse(MORE_KEYS) } else { Ok(()) };
+        }
+        self.take_single(&object, Place { line: first_line, skip: self.input.line() })
+    }
+
+    /// Reads an array after its opening bracket.
+    fn read_elements(&mut self, scanner: &mut Scanner, within: Within, skip: u64) -> Result<(), Stop> {
+        let mut goes_on = !scanner.take(b']', self.input)?;
+        while goes_on {
+            let next = scanner.peek(self.input)?;
+            if next == b']' {
+                return self.input.refuse("no valid JSON: a comma follows the last element of the array");
+            }
+            if next != b'{' {
+                return self.input.refuse("each element of a JSON array must be an object with \"key\" and \"value\"");
+            }
+            let line = self.input.line();
+            let text = scanner.value(self.input)?;
+            self.take(&parse(&text, line)?, within, Place { line, skip })?;
+            goes_on = scanner.goes_on(b']', self.input)?;
+        }
+        Ok(())
+    }
+
+    /// Reads an object, and stores the elements of etcd's `kvs` on the way. Returns the object without these elements.
+    fn read_fields(&mut self, scanner: &mut Scanner, skip: u64) -> Result<Vec<u8>, Stop> {
+        let mut text = b"{".to_vec();
+        scanner.take(b'{', self.input)?;
+        let mut goes_on = !scanner.take(b'}', self.input)?;
+        let mut has_key = false;
+        while goes_on {
+            let name = scanner.value(self.input)?;
+            if !scanner.take(b':', self.input)? {
+                return self.input.refuse("no valid JSON: a field needs a name in quotes and a colon");
+            }
+            has_key |= name == b"\"key\"";
+            let value = if name == b"\"kvs\"" && !has_key && scanner.take(b'[', self.input)? {
+                self.read_elements(scanner, Within::Kvs, skip)?;
+                b"[]".to_vec()
+            } else {
+                scanner.value(self.input)?
+            };
+            if text.len() + name.len() + value.len() > RECORD_BYTES_MAX {
+                return Err(Stop::too_long(skip + 1));
+            }
+            goes_on = scanner.goes_on(b'}', self.input)?;
+            text.extend([&name[..], b":", &value, if goes_on { b"," } else { b"" }].concat());
+        }
+        text.push(b'}');
+        Ok(text)
+    }
+
+    /// Takes an object that is in no array.
+    fn take_single(&mut self, object: &Object<'_>, place: Place) -> Result<(), Stop> {
+        self.shape.add_other();
+        self.is_after_header = object.is_etcd_header();
+        if self.is_after_header { Ok(()) } else { self.take(object, Within::Nothing, place) }
+    }
+
+    fn take(&mut self, object: &Object<'_>, within: Within, place: Place) -> Result<(), Stop> {
+        let stop = |error| Stop::at(place.line, error);
+        let Entry { key, value } = self.objects.read(object, within).map_err(wrong).map_err(stop)?;
+        let has_value = value.is_some();
+        let operation = self.rules.operation(key, value.unwrap_or_default()).map_err(stop)?;
+        let put = Put { place, operation, may_be_cut: false };
+        if !has_value && let Some(held) = &mut self.valueless {
+            held.push(put);
+            return if held.len() > VALUELESS_MAX { self.input.refuse(KEYS_ONLY) } else { Ok(()) };
+        }
+        self.pass_on_valueless()?;
+        self.input.push(put)
+    }
+
+    fn pass_on_valueless(&mut self) -> Result<(), Stop> {
+        self.valueless.take().into_iter().flatten().try_for_each(|put| self.input.push(put))
+    }
+}
+
+fn parse(text: &[u8], line: u64) -> Result<Object<'_>, Stop> {
+    Object::parse(text).map_err(|error| Stop::at(line, wrong(format!("no valid JSON in this object: {}", why(&error)))))
+}
+
+/// Whether the loss of its end can give a line of an export this error. It can't cause another encoding, for example.
+fn may_be_from_cut(line: &[u8], error: &Error) -> bool {
+    if let Err(error) = str::from_utf8(line) {
+        return error.error_len().is_none();
+    }
+    !error.message.contains("closing quote")
+}
