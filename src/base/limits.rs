@@ -587,9 +587,9 @@ pub const SUSPECT_BYTES_MAX: u64 = 32 * 1024;
 /// record gets a chunk of its own.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 /// Most images of its data that a node holds for clients at the same time, because each one costs memory while keys
-/// change. Reached: a client that asks for another one gets `busy`.
+/// change. Reached: the image that has been idle longest gives way. If none is idle, the client gets `busy`.
 pub const IMAGES_MAX: usize = 4;
-/// A node forgets an image after this time without a request for it.
+/// A node of an older version forgets an image after this time without a request for it.
 pub const IMAGE_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Most tree nodes of an old state that the background thread frees in one step.
 pub const FREED_NODES_MAX: usize = 1024;

@@ -93,7 +93,6 @@ fn the_table_of_limits_is_the_limits() {
         ("log entries in memory", bytes(limits::LOG_MEMORY_BYTES_MAX as u64)),
         ("keys and values", format!("{} % of the memory", limits::DATA_MEMORY_PERCENT)),
         ("images that clients read from one node", count(limits::IMAGES_MAX)),
-        ("time between two requests for an image", seconds(limits::IMAGE_IDLE_MAX)),
         ("time that a request waits for a leader", seconds(limits::LEADER_AWAITED_MAX)),
         ("members of a cluster", count(limits::CLUSTER_MEMBERS_MAX)),
         ("unapplied commands that copy a value", (limits::UNAPPLIED_COPIES_BYTES_MAX / MIB).to_string()),

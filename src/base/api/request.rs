@@ -53,7 +53,7 @@ pub enum Request {
     Image { prefix: Bytes },
     /// Asks for a chunk of an image that this node has begun. Chunks come in order. After a broken connection, a client
     /// may ask for the same chunk again. The number after the last chunk says that the client has stored the whole
-    /// image durably. The node then forgets the image.
+    /// image durably. The node then forgets the image. The number `u32::MAX` releases the image at any time.
     ImageChunk { image: u64, chunk: u32 },
     /// The data that the node stores, and the space that they take. It is never forwarded.
     Storage,

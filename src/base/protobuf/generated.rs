@@ -471,7 +471,7 @@ pub struct AskImage {
     pub prefix: ::prost::bytes::Bytes,
 }
 /// Asks for the next chunk of an image, or for the last one again. The number after the last chunk says that the client
-/// has stored the whole image durably.
+/// has stored the whole image durably. The number 4294967295 releases the image at any time; an older node refuses it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskImageChunk {
     #[prost(uint64, tag = "1")]

@@ -60,7 +60,8 @@ fn the_leader_is_asked_last() {
     let leader = leader.clone().led_by(&leader);
     let follower = Server::start(2, |_, request| give(request)).led_by(&leader);
     let leader = leader.knows(&follower);
-    assert_eq!(client(&[&leader.address], 5000).image("").unwrap().address(), follower.address);
+    let image = client(&[&leader.address], 5000).image("").unwrap();
+    assert_eq!(image.address(), follower.address);
     assert_eq!((leader.asked(), follower.asked()), (0, 1));
 }
 
