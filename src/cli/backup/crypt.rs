@@ -276,7 +276,15 @@ fn without_mark(bytes: &[u8]) -> &[u8] {
 fn secret_file(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(SECRET_FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    read.map_err(|error| format!("{}: {error}", path.display()))?;
+    read.map_err(|error| match error.kind() {
+        // The name may be the secret itself, unless it has an extension or lies in a folder that exists.
+        io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename
+            if path.parent().is_none_or(|folder| !folder.is_dir()) && path.extension().is_none() =>
+        {
+            format!("the file with the secret can't be read: {error}; give the name of a file, not the secret itself")
+        }
+        _ => format!("{}: {error}", path.display()),
+    })?;
     match bytes.len() as u64 > SECRET_FILE_BYTES_MAX {
         true => Err(format!("{} has more than {SECRET_FILE_BYTES_MAX} bytes; is it the right file?", path.display())),
         false => Ok(bytes),
@@ -378,6 +386,15 @@ mod tests {
             assert!(key == key_in(file(&digits).path()).unwrap());
             assert!(key_in(wide(&digits).path()).unwrap_err().contains("save it as UTF-8"));
         }
+    }
+
+    #[test]
+    fn a_secret_in_place_of_its_file_is_not_shown() {
+        for secret in ["0123456789abcdef".repeat(4), "correct horse/battery".to_string()] {
+            let why = secret_file(Path::new(&secret)).unwrap_err();
+            assert!(why.contains("not the secret itself") && !why.contains(&secret), "{why}");
+        }
+        assert!(secret_file(Path::new("missing.key")).unwrap_err().starts_with("missing.key: "));
     }
 
     #[test]

@@ -117,7 +117,10 @@ fn nginx_passes_probes_under_the_name_of_its_pool_and_streams_by_http_1_0() {
          }}"
     );
     std::fs::write(site.path("nginx.conf"), configuration).unwrap();
-    let _nginx = Original::start(Command::new("nginx").args(["-c", "nginx.conf", "-p"]).arg(site.path("")), &by_host);
+    let _nginx = Original::start(
+        Command::new("nginx").args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(site.path("")),
+        &by_host,
+    );
     site.succeed(&format!("curl -f {by_pool}/ready {by_pool}/health; raftkv put a 1"));
     site.expect(&format!("curl {by_pool}/v1/keys"), 0, "pool is no name of this node");
     let mut watch = Gateway::watch(&by_host, r#"{"create_request":{"key":"YQ=="}}"#);

@@ -6,8 +6,6 @@ use std::process::{Child, Command};
 use crate::common::site::{Site, eventually};
 use crate::common::{has, skip};
 
-const NGINX: &str = "/usr/sbin/nginx";
-
 #[test]
 fn a_client_with_tls_1_2_needs_its_certificate_too() {
     let site = Site::prepare(1).secured().start(&[]);
@@ -31,7 +29,7 @@ impl Drop for Nginx {
 /// Before version 1.23.4, nginx offers no TLS 1.3 to an upstream server by default.
 #[test]
 fn nginx_connects_with_its_default_versions() {
-    if !has(NGINX, "-v") {
+    if !has("nginx", "-v") {
         return skip("nginx_connects_with_its_default_versions", "there is no nginx (apt-get install nginx)");
     }
     let site = Site::prepare(1).secured().start(&[]);
@@ -48,7 +46,9 @@ fn nginx_connects_with_its_default_versions() {
         socket.display()
     );
     std::fs::write(site.path("nginx.conf"), configuration).unwrap();
-    let _nginx = Nginx(Command::new(NGINX).arg("-p").arg(site.path("")).args(["-c", "nginx.conf"]).spawn().unwrap());
+    let _nginx = Nginx(
+        Command::new("nginx").arg("-p").arg(site.path("")).args(["-e", "stderr", "-c", "nginx.conf"]).spawn().unwrap(),
+    );
     eventually("nginx listens", || UnixStream::connect(&socket).is_ok());
     // The second request offers the session of the first one.
     let script =

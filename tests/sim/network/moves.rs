@@ -8,7 +8,6 @@ use raftkv_base::NodeId;
 use raftkv_server::net::Urgency;
 use raftkv_wire::PeerFrame;
 
-use super::super::chance::Chance;
 use super::super::faults::Fault;
 use super::super::plan::{MILLI, Nemesis};
 use super::super::trace::Kind;
