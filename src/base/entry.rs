@@ -146,12 +146,14 @@ pub enum CommandKind {
 }
 
 impl From<CommandKind> for Command {
+    #[inline]
     fn from(kind: CommandKind) -> Command {
         Command { kind, ..Command::default() }
     }
 }
 
 impl From<Operation> for Command {
+    #[inline]
     fn from(operation: Operation) -> Command {
         Command { operations: smallvec![operation], ..Command::default() }
     }
@@ -171,6 +173,7 @@ impl Command {
     }
 
     /// The lowest version of an envelope with this command.
+    #[inline]
     pub fn version(&self) -> u32 {
         match (&self.kind, self.session) {
             (CommandKind::Plain, 0) => ENVELOPE_VERSION,
@@ -182,6 +185,7 @@ impl Command {
     }
 
     /// The feature level that the log must have before this command.
+    #[inline]
     pub fn level(&self) -> u32 {
         match self.version() {
             ENVELOPE_VERSION => 0,

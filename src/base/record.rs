@@ -122,6 +122,7 @@ impl Record {
 
     /// Prefetches as many bytes as most records have. The exact size is in the record itself, so it would have to be
     /// fetched first.
+    #[inline]
     pub fn prefetch(&self) {
         prefetch(self.0.as_ptr(), PREFETCHED_BYTES);
     }
@@ -131,10 +132,12 @@ impl Record {
         prefetch(self.0.as_ptr(), size_of::<usize>());
     }
 
+    #[inline]
     pub fn key(&self) -> &[u8] {
         &self.0.slice[..self.about().key_bytes()]
     }
 
+    #[inline]
     pub fn value(&self) -> &[u8] {
         &self.0.slice[self.about().key_bytes()..]
     }
@@ -154,6 +157,7 @@ impl Record {
         self.about().version()
     }
 
+    #[inline]
     pub fn parts(&self) -> RecordParts<'_> {
         RecordParts {
             key: self.key(),
@@ -165,6 +169,7 @@ impl Record {
     }
 
     /// The record as a client gets it. The value shares the record's memory.
+    #[inline]
     pub fn found(&self) -> Found {
         self.found_with(self.clone().into())
     }
@@ -236,6 +241,7 @@ enum Source {
 impl Value {
     /// Bytes that stay in memory because of this value, in addition to the value's own size. A value of a record keeps
     /// the whole record.
+    #[inline]
     pub fn held_bytes(&self) -> usize {
         match &self.0 {
             Source::Message(bytes) => bytes.len(),
@@ -247,6 +253,7 @@ impl Value {
 impl Deref for Value {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Source::Message(bytes) => bytes,

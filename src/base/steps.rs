@@ -33,6 +33,7 @@ impl Step {
     ];
 
     /// Logs that a request has passed this step. `what` is formatted only while tracing is on.
+    #[inline]
     pub fn pass(self, what: fmt::Arguments<'_>) {
         log::trace!(target: "raftkv::steps", "{} {}: {what}", self as u8, self.name());
     }

@@ -46,6 +46,7 @@ pub trait Keyed {
     fn key(&self) -> &[u8];
 
     /// Prefetches the item into the processor's cache. Does nothing by default.
+    #[inline]
     fn prefetch(&self) {}
 
     /// Prefetches the reference count, which a clone of the item changes. Does nothing by default.
@@ -57,6 +58,7 @@ impl Keyed for Record {
         Record::key(self)
     }
 
+    #[inline]
     fn prefetch(&self) {
         Record::prefetch(self);
     }
@@ -161,6 +163,7 @@ impl<K: Keyed> Keys<K> {
     }
 
     /// Prefetches the slots, which every search reads. A prefix longer than [`PREFIX_NEAR_BYTES`] is not prefetched.
+    #[inline]
     pub fn prefetch(&self) {
         prefetch(self.slots.as_ptr(), size_of_val(&self.slots[..]));
     }
@@ -282,6 +285,7 @@ pub struct Sought<'a, 'k, K> {
 
 impl<'a, K: Keyed> Sought<'a, '_, K> {
     /// Prefetches the items that [`Sought::found`] will read: nearly always one at most.
+    #[inline]
     pub fn prefetch(&self) {
         self.keys.slots[self.alike.clone()].iter().for_each(|slot| slot.keyed.prefetch());
     }
@@ -310,6 +314,7 @@ pub fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
 
 /// The 8 bytes of `key` after the prefix as a big-endian number, padded with zeros. `key` must have at least
 /// `prefix_bytes`.
+#[inline]
 fn head_of(key: &[u8], prefix_bytes: usize) -> u64 {
     let rest = &key[prefix_bytes..];
     if let Some(head) = rest.first_chunk() {

@@ -245,6 +245,7 @@ impl Store {
     }
 }
 
+#[inline]
 fn first_key(command: &Command) -> Option<&[u8]> {
     match command.transaction() {
         Some(transaction) => transaction.then.first().and_then(Action::key).map(|key| &key[..]),

@@ -106,6 +106,7 @@ impl<'a> View<'a> {
 
     /// The record of `key` as of revision `at`, or now for `None`. A record that has not changed since `at` needs no
     /// history. See also [`View::readable_from`].
+    #[inline]
     pub fn get_at(self, key: &[u8], at: Option<Revision>) -> Result<Option<&'a Record>, RevisionError> {
         let current = self.get(key);
         let Some(at) = at else { return Ok(current) };

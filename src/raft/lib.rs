@@ -306,6 +306,7 @@ impl Raft {
     }
 
     /// The term and the leader of [`Raft::view`], without the cost of the members.
+    #[inline]
     pub fn term_and_leader(&self) -> (Term, Option<NodeId>) {
         (self.hard_state.term, self.serving_leader())
     }

@@ -201,6 +201,7 @@ fn check_change(change: &MemberChange) -> Result<(), Error> {
 }
 
 /// Checks a key that is to be written, read or deleted.
+#[inline]
 pub fn check_key(key: &[u8]) -> Result<(), Error> {
     if key.is_empty() {
         return Err(Error::new(ErrorCode::BadArguments, "the key is empty; a key has at least one byte"));

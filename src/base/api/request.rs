@@ -107,6 +107,7 @@ impl Request {
 
     /// This write in a session, if there is an `id`.
     #[doc(hidden)]
+    #[inline]
     pub fn numbered(self, id: Option<WriteId>) -> Request {
         match id {
             Some(id) => Request::Once { id, write: Box::new(self) },
@@ -173,6 +174,7 @@ impl FromStr for ReadBy {
 
 impl ReadBy {
     /// The instruction for a node that gets `request` but does not lead.
+    #[inline]
     pub fn if_not_leading(self, request: &Request) -> IfNotLeading {
         match request.describe().handling {
             Handling::Read if self == ReadBy::Any => IfNotLeading::Read,
