@@ -56,7 +56,7 @@ use arguments::client::{SERVERS, SERVERS_VARIABLE};
 use arguments::usage;
 use backup::{restore, verify};
 use cluster::{member, scrub, snapshot, status, support, transfer};
-use coordination::lock::watchdog;
+use coordination::supervision::watchdog;
 use coordination::{lease, lock, watch};
 use data_dir::{inspect, recover};
 pub use exit::Exit;
@@ -174,6 +174,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     }
     let (matches, sources) = usage::parse(arguments_of(std::env::var_os(SERVERS_VARIABLE)), arguments);
     let parsed = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    // These two commands handle all signals from their start.
+    if !matches!(parsed.command, Command::Node(_) | Command::Demo(_)) {
+        input::interrupt::end_process_1_on_signals();
+    }
     match parsed.command {
         Command::Node(args) => node::run_node(*args, &sources),
         Command::Config(args) => config::run(&args, &sources).into(),

@@ -42,6 +42,12 @@ impl ServerList {
     pub fn client(&self, settings: ClientSettings) -> Client {
         Client::with_tls(Servers::addresses(&self.servers), settings, self.tls.certificates())
     }
+
+    /// Makes each `raftkv` within `command` ask the same cluster.
+    pub fn pass_to(&self, command: &mut Command) {
+        command.env(SERVERS_VARIABLE, Servers::addresses(&self.servers).join(","));
+        command.env(CERTS_VARIABLE, self.tls.folder());
+    }
 }
 
 #[derive(Args, Clone, Debug)]
@@ -104,10 +110,8 @@ impl TransferArgs {
         self.list.client(settings)
     }
 
-    /// Makes each `raftkv` within `command` ask the same cluster.
     pub fn pass_to(&self, command: &mut Command) {
-        command.env(SERVERS_VARIABLE, Servers::addresses(&self.list.servers).join(","));
-        command.env(CERTS_VARIABLE, self.list.tls.folder());
+        self.list.pass_to(command);
     }
 }
 

@@ -1,25 +1,18 @@
-//! `raftkv lock`: runs a command while this process holds a lock. `watchdog` ends the command in time.
-
-pub(crate) mod process_groups;
-pub(crate) mod watchdog;
+//! `raftkv lock`: runs a command while this process holds a lock. `supervision` ends the command in time.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, ExitCode, ExitStatus};
-use std::sync::mpsc;
+use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use clap::Args;
 use raftkv_base::limits::TTL_MAX;
 use raftkv_base::time_text;
 use raftkv_client::{Candidate, Lock, LockQueue};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, waitid};
-use signal_hook::consts::{SIGINT, SIGTTIN, SIGTTOU};
-use signal_hook::low_level::emulate_default_handler;
-use watchdog::{Deadlines, Supervision, Watchdog};
 
+use super::supervision::watchdog::{Deadlines, Supervision};
+use super::supervision::{Ended, Job, Supervisor};
 use super::user_command;
 use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
@@ -32,8 +25,6 @@ const LOCK_TTL_MIN: Duration = Duration::from_secs(1);
 /// The command gets SIGTERM this fraction of the time to live before SIGKILL, and SIGKILL half of that before the lease ends.
 const GRACES_PER_TTL: u32 = 10;
 const GRACE_MAX: Duration = Duration::from_secs(30);
-/// How often this process passes the lease's deadline and its own signals on.
-const RENEW_EVERY: Duration = Duration::from_millis(40);
 
 /// Waits for a lock, runs a command while it holds the lock, and releases it
 #[derive(Args, Debug)]
@@ -44,6 +35,7 @@ Examples:
   raftkv lock disk -- sh -c 'echo $RAFTKV_FENCING'  each holder gets a higher number than all before it
 
 If the lock can't be kept, the command gets SIGTERM and then SIGKILL before another process can have the lock.
+Processes that the command leaves get 3s under the lock, and then SIGTERM and SIGKILL.
 Exit status: that of the command, 6 not acquired in time, 7 lock lost, 126 and 127 the command can't start.")]
 pub struct LockArgs {
     #[command(flatten)]
@@ -68,14 +60,11 @@ pub fn run(args: &LockArgs) -> ExitCode {
 
 fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
     let interrupt = Interrupt::watch()?;
-    let mut watchdog = Watchdog::start().map_err(|error| broken(&error))?;
+    let supervisor = Supervisor::start(&interrupt)?;
     let mut lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
     interrupt.survive_all();
-    let status = run_command(args, &lock, &mut watchdog, &interrupt);
-    let was_ctrl_c =
-        watchdog.has_terminal() && !interrupt.is_set() && status.is_ok_and(|status| status.signal() == Some(SIGINT));
-    // No process of the command may outlive the lock.
-    let loss = match watchdog.finish() {
+    let ended = run_command(args, &lock, supervisor);
+    let loss = match ended.supervision {
         Supervision::InTime => None,
         Supervision::WatchdogKilled => Some("somebody has killed the process that supervises the command".to_string()),
         Supervision::Overdue if lock.lease().is_broken() => {
@@ -89,19 +78,15 @@ fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
     if let Some(why) = &loss {
         complain(&format!(
             "the lock is lost, and the command {}: {why}",
-            if status.is_ok() { "was ended" } else { "has not run" }
+            if ended.status.is_ok() { "was ended" } else { "has not run" }
         ));
     }
     let is_lost = loss.is_some() || is_broken_at_end(&mut lock);
     if let Err(error) = lock.unlock() {
         complain(&format!("the lock becomes free only when its lease expires: {}", error.why()));
     }
-    if was_ctrl_c {
-        // The terminal has told only the command's group. A script around this process must end too.
-        let _ = kill_current_process_group(Signal::INT);
-        let _ = emulate_default_handler(SIGINT);
-    }
-    if is_lost { Err(Exit::LockLost) } else { status }
+    ended.pass_on_ctrl_c();
+    if is_lost { Err(Exit::LockLost) } else { ended.status }
 }
 
 /// Somebody may have broken the lock since the last keep-alive. Reports that.
@@ -113,11 +98,6 @@ fn is_broken_at_end(lock: &mut Lock) -> bool {
         Err(error) => complain(&format!("the lock has not expired, but somebody may have broken it: {}", error.why())),
     }
     checked == Ok(true)
-}
-
-fn broken(error: &io::Error) -> Exit {
-    complain(&format!("the command can't be supervised: {error}"));
-    Exit::Refused
 }
 
 fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
@@ -149,55 +129,15 @@ fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
     }
 }
 
-fn run_command(
-    args: &LockArgs,
-    lock: &Lock,
-    watchdog: &mut Watchdog,
-    interrupt: &Interrupt,
-) -> Result<ExitStatus, Exit> {
+fn run_command(args: &LockArgs, lock: &Lock, supervisor: Supervisor<'_>) -> Ended {
     let grace = (args.ttl / GRACES_PER_TTL).min(GRACE_MAX);
     let deadlines = || {
         // The clock comes first, so a stall between the two readings only shortens the time.
         let kill_at = raftkv_clock::now() + lock.lease().time_left() - grace / 2;
         Deadlines { term_at: kill_at - grace, kill_at }
     };
-    watchdog.renew(deadlines());
-    if !watchdog.is_in_time() {
-        return Err(Exit::LockLost);
-    }
-    watchdog.lend_terminal();
     let mut command = user_command::of(&args.command);
     command.env("RAFTKV_FENCING", lock.fencing().to_string()).env("RAFTKV_LEASE", lock.lease().id().to_string());
     args.server.pass_to(&mut command);
-    let child = user_command::start(command.process_group(watchdog.group().as_raw_pid()))?;
-    watchdog.adopt(&child);
-    let (process, mut has_told) = (Pid::from_child(&child), false);
-    let ended = await_in_thread(child).map_err(|error| broken(&error))?;
-    loop {
-        if let Ok(status) = ended.recv_timeout(RENEW_EVERY) {
-            return status.map_err(|error| broken(&error));
-        }
-        watchdog.renew(deadlines());
-        if let Some(signal) = interrupt.take_signal().and_then(Signal::from_named_raw) {
-            watchdog.signal_command(signal);
-        }
-        if !has_told && awaits_terminal(process) {
-            has_told = true;
-            complain(
-                "the command waits for the terminal, and keeps the lock; it gets the terminal only in the foreground, and not in a \
-                 pipeline; SIGINT or Ctrl-C ends it",
-            );
-        }
-    }
-}
-
-fn awaits_terminal(process: Pid) -> bool {
-    let state = waitid(WaitId::Pid(process), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT);
-    matches!(state.ok().flatten().and_then(|state| state.stopping_signal()), Some(SIGTTIN | SIGTTOU))
-}
-
-fn await_in_thread(mut child: Child) -> io::Result<mpsc::Receiver<io::Result<ExitStatus>>> {
-    let (sender, ended) = mpsc::channel();
-    std::thread::Builder::new().name("command".into()).spawn(move || sender.send(child.wait()))?;
-    Ok(ended)
+    supervisor.run(&mut command, &Job::Locked(&deadlines))
 }

@@ -3,9 +3,11 @@
 //! | file | content |
 //! |---|---|
 //! | `lease`, `watch`, `lock` | the commands with these names, and `raftkv expiry` |
-//! | `user_command` | starts the command of a watch or a lock |
+//! | `supervision` | runs the command of a watch or a lock, and ends it |
+//! | `user_command` | starts that command, and converts its exit status |
 
 pub(crate) mod lease;
 pub(crate) mod lock;
+pub(crate) mod supervision;
 pub(crate) mod user_command;
 pub(crate) mod watch;

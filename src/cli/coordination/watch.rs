@@ -1,23 +1,25 @@
 //! `raftkv watch`: prints each change, or runs a command for it. The prompt shares its handling of outages.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt;
-use std::process::{ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use clap::Args;
 use raftkv_base::api::{Change, KeyRange, Watch};
 use raftkv_base::{Revision, api};
-use raftkv_client::{Error, Watcher};
+use raftkv_client::{ClientSettings, Error, Watcher};
 use raftkv_http::json::{event_of, hex};
 use rustix::event::{PollFd, PollFlags, poll};
 
+use super::supervision::{Job, Supervisor};
 use super::user_command;
 use crate::Exit;
 use crate::arguments::client::{ReadArgs, ServerArgs, number_within};
+use crate::input::interrupt::Interrupt;
 use crate::keys::single::{bytes, failed, format};
 use crate::output::{Format, complain, emit_part, results};
 
@@ -34,6 +36,7 @@ Examples:
 
 The command runs once for each change, in order. It gets the value on its standard input, and RAFTKV_REVISION, \
 RAFTKV_EVENT (PUT or DELETE) and RAFTKV_KEY in its environment. If it fails, the watch ends with its exit status.
+SIGTERM, SIGINT and SIGHUP go to a running command, which gets SIGKILL after 5s. Then the watch ends.
 --timeout-ms limits only the start. Afterwards, the watch waits for the end of an outage.")]
 pub struct WatchArgs {
     #[command(flatten)]
@@ -91,7 +94,15 @@ pub fn run(args: &WatchArgs) -> ExitCode {
         complain("a command gets the previous value only in the object of the change; add --json");
         return Exit::Usage.into();
     }
-    follow(args).unwrap_or_else(|error| failed(&error, format(&args.server)).into())
+    // Without a command, a signal ends the process at once.
+    let interrupt = if args.command.is_empty() { Ok(Interrupt::default()) } else { Interrupt::watch() };
+    let interrupt = match interrupt {
+        Ok(interrupt) => interrupt,
+        Err(exit) => return exit.into(),
+    };
+    let ended = follow(args, &interrupt);
+    interrupt.pass_on();
+    ended.unwrap_or_else(|error| failed(&error, format(&args.server)).into())
 }
 
 /// Ends the process when the reader of its pipe has gone, as in `raftkv watch | grep -m1 ready`.
@@ -103,8 +114,13 @@ fn exit_with_reader() {
     }
 }
 
-fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
-    let mut watcher = args.server.reader(args.read).watch(args.watch().map_err(Error::Refused)?)?;
+fn follow(args: &WatchArgs, interrupt: &Interrupt) -> Result<ExitCode, Error> {
+    let settings = ClientSettings {
+        read_by: args.read.read_by,
+        interrupt: (!args.command.is_empty()).then(|| interrupt.flag()),
+        ..args.server.answers.settings()
+    };
+    let mut watcher = args.server.list.client(settings).watch(args.watch().map_err(Error::Refused)?)?;
     if io::stderr().is_terminal() {
         announce(&watcher, args.from.map(Revision));
     }
@@ -113,9 +129,9 @@ fn follow(args: &WatchArgs) -> Result<ExitCode, Error> {
         let Some(changes) = next_despite_outage(&mut watcher)? else { continue };
         let delivered = match args.command.is_empty() {
             true => emit_part(&results::changes(&changes, format(&args.server))).map_break(ExitCode::from),
-            false => {
-                (1..).zip(&changes).try_for_each(|(count, change)| run_command(args, change, changes.len() - count))
-            }
+            false => (1..)
+                .zip(&changes)
+                .try_for_each(|(count, change)| run_command(args, change, changes.len() - count, interrupt)),
         };
         if let ControlFlow::Break(code) = delivered {
             return Ok(code);
@@ -154,10 +170,14 @@ fn is_outage(error: &Error) -> bool {
     }
 }
 
-fn run_command(args: &WatchArgs, change: &Change, following: usize) -> ControlFlow<ExitCode> {
+fn run_command(args: &WatchArgs, change: &Change, following: usize, interrupt: &Interrupt) -> ControlFlow<ExitCode> {
+    if interrupt.is_set() {
+        return ControlFlow::Break(Exit::Refused.into());
+    }
     let Change { revision, key, current, .. } = change;
     let mut command = user_command::of(&args.command);
-    command.stdin(Stdio::piped()).env("RAFTKV_REVISION", revision.to_string());
+    args.server.list.pass_to(&mut command);
+    command.env("RAFTKV_REVISION", revision.to_string());
     command.env("RAFTKV_EVENT", event_of(change)).env("RAFTKV_KEY_HEX", hex::encode(key));
     // The environment can't hold a zero byte.
     match key.contains(&0) {
@@ -169,20 +189,22 @@ fn run_command(args: &WatchArgs, change: &Change, following: usize) -> ControlFl
         true => results::write_change(change, following, Format::Json, &mut input),
         false => input.extend_from_slice(current.as_ref().map_or(&[], |found| &found.value)),
     }
-    let status = user_command::start(&mut command).and_then(|mut child| {
-        // The command need not read its input.
-        let _ = child.stdin.take().expect("it is piped").write_all(&input);
-        child
-            .wait()
-            .inspect_err(|error| complain(&format!("the command can't be awaited: {error}")))
-            .map_err(|_| Exit::Refused)
-    });
-    if status.is_ok_and(|status| status.success()) {
-        return ControlFlow::Continue(());
-    }
+    let ended = match Supervisor::start(interrupt) {
+        Ok(supervisor) => supervisor.run(&mut command, &Job::Change(input.freeze())),
+        Err(exit) => return report_failure(change, exit.into()),
+    };
+    let flow = match ended.status {
+        Ok(status) if status.success() => ControlFlow::Continue(()),
+        status => report_failure(change, status.map_or_else(ExitCode::from, user_command::exit_code)),
+    };
+    ended.pass_on_ctrl_c();
+    flow
+}
+
+fn report_failure(Change { revision, key, .. }: &Change, code: ExitCode) -> ControlFlow<ExitCode> {
     let key = raftkv_wire::sentence(&String::from_utf8_lossy(key));
     complain(&format!(
         "the command has failed for {key}; --from {revision} resumes with the first change of that revision"
     ));
-    ControlFlow::Break(status.map_or_else(ExitCode::from, user_command::exit_code))
+    ControlFlow::Break(code)
 }

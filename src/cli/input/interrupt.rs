@@ -6,11 +6,15 @@
 //! | SIGINT (Ctrl-C), SIGTERM | sets the flag; a second one ends the process at once |
 //! | SIGHUP | sets the flag |
 //! | one that was ignored when the process started | stays ignored |
+//!
+//! The kernel drops each signal to process 1 of a container unless that process has a handler, also a signal that the process
+//! sends to itself. So process 1 exits with the status that a shell shows for the signal.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
+use rustix::process::getpid;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::low_level::emulate_default_handler;
@@ -21,6 +25,44 @@ use crate::output::complain;
 
 /// The value that catches the signals of this process.
 static CAUGHT: OnceLock<Interrupt> = OnceLock::new();
+
+const SIGNALS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
+/// For each of [`SIGNALS`]: whether it ends process 1 at once, because the command has no handler for it.
+static IS_FATAL: LazyLock<[Arc<AtomicBool>; 3]> = LazyLock::new(|| SIGNALS.map(|_| Arc::new(AtomicBool::new(true))));
+
+/// Makes the signals end process 1 like any other process.
+pub fn end_process_1_on_signals() {
+    if !getpid().is_init() {
+        return;
+    }
+    for (signal, is_fatal) in SIGNALS.into_iter().zip(&*IS_FATAL).filter(|(signal, _)| !is_ignored(*signal)) {
+        // Without the handler, the command still works, and SIGKILL ends it.
+        let _ = end_if(signal, is_fatal.clone());
+    }
+}
+
+/// Call this after registering another handler for `signal`. The signal then no longer ends process 1.
+pub fn mark_as_handled(signal: i32) {
+    if let Some(at) = SIGNALS.iter().position(|known| *known == signal) {
+        IS_FATAL[at].store(false, Ordering::SeqCst);
+    }
+}
+
+fn end_if(signal: i32, condition: Arc<AtomicBool>) -> io::Result<()> {
+    if getpid().is_init() {
+        flag::register_conditional_shutdown(signal, 128 + signal, condition).map(drop)
+    } else {
+        flag::register_conditional_default(signal, condition).map(drop)
+    }
+}
+
+/// Ends the process as `signal` does without a handler.
+pub fn end_by(signal: i32) {
+    if getpid().is_init() {
+        std::process::exit(128 + signal);
+    }
+    let _ = emulate_default_handler(signal);
+}
 
 /// Whether a signal has come, for functions that get no [`Interrupt`].
 pub fn has_come() -> bool {
@@ -33,6 +75,8 @@ pub struct Interrupt {
     is_set: Arc<AtomicBool>,
     /// The number of the last signal; 0 for none.
     signal: Arc<AtomicUsize>,
+    /// The same, until [`Interrupt::take_signal`] takes it.
+    untaken: Arc<AtomicUsize>,
     /// The next SIGINT or SIGTERM ends the process.
     was_asked: Arc<AtomicBool>,
     /// The handlers that set `was_asked`.
@@ -50,14 +94,16 @@ impl Interrupt {
 
     fn register() -> io::Result<Interrupt> {
         let mut interrupt = Interrupt::default();
-        for signal in [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal)) {
+        for signal in SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)) {
             // SIGHUP does not count as a first request, because a service manager may send it along with SIGTERM.
             if signal != SIGHUP {
-                flag::register_conditional_default(signal, interrupt.was_asked.clone())?;
+                end_if(signal, interrupt.was_asked.clone())?;
                 interrupt.counting.push(flag::register(signal, interrupt.was_asked.clone())?);
             }
             flag::register_usize(signal, interrupt.signal.clone(), signal.unsigned_abs() as usize)?;
+            flag::register_usize(signal, interrupt.untaken.clone(), signal.unsigned_abs() as usize)?;
             flag::register(signal, interrupt.is_set.clone())?;
+            mark_as_handled(signal);
         }
         Ok(CAUGHT.get_or_init(|| interrupt).clone())
     }
@@ -81,14 +127,14 @@ impl Interrupt {
 
     /// Takes the last signal, for a caller that passes it to another process.
     pub fn take_signal(&self) -> Option<i32> {
-        i32::try_from(self.signal.swap(0, Ordering::SeqCst)).ok().filter(|signal| *signal > 0)
+        i32::try_from(self.untaken.swap(0, Ordering::SeqCst)).ok().filter(|signal| *signal > 0)
     }
 
     /// If a signal came, ends the process by this signal. A shell then also ends the script or loop that runs the
     /// command. Call this last, because it removes no temporary files.
     pub fn pass_on(&self) {
         if let Ok(signal @ 1..) = i32::try_from(self.signal.load(Ordering::SeqCst)) {
-            let _ = emulate_default_handler(signal);
+            end_by(signal);
         }
     }
 }

@@ -3,4 +3,5 @@
 mod expiry;
 mod lock_command;
 mod locks;
+mod supervision;
 mod watches;

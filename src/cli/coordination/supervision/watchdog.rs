@@ -1,11 +1,11 @@
-//! A second process that ends the command of `raftkv lock` in time, even if `raftkv lock` is frozen or killed.
+//! A second process that ends the user's command in time, even if its parent, `raftkv lock` or `watch`, is frozen or killed.
 //!
-//! The watchdog leads the command's process group. So the group's id stays reserved until `raftkv lock` has reaped the
+//! The watchdog leads the command's process group. So the group's id stays reserved until the parent has reaped the
 //! watchdog. Programs such as `timeout` move to a group of their own, so the signals also go to the groups of all descendants.
 //!
 //! ```text
 //! to the watchdog    | time for SIGTERM | time for SIGKILL | id of the command, or 0 |     u64 each
-//! from the watchdog  | one byte when it is ready | one byte if a deadline has passed |
+//! from the watchdog  | its id in /proc, or 0: i32 | `!` if a deadline has passed | `c` for each SIGINT |
 //! ```
 //!
 //! | watchdog | event | action | next state |
@@ -14,11 +14,13 @@
 //! | watching | the time for SIGTERM, or the end of its input | SIGTERM to the command | ending |
 //! | ending | earlier deadlines | | ending |
 //! | any | the time for SIGKILL | returns the terminal; SIGKILL to the command and to itself | |
+//! | any | the command may leave its helpers | returns the terminal, and ends | |
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,12 +33,14 @@ use rustix::process::{Pid, Signal, getpid, getppid, kill_process_group};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2};
 
-use super::process_groups::{group_of, with_descendants};
+use super::process_groups::{group_of, members, shown_id, with_descendants};
 use crate::Exit;
 
 /// The only argument of the watchdog's process.
 pub const ARGUMENT: &str = "--lock-watchdog";
 const TERMINAL: &str = "/dev/tty";
+const SAID_OVERDUE: u8 = b'!';
+const SAID_SIGINT: u8 = b'c';
 /// A wait does not count suspended time, so the watchdog reads the clock this often.
 const WAIT_SLICE: Duration = Duration::from_millis(50);
 
@@ -49,6 +53,8 @@ pub struct Deadlines {
 const NEVER: Deadlines = Deadlines { term_at: Moment(u64::MAX), kill_at: Moment(u64::MAX) };
 /// The command has ended by itself.
 const FINISHED: Deadlines = Deadlines { kill_at: Moment::ZERO, ..NEVER };
+/// The same, and the command's helpers may run on.
+const RELEASED: Deadlines = Deadlines { term_at: Moment(u64::MAX - 1), ..FINISHED };
 
 /// The state that both processes keep.
 struct Supervised {
@@ -70,8 +76,12 @@ impl Supervised {
         let _ = kill_process_group(self.group, signal);
     }
 
-    fn signal_other_groups(&mut self, signal: Signal) {
+    fn find_groups(&mut self) {
         self.descendants = with_descendants(self.descendants.iter().copied().chain(self.command).chain([self.group]));
+    }
+
+    fn signal_other_groups(&mut self, signal: Signal) {
+        self.find_groups();
         self.descendants.retain(|group| *group != self.group && Some(*group) != self.command);
         for group in self.descendants.iter().chain(&self.command) {
             // Most commands have no group of their own.
@@ -94,9 +104,18 @@ pub enum Supervision {
     WatchdogKilled,
 }
 
-/// The watchdog, as `raftkv lock` sees it.
+/// What happens to the processes that the command has left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Helpers {
+    Kill,
+    Leave,
+}
+
+/// The watchdog, as its parent sees it.
 pub struct Watchdog {
     process: Child,
+    /// The watchdog's id in `/proc`. `None`: the system has no `/proc`.
+    shown_id: Option<i32>,
     supervised: Supervised,
     is_overdue: bool,
     is_gone: bool,
@@ -105,14 +124,16 @@ pub struct Watchdog {
 
 impl Watchdog {
     pub fn start() -> io::Result<Watchdog> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(own_program()?);
         command.arg(ARGUMENT).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = command.spawn()?;
-        process.stdout.as_mut().expect("it is piped").read_exact(&mut [0])?;
+        let mut id = [0; size_of::<i32>()];
+        process.stdout.as_mut().expect("it is piped").read_exact(&mut id)?;
+        let shown_id = Some(i32::from_ne_bytes(id)).filter(|id| *id != 0);
         // A frozen watchdog must not block this process.
         rustix::io::ioctl_fionbio(process.stdin.as_ref().expect("it is piped"), true)?;
         let supervised = Supervised::new(Pid::from_child(&process));
-        Ok(Watchdog { process, supervised, is_overdue: false, is_gone: false, has_terminal: false })
+        Ok(Watchdog { process, shown_id, supervised, is_overdue: false, is_gone: false, has_terminal: false })
     }
 
     /// The process group in which the command must start.
@@ -128,12 +149,17 @@ impl Watchdog {
     }
 
     /// Lets the command read the terminal. In a pipeline, the terminal stays with the other programs, such as a pager.
-    pub fn lend_terminal(&mut self) {
+    pub fn lend_terminal_if_wanted(&mut self) {
         // A script gives `/dev/null` to its jobs in the background. A command that reads a file may still ask for a password.
         let may_prompt = io::stdin().is_terminal() || has_type(io::stdin(), FileType::RegularFile);
-        if may_prompt
-            && !has_type(io::stdout(), FileType::Fifo)
-            && let Ok(terminal) = File::open(TERMINAL)
+        if may_prompt && !has_type(io::stdout(), FileType::Fifo) {
+            self.lend_terminal();
+        }
+    }
+
+    /// Has no effect unless this process runs in the foreground.
+    pub fn lend_terminal(&mut self) {
+        if let Ok(terminal) = File::open(TERMINAL)
             && tcgetpgrp(&terminal).is_ok_and(|group| Some(group) == group_of(getpid()))
         {
             // After a failure, the command runs like a job in the background.
@@ -173,21 +199,33 @@ impl Watchdog {
         self.supervised.signal(Signal::CONT);
     }
 
-    /// Kills all processes that the command has left.
-    pub fn finish(mut self) -> Supervision {
-        let _ = self.send(FINISHED);
+    /// The names of the command's processes. `None`: the system does not show them.
+    pub fn helpers(&mut self) -> Option<Vec<String>> {
+        let leader = self.shown_id?;
+        self.supervised.find_groups();
+        members(leader, &self.supervised.descendants)
+    }
+
+    /// Ends the watchdog. Also returns whether the command's group has got SIGINT.
+    pub fn finish(mut self, helpers: Helpers) -> (Supervision, bool) {
+        let _ = self.send(if helpers == Helpers::Kill { FINISHED } else { RELEASED });
         drop(self.process.stdin.take());
         let _ = kill_process_group(self.group(), Signal::CONT);
         let mut said = Vec::new();
         // The output ends with the watchdog, which has returned the terminal by then.
         let _ = self.process.stdout.take().expect("it is piped").read_to_end(&mut said);
-        self.supervised.signal(Signal::KILL);
-        let _ = self.process.wait();
-        match self.is_overdue || !said.is_empty() {
-            true => Supervision::Overdue,
-            false if self.is_gone => Supervision::WatchdogKilled,
-            false => Supervision::InTime,
+        if helpers == Helpers::Kill {
+            self.supervised.signal(Signal::KILL);
         }
+        let _ = self.process.wait();
+        let supervision = if self.is_overdue || said.contains(&SAID_OVERDUE) {
+            Supervision::Overdue
+        } else if self.is_gone {
+            Supervision::WatchdogKilled
+        } else {
+            Supervision::InTime
+        };
+        (supervision, said.contains(&SAID_SIGINT))
     }
 
     fn send(&mut self, deadlines: Deadlines) -> io::Result<()> {
@@ -199,23 +237,32 @@ impl Watchdog {
     }
 }
 
+/// An upgrade may have replaced or removed the file of this program since a watch began.
+fn own_program() -> io::Result<PathBuf> {
+    let (named, running) = (std::env::current_exe()?, Path::new("/proc/self/exe"));
+    Ok(if !named.exists() && running.exists() { running.into() } else { named })
+}
+
 fn has_type(file: impl AsFd, wanted: FileType) -> bool {
     fstat(file).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == wanted)
 }
 
-/// The watchdog's process. It returns only if `raftkv lock` has not started it.
+/// The watchdog's process. It returns only if raftkv has not started it, or if the helpers may run on.
 pub fn run() -> Exit {
     let (parent_group, keys) = (getppid().and_then(group_of), PressedKeys::default());
     if group_of(getpid()).is_some_and(|group| group != getpid()) || survive_signals(&keys).is_err() {
         return Exit::Usage;
     }
-    report();
+    report(&shown_id().unwrap_or(0).to_ne_bytes());
     let mut supervised = Supervised::new(getpid());
     watch(&mut supervised, &keys);
     if let (Ok(terminal), Some(parent_group)) = (File::open(TERMINAL), parent_group)
         && tcgetpgrp(&terminal) == Ok(supervised.group)
     {
         let _ = tcsetpgrp(&terminal, parent_group);
+    }
+    if supervised.deadlines == RELEASED {
+        return Exit::Done;
     }
     supervised.signal(Signal::KILL);
     Exit::Refused
@@ -230,9 +277,9 @@ fn survive_signals(keys: &PressedKeys) -> io::Result<()> {
     signal_hook::flag::register(SIGTSTP, keys.stop.clone()).map(drop)
 }
 
-fn report() {
-    // After the end of `raftkv lock`, nobody reads this.
-    let _ = rustix::io::write(io::stdout(), b"!");
+fn report(bytes: &[u8]) {
+    // After the end of the parent, nobody reads this.
+    let _ = rustix::io::write(io::stdout(), bytes);
 }
 
 /// Returns at the time for SIGKILL.
@@ -245,10 +292,12 @@ fn watch(supervised: &mut Supervised, keys: &PressedKeys) {
             std::thread::sleep(wait);
         } else if receive(supervised, wait).is_none() {
             has_parent = false;
-            if supervised.deadlines != FINISHED {
+            if ![FINISHED, RELEASED].contains(&supervised.deadlines) {
+                // The last deadlines may have come together with the end of the input.
+                let Deadlines { term_at, kill_at } = supervised.deadlines;
                 supervised.deadlines = Deadlines {
                     term_at: Moment::ZERO,
-                    kill_at: supervised.deadlines.kill_at.min(raftkv_clock::now() + kill_at.since(term_at)),
+                    kill_at: kill_at.min(raftkv_clock::now() + kill_at.since(term_at)),
                 };
             }
         }
@@ -256,11 +305,12 @@ fn watch(supervised: &mut Supervised, keys: &PressedKeys) {
             supervised.deadlines.kill_at = supervised.deadlines.kill_at.min(kill_at);
         } else if raftkv_clock::now() >= supervised.deadlines.term_at {
             is_ending = true;
-            report();
+            report(&[SAID_OVERDUE]);
             supervised.signal(Signal::TERM);
             supervised.signal(Signal::CONT);
         }
         if keys.interrupt.swap(false, Ordering::Relaxed) {
+            report(&[SAID_SIGINT]);
             supervised.signal_other_groups(Signal::INT);
         }
         // After Ctrl-Z, the command would keep the lock and the terminal, and no shell could resume it.

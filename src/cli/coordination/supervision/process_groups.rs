@@ -1,6 +1,8 @@
-//! Finds the process groups that a command has begun, in `/proc`. `timeout` and shells with job control begin such groups.
+//! Finds a command's processes, and the process groups that it has begun, in `/proc`. `timeout` and shells with job control
+//! begin such groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirEntry;
 use std::path::Path;
 
 use rustix::process::{Pid, getpid};
@@ -13,15 +15,45 @@ struct ProcessIds {
     parent: i32,
     group: i32,
     session: i32,
+    name: String,
+    is_alive: bool,
 }
 
 fn ids_of(folder: &Path) -> Option<ProcessIds> {
     let stat = std::fs::read(folder.join("stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
     // The program's name stands in parentheses, and may contain any bytes.
-    let fields = stat.rsplit(')').next()?.split_whitespace().skip(1);
-    let mut numbers = stat.split(' ').take(1).chain(fields).map_while(|field| field.parse().ok());
-    Some(ProcessIds { id: numbers.next()?, parent: numbers.next()?, group: numbers.next()?, session: numbers.next()? })
+    let (front, rest) = stat.rsplit_once(')')?;
+    let (id, name) = front.split_once(" (")?;
+    let mut fields = rest.split_whitespace();
+    let is_alive = !matches!(fields.next()?, "Z" | "X");
+    let mut numbers = [id].into_iter().chain(fields).map_while(|field| field.parse().ok());
+    Some(ProcessIds {
+        id: numbers.next()?,
+        parent: numbers.next()?,
+        group: numbers.next()?,
+        session: numbers.next()?,
+        name: name.to_string(),
+        is_alive,
+    })
+}
+
+fn all_processes() -> Option<impl Iterator<Item = ProcessIds>> {
+    let is_process = |entry: &DirEntry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
+    Some(std::fs::read_dir("/proc").ok()?.flatten().filter(is_process).filter_map(|entry| ids_of(&entry.path())))
+}
+
+/// The id of this process as `/proc` shows it, which may be the id in an outer namespace.
+pub fn shown_id() -> Option<i32> {
+    ids_of(Path::new("/proc/self")).map(|own| own.id)
+}
+
+/// The names of the living processes in the group of `leader`, without that leader, and in `others`. The ids are those of
+/// `/proc`.
+pub fn members(leader: i32, others: &[Pid]) -> Option<Vec<String>> {
+    let is_in_group = |group| group == leader || others.iter().any(|other| other.as_raw_pid() == group);
+    let members = all_processes()?.filter(|ids| ids.is_alive && ids.id != leader && is_in_group(ids.group));
+    Some(members.map(|ids| ids.name).collect())
 }
 
 /// `None`: `/proc` is missing, or shows the processes of another namespace.
@@ -41,7 +73,7 @@ pub fn group_of(process: Pid) -> Option<Pid> {
 /// The parent and the group of each process in this session. A daemon has left the session on purpose.
 fn session() -> Option<BTreeMap<i32, (i32, i32)>> {
     let own = own_ids()?;
-    let all = std::fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| ids_of(&entry.path()));
+    let all = all_processes()?;
     Some(all.filter(|ids| ids.session == own.session).map(|ids| (ids.id, (ids.parent, ids.group))).collect())
 }
 

@@ -1,0 +1,159 @@
+//! The commands under `raftkv watch` and `raftkv lock`, their helpers, and signals to process 1 of a container.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::common::talk::Running;
+use crate::common::terminal::Terminal;
+use crate::common::{Processes, RAFTKV, commands, has, signal, skip};
+
+/// A cluster whose first revision is a value that no pipe holds whole.
+fn cluster_with_a_change() -> Processes {
+    let cluster = Processes::start(1);
+    cluster.client().put("k", vec![b'v'; 500_000]).unwrap();
+    cluster
+}
+
+/// The output ends only when the command and its helper have ended.
+#[test]
+fn a_stopped_watch_passes_the_signal_on_and_ends_by_it() {
+    let cluster = cluster_with_a_change();
+    for (sent, name) in [(Signal::TERM, "TERM"), (Signal::HUP, "HUP"), (Signal::KILL, "TERM")] {
+        let script = format!("trap 'echo got {name}; exit 1' {name}; sh -c 'echo runs; exec sleep 600' & wait");
+        let mut watch = Running::start(&cluster, "watch --from 1", &script);
+        watch.talk.hear("runs");
+        signal(&watch.process, sent);
+        watch.talk.hear(&format!("got {name}"));
+        let (_, rest) = watch.end();
+        assert_eq!(watch.process.wait().unwrap().signal(), Some(sent.as_raw()));
+        assert_eq!(rest.contains("--from 1 resumes"), sent != Signal::KILL, "{rest}");
+    }
+}
+
+#[test]
+fn a_stopped_watch_kills_a_command_that_ignores_the_signal() {
+    let cluster = cluster_with_a_change();
+    for sent in [Signal::TERM, Signal::KILL] {
+        let mut watch = Running::start(&cluster, "watch --from 1", "trap '' TERM; echo runs; sleep 600");
+        watch.talk.hear("runs");
+        signal(&watch.process, sent);
+        let (_, rest) = watch.end();
+        assert_eq!(rest.contains("the command gets SIGKILL"), sent == Signal::TERM, "{rest}");
+    }
+}
+
+#[test]
+fn the_command_of_a_watch_may_leave_a_server_running() {
+    let cluster = cluster_with_a_change();
+    let mut watch = Running::start(&cluster, "watch --from 1 --limit 1", "mkfifo asks; cat asks &");
+    assert!(watch.process.wait().unwrap().success());
+    let asks = cluster.directory.path().join("asks");
+    std::thread::spawn(move || std::fs::write(asks, "alive\n"));
+    assert_eq!(watch.end(), (Some(0), "alive\n".to_string()));
+}
+
+#[test]
+fn the_command_of_a_watch_asks_the_same_cluster() {
+    let cluster = cluster_with_a_change();
+    let script = format!("{RAFTKV} list; echo \"[${{RAFTKV_CERTS-unset}}]\"");
+    let mut watch = Command::new(RAFTKV);
+    watch.args(["watch", "--server", &cluster.address(1), "--from", "1", "--limit", "1", "--", "sh", "-c"]);
+    // The first line keeps a command without the address away from the default port.
+    watch.arg(format!("[ -n \"$RAFTKV_SERVERS\" ] || exit 9\n{script}")).env_remove("RAFTKV_SERVERS");
+    assert_eq!(commands::text(&watch.output().unwrap().stdout), "k\n[]\n");
+}
+
+#[test]
+fn the_command_of_a_watch_gets_the_terminal_when_it_asks_and_ctrl_c_still_ends_the_watch() {
+    if !has("script", "--version") {
+        return skip(
+            "the_command_of_a_watch_gets_the_terminal_when_it_asks_and_ctrl_c_still_ends_the_watch",
+            "script (util-linux) is not installed",
+        );
+    }
+    let cluster = cluster_with_a_change();
+    cluster.client().put("k", "2").unwrap();
+    let ask =
+        "trap \"exit 0\" INT; echo name?; read name < /dev/tty; echo hello $name; [ $name = ada ] || read x < /dev/tty";
+    let watch = format!("{RAFTKV} watch --server {} --from 1 -- sh -c '{ask}'", cluster.address(1));
+    let mut terminal = Terminal::run(&format!("trap 'echo script ends' INT; {watch}; true"), cluster.directory.path());
+    for name in ["ada", "eve"] {
+        terminal.expect("name?");
+        terminal.type_in(&format!("{name}\r"));
+        terminal.expect(&format!("hello {name}"));
+    }
+    terminal.type_in("\x03");
+    terminal.expect("script ends");
+}
+
+/// The helper begins its work only when the command has ended and closed the pipe.
+#[test]
+fn a_helper_finishes_under_the_lock() {
+    let cluster = Processes::start(1);
+    let script = format!("mkfifo log; (cat log; {RAFTKV} list lock/ | cut -c -7) & exec 3> log; echo line >&3; exit 9");
+    assert_eq!(Running::start(&cluster, "lock a", &script).end(), (Some(9), "line\nlock/a/\n".to_string()));
+}
+
+#[test]
+fn a_helper_that_stays_gets_sigterm_and_then_sigkill_with_a_message() {
+    let cluster = Processes::start(1);
+    let script = "(trap 'echo warned' TERM; for turn in 1 2; do sleep 600; done) 2>&- &";
+    let (status, output) = Running::start(&cluster, "lock a", script).end();
+    let [term, "warned", kill] = output.lines().collect::<Vec<_>>()[..] else { panic!("{output}") };
+    assert!(term.contains("get SIGTERM") && term.contains("sleep") && kill.contains("get SIGKILL"), "{output}");
+    assert_eq!(status, Some(0));
+}
+
+/// Process 1 of a new namespace, and the process outside that waits for it.
+struct Container {
+    outside: Child,
+}
+
+impl Container {
+    fn is_possible() -> bool {
+        Command::new("unshare").args(["--pid", "--fork", "true"]).output().is_ok_and(|output| output.status.success())
+    }
+
+    /// Returns after the first line of output.
+    fn start(cluster: &Processes, words: &[&str], input: &str) -> Container {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--kill-child", "env", "--default-signal", RAFTKV]).args(words);
+        command.env("RAFTKV_SERVERS", cluster.address(1)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut outside = command.stderr(Stdio::null()).spawn().unwrap();
+        outside.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
+        BufReader::new(outside.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+        Container { outside }
+    }
+
+    fn stop(mut self, signal: Signal) -> Option<i32> {
+        let (id, _open) = (self.outside.id(), self.outside.stdin.take());
+        let children = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
+        kill_process(Pid::from_raw(children.trim().parse().unwrap()).unwrap(), signal).unwrap();
+        self.outside.wait().unwrap().code()
+    }
+}
+
+#[test]
+fn a_signal_ends_each_long_command_as_process_1() {
+    if !Container::is_possible() {
+        return skip("a_signal_ends_each_long_command_as_process_1", "only root can create namespaces");
+    }
+    let cluster = Processes::start(1);
+    cluster.client().put("k", "v").unwrap();
+    let runs = "echo runs; exec sleep 600";
+    for (words, input) in [
+        (&["watch", "--from", "1"][..], ""),
+        (&["watch", "--from", "1", "--", "echo", "has run"], ""),
+        (&["watch", "--from", "1", "--", "sh", "-c", runs], ""),
+        (&["lock", "a", "--", "sh", "-c", runs], ""),
+        (&["client"], "PING\n"),
+    ] {
+        for sent in [Signal::TERM, Signal::INT] {
+            let status = Container::start(&cluster, words, input).stop(sent);
+            assert_eq!(status, Some(128 + sent.as_raw()), "{words:?}");
+        }
+    }
+}
