@@ -15,6 +15,7 @@ use nodes::{Nodes, Plan, free_ports, plan};
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
 use raftkv_base::api::ReadBy;
+use raftkv_base::text::decode_file;
 use raftkv_client::{Client, ClientSettings};
 use raftkv_disk::DataDir;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -216,16 +217,16 @@ fn lock(folder: &Path) -> Result<File, String> {
 /// The ports of the cluster in `folder`, if there is one.
 fn remembered_ports(folder: &Path, nodes: usize) -> Result<Option<Vec<u16>>, String> {
     let file = folder.join(PORTS_FILE);
-    let text = match std::fs::read_to_string(&file) {
-        Ok(text) => text,
+    let text = match std::fs::read(&file) {
+        Ok(content) => decode_file(&content).map_err(|error| format!("{}: {error}", file.display()))?,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(format!("{}: {error}", file.display())),
     };
     let port = |(at, line): (usize, &str)| {
-        let (id, port) = line.split_once(' ')?;
-        (id.parse() == Ok(at + 1)).then_some(port.parse().ok().filter(|port| *port != 0)?)
+        let (id, port) = line.trim().split_once(char::is_whitespace)?;
+        (id.parse() == Ok(at + 1)).then_some(port.trim().parse().ok().filter(|port| *port != 0)?)
     };
-    let ports: Option<Vec<u16>> = text.lines().enumerate().map(port).collect();
+    let ports: Option<Vec<u16>> = text.lines().filter(|line| !line.trim().is_empty()).enumerate().map(port).collect();
     let ports = ports.ok_or_else(|| format!("{}: a line is not ID PORT; correct or remove it", file.display()))?;
     if ports.len() != nodes {
         let kept = ports.len();
@@ -308,6 +309,9 @@ mod tests {
         std::fs::write(folder.path().join(PORTS_FILE), "1 7001\n2 7002\n3 7003\n").unwrap();
         assert_eq!(remembered(3), Ok(Some(vec![7001, 7002, 7003])));
         assert!(remembered(5).unwrap_err().contains("--nodes 3"));
+        let saved: Vec<u8> = "\u{feff}1 7001 \r\n\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(folder.path().join(PORTS_FILE), saved).unwrap();
+        assert_eq!(remembered(1), Ok(Some(vec![7001])));
         for damaged in ["2 7001\n", "1 0\n", "1 x\n", "1\n"] {
             std::fs::write(folder.path().join(PORTS_FILE), damaged).unwrap();
             assert!(remembered(1).unwrap_err().contains("correct or remove"), "{damaged:?}");
