@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use raftkv_base::api::{Change, Condition, ErrorCode, IntoBytes, Watch};
 use raftkv_base::{LeaseId, Revision};
 
 use super::call::TIMEOUT_MAX;
-use super::lock::LockQueue;
+use super::lock::{LockQueue, QueueKey};
 use super::{Candidate, Client, Error, HeldLease, Lock, Watcher};
 
 const KIND: &str = "election";
@@ -24,6 +25,8 @@ pub struct Observer {
     queue: LockQueue,
     watcher: Watcher,
     candidates: Candidates,
+    /// The changes of one revision. They stay here if the check of their keys fails.
+    unchecked: Vec<Change>,
 }
 
 type Candidates = BTreeMap<(Revision, LeaseId), Candidate>;
@@ -39,14 +42,33 @@ impl Client {
     pub fn observe(&mut self, name: impl IntoBytes) -> Result<Observer, Error> {
         let queue = LockQueue::new(KIND, &name.into_bytes())?;
         let (candidates, watcher) = read_and_watch(self, &queue)?;
-        Ok(Observer { client: self.sibling(self.settings().clone()), queue, watcher, candidates })
+        Ok(Observer {
+            client: self.sibling(self.settings().clone()),
+            queue,
+            watcher,
+            candidates,
+            unchecked: Vec::new(),
+        })
     }
 }
 
 fn read_and_watch(client: &mut Client, queue: &LockQueue) -> Result<(Candidates, Watcher), Error> {
-    let (revision, candidates) = queue.read(client)?;
+    let (revision, keys) = queue.read(client)?;
+    let mut candidates = Candidates::new();
+    for queued in keys {
+        if !queue.is_plain(client, &queued)? {
+            candidates.insert(queued.candidate.place(), queued.candidate);
+        }
+    }
     let watcher = client.watch(Watch::prefix(&queue.prefix).from_revision(revision.next()).with_previous())?;
-    Ok((candidates.into_iter().map(|candidate| (candidate.place(), candidate)).collect(), watcher))
+    Ok((candidates, watcher))
+}
+
+/// A plain key may have got another value since the change that showed it as `queued`.
+fn was_plain(client: &mut Client, queue: &LockQueue, key: &Bytes, queued: &QueueKey) -> Result<bool, Error> {
+    let now = client.get(key.clone())?.and_then(|found| queue.queue_key(key, &found));
+    let same = now.filter(|now| now.candidate.joined == queued.candidate.joined);
+    same.map_or(Ok(false), |now| queue.is_plain(client, &now))
 }
 
 impl Leadership {
@@ -82,8 +104,12 @@ impl Observer {
     pub fn wait_changed(&mut self, wait: Duration) -> Result<bool, Error> {
         let (until, before) = (Instant::now() + wait.min(TIMEOUT_MAX), self.leader().cloned());
         while self.leader() == before.as_ref() {
+            if !self.unchecked.is_empty() {
+                self.apply_changes()?;
+                continue;
+            }
             match self.watcher.next_within(until.saturating_duration_since(Instant::now())) {
-                Ok(Some(changes)) => changes.into_iter().for_each(|change| self.on_change(change)),
+                Ok(Some(changes)) => self.unchecked = changes,
                 Ok(None) => return Ok(false),
                 Err(error) if error.is(ErrorCode::RevisionCompacted) => {
                     (self.candidates, self.watcher) = read_and_watch(&mut self.client, &self.queue)?;
@@ -94,12 +120,22 @@ impl Observer {
         Ok(true)
     }
 
-    fn on_change(&mut self, Change { key, current, previous, .. }: Change) {
-        if let Some(candidate) = previous.and_then(|found| self.queue.candidate(&key, found)) {
-            self.candidates.remove(&candidate.place());
+    /// Applies all unchecked changes, or none of them.
+    fn apply_changes(&mut self) -> Result<(), Error> {
+        let mut joined = Vec::new();
+        for Change { key, current, .. } in &self.unchecked {
+            if let Some(queued) = current.as_ref().and_then(|found| self.queue.queue_key(key, found))
+                && !was_plain(&mut self.client, &self.queue, key, &queued)?
+            {
+                joined.push((queued.candidate.place(), queued.candidate));
+            }
         }
-        if let Some(candidate) = current.and_then(|found| self.queue.candidate(&key, found)) {
-            self.candidates.insert(candidate.place(), candidate);
+        for Change { key, previous, .. } in self.unchecked.drain(..) {
+            if let Some(queued) = previous.and_then(|found| self.queue.queue_key(&key, &found)) {
+                self.candidates.remove(&queued.candidate.place());
+            }
         }
+        self.candidates.extend(joined);
+        Ok(())
     }
 }

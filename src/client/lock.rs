@@ -4,6 +4,8 @@
 //! 2. The key with the least create revision holds the lock. So the candidates take their turns in order.
 //! 3. Each other candidate watches the key just before its own, and then reads the queue again.
 //!
+//! A plain key may have such a name too, for example after an import. It belongs to no lease, and is no candidate.
+//!
 //! The fencing number is the revision of the read that found the candidate first. The key's create revision would not do:
 //! a restored backup can bring back a key that is older than the numbers of later holders.
 
@@ -52,6 +54,14 @@ impl Candidate {
     }
 }
 
+/// A key whose name is that of a candidate. It may be a plain key.
+#[derive(Debug)]
+pub(super) struct QueueKey {
+    pub(super) candidate: Candidate,
+    mod_revision: Revision,
+    version: u64,
+}
+
 /// The keys of one lock or election.
 #[derive(Debug)]
 #[doc(hidden)]
@@ -97,21 +107,51 @@ impl LockQueue {
     }
 
     /// `None` for other keys, for example those of the lock `a/b` in the queue of the lock `a`.
-    pub(super) fn candidate(&self, key: &[u8], found: Found) -> Option<Candidate> {
+    pub(super) fn queue_key(&self, key: &[u8], found: &Found) -> Option<QueueKey> {
         let lease = LeaseId(str::from_utf8(key.strip_prefix(&self.prefix[..])?).ok()?.parse().ok()?);
-        (self.key(lease) == key).then(|| Candidate { lease, joined: found.create_revision, value: found.value.into() })
+        (self.key(lease) == key).then(|| QueueKey {
+            candidate: Candidate { lease, joined: found.create_revision, value: found.value.clone().into() },
+            mod_revision: found.mod_revision,
+            version: found.version,
+        })
     }
 
-    /// The current revision and its candidates, the holder first.
-    pub(super) fn read(&self, client: &mut Client) -> Result<(Revision, Vec<Candidate>), Error> {
-        let (mut revision, mut candidates) = (Revision::ZERO, Vec::new());
+    /// Whether the key is certainly no candidate. The history has no leases, so a key that has changed since counts as one.
+    pub(super) fn is_plain(&self, client: &mut Client, queued: &QueueKey) -> Result<bool, Error> {
+        let (lease, key) = (queued.candidate.lease, self.key(queued.candidate.lease));
+        if client.key_time_left(key.clone())?.is_some_and(|left| left.lease == Some(lease)) {
+            return Ok(false);
+        }
+        // A put may have taken a holder's key from its lease. That holder runs on as long as the lease.
+        if queued.version > 1 && client.lease_time_left(lease)?.is_some() {
+            return Ok(false);
+        }
+        Ok(client.get(key)?.is_some_and(|found| found.mod_revision == queued.mod_revision))
+    }
+
+    fn first_candidate<'a>(
+        &self,
+        client: &mut Client,
+        keys: impl Iterator<Item = &'a QueueKey>,
+    ) -> Result<Option<&'a Candidate>, Error> {
+        for queued in keys {
+            if !self.is_plain(client, queued)? {
+                return Ok(Some(&queued.candidate));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The current revision and its keys, in the order of the queue.
+    pub(super) fn read(&self, client: &mut Client) -> Result<(Revision, Vec<QueueKey>), Error> {
+        let (mut revision, mut keys) = (Revision::ZERO, Vec::new());
         for page in client.scan(Scan::pairs(KeyRange::prefix(&self.prefix)), None) {
             let (at, page) = page?;
             revision = at;
-            candidates.extend(page.pairs.into_iter().filter_map(|(key, found)| self.candidate(&key, found)));
+            keys.extend(page.pairs.iter().filter_map(|(key, found)| self.queue_key(key, found)));
         }
-        candidates.sort_by_key(Candidate::place);
-        Ok((revision, candidates))
+        keys.sort_by_key(|queued| queued.candidate.place());
+        Ok((revision, keys))
     }
 
     pub(super) fn acquire(&self, client: &mut Client, value: &Bytes, ttl: Duration) -> Result<Lock, Error> {
@@ -159,20 +199,27 @@ impl LockQueue {
         let key = self.key(lease.id());
         lease.require_key(key.clone());
         loop {
-            let (revision, candidates) = self.read(client)?;
-            let place = candidates.iter().position(|candidate| candidate.lease == lease.id());
-            let Some(place) = place.filter(|_| lease.await_fresh()) else { return Ok(WaitEnd::PlaceLost) };
-            if place == 0 {
-                let joined = candidates[0].joined;
+            let (revision, keys) = self.read(client)?;
+            let Some(place) = keys.iter().position(|queued| queued.candidate.lease == lease.id()) else {
+                return Ok(WaitEnd::PlaceLost);
+            };
+            let holder = self.first_candidate(client, keys[..place].iter())?;
+            if !lease.await_fresh() {
+                return Ok(WaitEnd::PlaceLost);
+            }
+            let Some(holder) = holder else {
+                let joined = keys[place].candidate.joined;
                 let Revision(fencing) = if holds(Guard::FencingByRevision) { revision } else { joined };
                 let condition = Condition::new(key, Expected::Created(Comparison::Equal, joined));
                 return Ok(WaitEnd::Acquired(Box::new(Lock { lease, condition, fencing })));
-            }
-            on_held(&candidates[0]);
+            };
+            on_held(holder);
             if Instant::now() >= until {
                 return Ok(WaitEnd::TimeOver);
             }
-            let predecessor = Watch::key(self.key(candidates[place - 1].lease)).from_revision(revision.next());
+            let between = keys[..place].iter().rev().take_while(|queued| queued.candidate.place() > holder.place());
+            let predecessor = self.first_candidate(client, between)?.unwrap_or(holder);
+            let predecessor = Watch::key(self.key(predecessor.lease)).from_revision(revision.next());
             match await_change(client, predecessor, &lease, until) {
                 Err(error) if !error.is(ErrorCode::RevisionCompacted) => return Err(error),
                 _ => {}

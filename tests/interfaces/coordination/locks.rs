@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv::api::{KeyRange, Transaction, Watch};
+use raftkv::api::{KeyRange, Lifetime, Transaction, Watch};
 use raftkv::client::ClientSettings;
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 
@@ -22,6 +22,46 @@ fn a_lock_has_one_holder_and_similar_names_are_other_locks() {
     drop(held);
     assert!(try_lock("a").unwrap().fencing() > fencing);
     assert_eq!(client.count(KeyRange::default(), None), Ok(0));
+}
+
+#[test]
+fn a_plain_key_is_no_holder_and_no_leader() {
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    let mut early = client.observe("a").unwrap();
+    let unrelated = client.grant_lease(LONG).unwrap();
+    for kind in ["lock", "election"] {
+        for name in ["5".to_string(), "5".to_string(), "note".to_string(), unrelated.to_string()] {
+            client.put(format!("{kind}/a/{name}"), "plain").unwrap();
+        }
+        client.put_expiring(format!("{kind}/a/6"), "plain", Lifetime::Ttl(LONG)).unwrap();
+        client.put_expiring(format!("{kind}/a/7"), "plain", Lifetime::Lease(unrelated)).unwrap();
+    }
+    let held = client.try_lock("a", LONG, Duration::ZERO).unwrap().expect("it is free");
+    assert!(client.try_lock("a", LONG, Duration::ZERO).unwrap().is_none());
+    // The next candidate must watch the holder, and not the plain key between them.
+    client.put("lock/a/8", "plain").unwrap();
+    let (mut queue, mut other) = (client.watch(Watch::prefix("lock/")).unwrap(), cluster.client());
+    let next = std::thread::spawn(move || other.try_lock("a", LONG, PATIENCE).unwrap().is_some());
+    queue.next_within(PATIENCE).unwrap().expect("a candidate joins");
+    held.unlock().unwrap();
+    assert!(next.join().unwrap());
+
+    assert_eq!(client.observe("a").unwrap().leader(), None);
+    let leadership = client.elect("a", "real", LONG).unwrap();
+    assert_eq!(early.wait_changed(PATIENCE), Ok(true));
+    assert_eq!(early.leader().unwrap().lease, leadership.lease().id());
+}
+
+#[test]
+fn a_put_on_the_key_of_a_holder_makes_no_second_holder() {
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    let held = client.lock("a", LONG).unwrap();
+    client.put(format!("lock/a/{}", held.lease().id()), "plain").unwrap();
+    assert!(client.try_lock("a", LONG, Duration::ZERO).unwrap().is_none());
+    held.unlock().unwrap();
+    assert!(client.try_lock("a", LONG, Duration::ZERO).unwrap().is_some());
 }
 
 /// Leases and sessions take their ids from one series.
