@@ -4,12 +4,13 @@
 //! |---|---|
 //! | `interpreter` | runs the commands |
 //! | `terminal`, `completion`, `hints` | the prompt on a terminal |
-//! | `script` | input that is not a terminal |
+//! | `script`, `secrets` | input that is not a terminal; its messages |
 
 pub(crate) mod completion;
 pub(crate) mod hints;
 pub(crate) mod interpreter;
 pub(crate) mod script;
+pub(crate) mod secrets;
 pub(crate) mod terminal;
 
 use std::io::{self, BufWriter, ErrorKind, IsTerminal};
@@ -29,6 +30,7 @@ use terminal::{Ask, Terminal};
 
 use super::Exit;
 use super::arguments::client::{AnswerArgs, ReadArgs, ServerArgs};
+use super::input::interrupt::mark_as_handled;
 use super::input::lines::Lines;
 use super::output::{Format, complain};
 
@@ -149,6 +151,7 @@ fn converse_until(
 
 fn at_prompt(interpreter: &mut Interpreter, interrupt: &Arc<AtomicBool>) -> io::Result<()> {
     let registered = signal_hook::flag::register(signal_hook::consts::SIGINT, interrupt.clone())?;
+    mark_as_handled(signal_hook::consts::SIGINT);
     interpreter.greet();
     let mut terminal = Terminal::open(&interpreter.client)?;
     loop {

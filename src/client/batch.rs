@@ -5,8 +5,7 @@
 //! | [`Client::write_all`] | a list of writes, as one request | the error holds for the whole list |
 //! | [`Client::read_each`] | many reads, without waiting for answers | the caller repeats the reads without an answer |
 //!
-//! Single writes must wait for the answer to the write before. Otherwise a busy node could refuse one write and accept
-//! the next, and they would take effect in the wrong order.
+//! A busy node can refuse one single write and accept the next. `write_window` sends such writes, and keeps their order.
 
 use std::ops::ControlFlow;
 use std::time::Instant;

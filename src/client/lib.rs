@@ -60,6 +60,7 @@ mod session;
 mod snapshot;
 mod transactions;
 mod watcher;
+mod write_window;
 
 pub use call::{Client, ClientSettings};
 pub use census::{Census, Leading, Seen};
@@ -78,6 +79,8 @@ pub use pipeline::Pipeline;
 pub use snapshot::TakenSnapshot;
 pub use transactions::ScanPages;
 pub use watcher::Watcher;
+#[doc(hidden)]
+pub use write_window::WriteWindow;
 
 #[cfg(test)]
 mod tests;

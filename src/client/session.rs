@@ -119,6 +119,14 @@ impl Client {
         Ok(Some(WriteId { session: *id, number: *last_number, confirmed: *last_number - 1 }))
     }
 
+    /// The ids for `count` writes that are in flight together. They confirm only earlier writes. Empty: no session is open.
+    pub(super) fn take_ids(&mut self, count: usize) -> Vec<WriteId> {
+        let OwnSession::Open { id, last_number } = &mut self.session else { return Vec::new() };
+        let confirmed = *last_number;
+        *last_number += count as u64;
+        (confirmed + 1..=*last_number).map(|number| WriteId { session: *id, number, confirmed }).collect()
+    }
+
     fn open_own(&mut self, patience: Patience<'_>) -> Result<OwnSession, Failure> {
         match self.attempt(&Request::OpenSession, patience) {
             Ok(Outcome::Session { id, .. }) => Ok(OwnSession::Open { id, last_number: 0 }),
@@ -133,7 +141,7 @@ impl Client {
 }
 
 /// Whether the error is the result that the session keeps for the write. It then holds for all attempts.
-fn is_result(error: &Error) -> bool {
+pub(super) fn is_result(error: &Error) -> bool {
     use ErrorCode::{
         LeaseExpired, NotANumber, Overflow, ResultTooLarge, TooManyKeys, TooManyLeases, TransactionTooLarge,
     };

@@ -18,6 +18,7 @@ mod images;
 mod places;
 mod sessions;
 mod turned_away;
+mod write_window;
 
 fn id(id: u32) -> NodeId {
     NodeId::new(id).unwrap()

@@ -11,6 +11,7 @@ use raftkv_client::{Client, Error, Page};
 use raftkv_wire::{LineCommand, LineForm, LineReader};
 use serde_json::json;
 
+use super::secrets;
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
 use crate::output::{Format, complain, results};
@@ -112,6 +113,31 @@ impl Printer {
         }
     }
 
+    /// An unmet condition is an answer, like an absent key. Its explanation goes to standard error.
+    pub fn answer_to(
+        &mut self,
+        request: &Request,
+        form: LineForm,
+        answer: Result<Outcome, Error>,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
+        let outcome = match answer {
+            Ok(outcome) => outcome,
+            Err(error) => return self.fail(&error, out),
+        };
+        let unmet = match self.line {
+            _ if self.format == Format::Json => None,
+            Some(line) => secrets::why_unmet(request, &outcome).map(|why| format!("line {line}: {why}")),
+            None => results::why_unmet(request, &outcome),
+        };
+        out.write_all(&results::answer(request, outcome, form, self.format))?;
+        if let Some(why) = unmet {
+            out.flush()?;
+            complain(&why);
+        }
+        Ok(())
+    }
+
     pub fn fail(&mut self, error: &Error, out: &mut dyn Write) -> io::Result<()> {
         self.worst = self.worst.max(Exit::from(error));
         out.write_all(&output::failure(error, self.format))?;
@@ -194,7 +220,8 @@ impl Interpreter {
             LineCommand::Ping => self.ping(out),
             LineCommand::Request { request: Request::Status, .. } => self.status(out),
             LineCommand::Request { request, read_by, form } => {
-                self.reading_by(read_by, |interpreter| interpreter.ask(&request, form, out))
+                let answer = self.reading_by(read_by, |interpreter| interpreter.client.call(&request));
+                self.printer.answer_to(&request, form, answer, out)
             }
             LineCommand::Scan { scan, read_by } => self.reading_by(read_by, |interpreter| interpreter.scan(scan, out)),
             LineCommand::ListAll { prefix, after, limit, read_by } => {
@@ -203,22 +230,7 @@ impl Interpreter {
         }
     }
 
-    /// An unmet condition is an answer, like an absent key. Its explanation goes to standard error.
-    fn ask(&mut self, request: &Request, form: LineForm, out: &mut dyn Write) -> io::Result<()> {
-        let outcome = match self.client.call(request) {
-            Ok(outcome) => outcome,
-            Err(error) => return self.printer.fail(&error, out),
-        };
-        let unmet = results::why_unmet(request, &outcome).filter(|_| self.printer.format != Format::Json);
-        out.write_all(&results::answer(request, outcome, form, self.printer.format))?;
-        if let Some(why) = unmet {
-            out.flush()?;
-            complain(&format!("{}{why}", self.printer.line.map_or(String::new(), |line| format!("line {line}: "))));
-        }
-        Ok(())
-    }
-
-    fn scan(&mut self, scan: PagedScan, out: &mut dyn Write) -> io::Result<()> {
+    pub fn scan(&mut self, scan: PagedScan, out: &mut dyn Write) -> io::Result<()> {
         let print = |page| self.printer.answer(page, out).map_or_else(ControlFlow::Break, ControlFlow::Continue);
         results::print_scan(&mut self.client, scan, print).break_value().map_or(Ok(()), Err)
     }

@@ -6,7 +6,8 @@
 //! | consecutive lines | are sent as | if a node refuses |
 //! |---|---|---|
 //! | `PUT`, `DELETE` | one list of writes, which takes effect as a whole or not at all | the list is sent again |
-//! | `GET`, `LIST` | single reads, without waiting | the refused read and all later ones are sent again |
+//! | writes of other kinds, and a few `PUT` or `DELETE` among them | single writes, without waiting | see [`WriteWindow`] |
+//! | reads | single reads, without waiting | the refused read and all later ones are sent again |
 //! | all others | single requests | as at the prompt |
 //!
 //! No line waits for more input. A program may write one line, and read the answer before it writes the next line.
@@ -16,22 +17,25 @@ use std::io::{self, Write};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use raftkv_base::api::{Outcome, ReadBy, Request};
+use raftkv_base::api::{Handling, Outcome, PagedScan, ReadBy, Request};
 use raftkv_base::limits::{PAGE_KEYS_DEFAULT, WRITES_MAX};
 use raftkv_base::{Operation, api};
-use raftkv_client::Error;
+use raftkv_client::{Error, WriteWindow};
 use raftkv_wire::{LineCommand, LineForm};
 
 use super::interpreter::{Command, Flow, Interpreter, Listing, Printer};
+use super::secrets::{Place, masked_message};
 use crate::Exit;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::keys::batched_writes::Writes;
 use crate::output::complain;
 
-/// Most reads in progress, and the most bytes of their requests. These few requests always fit the buffers of the
+/// Most reads in progress, and the most memory of their requests. These few requests always fit the buffers of the
 /// connection, even while the node waits for this program to read its answers.
 const READS_MAX: usize = 256;
-const READS_BYTES_MAX: usize = 32 * 1024;
+const READS_BYTES_MAX: usize = 64 * 1024;
+/// Among other writes, this many consecutive `PUT` and `DELETE` are worth the round trip for a list of their own.
+const LIST_WRITES_MIN: usize = 32;
 
 /// What happens after a line with an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +47,15 @@ pub enum OnError {
 
 /// Runs all lines up to the end of the input, or up to `QUIT`.
 pub fn run(interpreter: &mut Interpreter, mut lines: Lines, out: &mut dyn Write, on_error: OnError) -> io::Result<()> {
-    let mut script = Script { interpreter, out, group: Group::new(on_error), writes: Writes::new() };
+    let mut script = Script {
+        interpreter,
+        out,
+        group: Group::new(on_error),
+        writes: Writes::new(),
+        window: WriteWindow::default(),
+        reads_max: READS_MAX,
+        refusal: None,
+    };
     loop {
         let wait = if script.group.items.is_empty() { Wait::ForLine } else { Wait::No };
         let next = match lines.next(wait) {
@@ -56,13 +68,7 @@ pub fn run(interpreter: &mut Interpreter, mut lines: Lines, out: &mut dyn Write,
         let (is_line, is_last) = (matches!(next, Next::Line(_)), matches!(next, Next::End | Next::Fault(_)));
         let flow = match next {
             Next::Line(line) => {
-                let command = Command::read(&line, &mut script.interpreter.reader);
-                if script.interpreter.reader.new_refusal().is_some() {
-                    complain(&format!(
-                        "line {}: this line is refused, so its transaction will not run",
-                        lines.number()
-                    ));
-                }
+                let command = script.parse(lines.number(), &line);
                 script.take(lines.number(), command)?
             }
             Next::Fault(error) => script.take(lines.number(), Command::Wrong(error))?,
@@ -87,6 +93,11 @@ struct Script<'a> {
     out: &'a mut dyn Write,
     group: Group,
     writes: Writes,
+    window: WriteWindow,
+    /// Most reads in progress. A node answers the reads after a refused or incomplete one in vain, so their number adapts.
+    reads_max: usize,
+    /// The message about the faulty line of the open transaction, and its masked form.
+    refusal: Option<(String, String)>,
 }
 
 /// Consecutive lines that are sent together.
@@ -113,10 +124,9 @@ struct Item {
 }
 
 enum Wanted {
-    Write(Operation),
-    Get {
-        key: Bytes,
-    },
+    /// A read or a write with one answer.
+    Request(Request, LineForm),
+    Scan(PagedScan),
     List {
         prefix: Bytes,
         after: Option<Bytes>,
@@ -127,18 +137,49 @@ enum Wanted {
 }
 
 impl Script<'_> {
+    /// Reads a line. No error repeats the line's words.
+    fn parse(&mut self, number: u64, line: &[u8]) -> Command {
+        let reader = &mut self.interpreter.reader;
+        let place = if reader.is_in_transaction() { Place::InTransaction } else { Place::Alone };
+        let mut command = Command::read(line, reader);
+        if let Some(error) = reader.new_refusal() {
+            self.refusal = Some((error.message.clone(), masked_message(line, place, error)));
+            complain(&format!("line {number}: this line is refused, so its transaction will not run"));
+        }
+        match &mut command {
+            Command::Wrong(error) if place == Place::Alone => error.message = masked_message(line, place, error),
+            Command::Wrong(error) => self.mask_refusal(error),
+            _ => {}
+        }
+        command
+    }
+
+    /// The error at the end of a transaction contains the error of its faulty line.
+    fn mask_refusal(&mut self, error: &mut api::Error) {
+        if let Some((message, masked)) = self.refusal.take() {
+            error.message = error.message.replace(&message, &masked);
+        }
+    }
+
     /// Adds a line to the group. A command that can't be in a group runs at once.
     fn take(&mut self, line: u64, command: Command) -> io::Result<Flow> {
         let (kind, bytes, asked) = match command {
             Command::Line(LineCommand::Empty) => return Ok(Flow::GoOn),
-            Command::Line(LineCommand::Request { request: Request::Write(operation), .. }) => {
-                (Some(Kind::Writes), operation.cost_bytes(), Wanted::Write(operation))
+            Command::Line(LineCommand::Request { request, form, .. }) if request.is_write() => {
+                let bytes = match &request {
+                    Request::Write(operation) => operation.cost_bytes(),
+                    other => other.describe().memory_bytes(),
+                };
+                (Some(Kind::Writes), bytes, Wanted::Request(request, form))
             }
-            Command::Line(LineCommand::Request {
-                request: Request::Get { key, .. },
-                read_by,
-                form: LineForm::Plain,
-            }) => (Some(Kind::Reads(read_by)), key.len(), Wanted::Get { key }),
+            Command::Line(LineCommand::Request { request, read_by, form })
+                if matches!(request.describe().handling, Handling::Read | Handling::TimedRead) =>
+            {
+                (Some(Kind::Reads(read_by)), request.describe().memory_bytes(), Wanted::Request(request, form))
+            }
+            Command::Line(LineCommand::Scan { scan, read_by }) => {
+                (Some(Kind::Reads(read_by)), scan.request().describe().memory_bytes(), Wanted::Scan(scan))
+            }
             Command::Line(LineCommand::ListAll { prefix, after, limit, read_by }) => {
                 let bytes = prefix.len() + after.as_ref().map_or(0, Bytes::len);
                 (Some(Kind::Reads(read_by)), bytes, Wanted::List { prefix, after, limit })
@@ -147,6 +188,12 @@ impl Script<'_> {
             other => {
                 self.run_group()?;
                 self.interpreter.printer.line = Some(line);
+                if matches!(other, Command::Leave)
+                    && let Err(mut error) = self.interpreter.reader.finish()
+                {
+                    self.mask_refusal(&mut error);
+                    self.interpreter.printer.fail(&Error::Refused(error), self.out)?;
+                }
                 return self.interpreter.run(other, self.out);
             }
         };
@@ -183,48 +230,64 @@ impl Script<'_> {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let operations: Vec<Operation> = self.group.items.iter().filter_map(Item::write).cloned().collect();
+        let writes: Vec<Request> = self.group.items.iter().filter_map(Item::request).collect();
         let Interpreter { client, printer, .. } = &mut *self.interpreter;
-        self.writes.send(client, &operations, |answer| self.group.answer(answer, printer, self.out))
+        let mut rest = &writes[..];
+        while !rest.is_empty() {
+            let list: Vec<Operation> = rest.iter().map_while(operation_of).cloned().collect();
+            if list.len() >= LIST_WRITES_MIN.min(rest.len()) {
+                self.writes.send(client, &list, |answer| self.group.answer(answer, printer, self.out))?;
+                rest = &rest[list.len()..];
+                continue;
+            }
+            let is_list = |run: &[Request]| run.iter().all(|write| operation_of(write).is_some());
+            let before_list = rest.windows(LIST_WRITES_MIN).position(is_list).unwrap_or(rest.len());
+            let answers = self.window.send(client, &rest[..before_list]);
+            rest = &rest[answers.len()..];
+            answers.into_iter().try_for_each(|answer| self.group.answer(answer, printer, self.out))?;
+        }
+        Ok(())
     }
 
     fn read(&mut self) -> io::Result<()> {
         loop {
-            let reads: Vec<Request> = self.group.items.iter().filter_map(Item::read).collect();
+            let reads: Vec<Request> = self.group.items.iter().filter_map(Item::request).take(self.reads_max).collect();
             let Some(first) = reads.first() else { return Ok(()) };
-            let (mut printed, mut rest) = (Ok(()), None);
+            let mut taken = Ok(None);
             let Interpreter { client, printer, .. } = &mut *self.interpreter;
-            let taken = match reads.len() {
+            let count = match reads.len() {
                 1 => 0,
                 _ => client.read_each(&reads, |outcome| {
-                    rest = self.group.rest_after(&outcome);
-                    printed = self.group.answer(Ok(outcome), printer, self.out);
-                    if printed.is_ok() && rest.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                    taken = self.group.answer_read(Ok(outcome), printer, self.out);
+                    if matches!(taken, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
                 }),
             };
-            printed?;
-            if taken == 0 {
+            if count == 0 {
                 // A single call retries.
-                let answer = client.call(first);
-                rest = answer.as_ref().ok().and_then(|outcome| self.group.rest_after(outcome));
-                self.answer(answer)?;
+                taken = self.group.answer_read(client.call(first), printer, self.out);
             }
-            if let Some(Rest { prefix, after, left }) = rest {
-                self.interpreter.list(prefix, Some(after), left, Listing::Rest, self.out)?;
+            self.reads_max = if count.max(1) == reads.len() { (self.reads_max * 2).min(READS_MAX) } else { 1 };
+            match taken? {
+                Some(Rest::List { prefix, after, left }) => {
+                    self.interpreter.list(prefix, Some(after), left, Listing::Rest, self.out)?;
+                }
+                Some(Rest::Scan(scan)) => self.interpreter.scan(scan, self.out)?,
+                None => {}
             }
         }
     }
-
-    fn answer(&mut self, answer: Result<Outcome, Error>) -> io::Result<()> {
-        self.group.answer(answer, &mut self.interpreter.printer, self.out)
-    }
 }
 
-/// The later pages of a listing.
-struct Rest {
-    prefix: Bytes,
-    after: Bytes,
-    left: Option<usize>,
+fn operation_of(write: &Request) -> Option<&Operation> {
+    if let Request::Write(operation) = write { Some(operation) } else { None }
+}
+
+/// The part of a read that its first page leaves open.
+enum Rest {
+    /// The later pages.
+    List { prefix: Bytes, after: Bytes, left: Option<usize> },
+    /// All pages, because the later pages decide how the first one is printed.
+    Scan(PagedScan),
 }
 
 impl Group {
@@ -263,18 +326,28 @@ impl Group {
     /// Prints the answer to the next request.
     fn answer(&mut self, answer: Result<Outcome, Error>, printer: &mut Printer, out: &mut dyn Write) -> io::Result<()> {
         self.answer_wrong(printer, out)?;
-        printer.line = self.items.pop_front().map(|item| item.line);
-        printer.answer(answer, out)
+        let Item { line, asked } = self.items.pop_front().expect("each request has one answer");
+        printer.line = Some(line);
+        match asked {
+            Wanted::Request(request, form) => printer.answer_to(&request, form, answer, out),
+            _ => printer.answer(answer, out),
+        }
     }
 
-    /// What is left of the next request, if it is a listing with more keys than its first `page`.
-    fn rest_after(&self, page: &Outcome) -> Option<Rest> {
-        let Outcome::Keys { keys, more: true, .. } = page else { return None };
-        let asked = self.items.iter().map(|item| &item.asked).find(|asked| !matches!(asked, Wanted::Wrong(_)));
-        let Some(Wanted::List { prefix, limit, .. }) = asked else { return None };
-        let left = limit.map(|limit| limit.saturating_sub(keys.len()));
-        let after = keys.last().filter(|_| left != Some(0))?.clone();
-        Some(Rest { prefix: prefix.clone(), after, left })
+    /// Like [`Group::answer`]. The caller reads and prints the returned rest.
+    fn answer_read(
+        &mut self,
+        answer: Result<Outcome, Error>,
+        printer: &mut Printer,
+        out: &mut dyn Write,
+    ) -> io::Result<Option<Rest>> {
+        self.answer_wrong(printer, out)?;
+        let rest = answer.as_ref().ok().zip(self.items.front()).and_then(|(page, item)| item.rest_after(page));
+        match rest {
+            Some(Rest::Scan(_)) => printer.line = self.items.pop_front().map(|item| item.line),
+            _ => self.answer(answer, printer, out)?,
+        }
+        Ok(rest)
     }
 }
 
@@ -283,22 +356,31 @@ impl Item {
         matches!(self.asked, Wanted::Wrong(_))
     }
 
-    fn write(&self) -> Option<&Operation> {
-        match &self.asked {
-            Wanted::Write(operation) => Some(operation),
+    /// What is left of this read after its first `page`.
+    fn rest_after(&self, page: &Outcome) -> Option<Rest> {
+        match (&self.asked, page) {
+            (Wanted::List { prefix, limit, .. }, Outcome::Keys { keys, more: true, .. }) => {
+                let left = limit.map(|limit| limit.saturating_sub(keys.len()));
+                let after = keys.last().filter(|_| left != Some(0))?.clone();
+                Some(Rest::List { prefix: prefix.clone(), after, left })
+            }
+            (Wanted::Scan(scan), Outcome::Scanned { revision, page }) => {
+                scan.rest(*revision, page).map(|_| Rest::Scan(scan.clone()))
+            }
             _ => None,
         }
     }
 
-    /// The request for a read. Of a listing, it asks for the first page.
-    fn read(&self) -> Option<Request> {
+    /// Of a listing or a scan, the request asks for the first page.
+    fn request(&self) -> Option<Request> {
         match &self.asked {
-            Wanted::Get { key } => Some(Request::Get { key: key.clone(), revision: None }),
+            Wanted::Request(request, _) => Some(request.clone()),
+            Wanted::Scan(scan) => Some(scan.request()),
             Wanted::List { prefix, after, limit } => {
                 let limit = limit.unwrap_or(PAGE_KEYS_DEFAULT).min(PAGE_KEYS_DEFAULT);
                 Some(Request::List { prefix: prefix.clone(), after: after.clone(), limit, revision: None })
             }
-            _ => None,
+            Wanted::Wrong(_) => None,
         }
     }
 }
