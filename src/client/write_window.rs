@@ -28,11 +28,13 @@ const WRITES_BYTES_MAX: usize = 64 * 1024;
 const ANSWERS_BYTES_MAX: usize = SESSION_BYTES_MAX / 8 * 7;
 const _: () = assert!(WRITES_MAX <= SESSION_RESULTS_MAX);
 
-/// The number of writes that may be in flight. It doubles while all writes run, and begins again at 1 otherwise.
+/// The number of writes that may be in flight. It follows TCP's congestion control, because each refusal may cost a write.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct WriteWindow {
     size: usize,
+    /// The size doubles up to this threshold, and then grows by one.
+    threshold: usize,
 }
 
 /// What the client knows about a write that it has sent.
@@ -44,7 +46,7 @@ enum Fate {
 
 impl Default for WriteWindow {
     fn default() -> WriteWindow {
-        WriteWindow { size: 1 }
+        WriteWindow { size: 1, threshold: WRITES_MAX }
     }
 }
 
@@ -74,7 +76,12 @@ impl WriteWindow {
     }
 
     fn adapt(&mut self, has_all_run: bool) {
-        self.size = if has_all_run { (self.size * 2).min(WRITES_MAX) } else { 1 };
+        if has_all_run {
+            self.size = (self.size * 2).min(self.threshold).max(self.size + 1).min(WRITES_MAX);
+        } else {
+            self.threshold = self.size / 2;
+            self.size = 1;
+        }
     }
 
     /// How many of the first `writes` may be in flight together. A write with the caller's own number goes alone, because the
