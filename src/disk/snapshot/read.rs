@@ -220,13 +220,13 @@ impl Loading {
         if store.view().digest() != about.digest {
             return Err(Damage::new(reader.name, WRONG_DIGEST).into());
         }
-        Ok(LoadingStep::Done(LoadedState { about, store }))
+        Ok(LoadingStep::Done(Box::new(LoadedState { about, store })))
     }
 }
 
 pub enum LoadingStep {
     More(Loading),
-    Done(LoadedState),
+    Done(Box<LoadedState>),
 }
 
 /// Loads the state from a file while the caller waits.
@@ -241,7 +241,7 @@ pub(in super::super) fn load_state(
         progress(loading.progress());
         match loading.step()? {
             LoadingStep::More(more) => loading = more,
-            LoadingStep::Done(state) => return Ok(state),
+            LoadingStep::Done(state) => return Ok(*state),
         }
     }
 }
