@@ -28,10 +28,9 @@ pub enum Purpose {
 
 /// Whether a reader sees all characters of `text`.
 pub fn is_seen_whole(text: &str, purpose: Purpose) -> bool {
-    match text.is_ascii() {
-        true => !text.bytes().any(|byte| byte.is_ascii_control()),
-        false => characters(text, purpose).all(|(_, seen)| seen),
-    }
+    // Without an early exit, the compiler checks many bytes at once. Most values are printable ASCII.
+    let is_printable = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    is_printable || (!text.is_ascii() && characters(text, purpose).all(|(_, seen)| seen))
 }
 
 /// Returns each character of `text`, and whether a reader sees it.

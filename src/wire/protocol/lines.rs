@@ -103,7 +103,7 @@ impl Lines {
 
 impl Protocol for Lines {
     fn next(&mut self, input: &mut BytesMut, is_whole: bool) -> Next {
-        let found = input[self.scanned..].iter().position(|&byte| byte == b'\n').map(|place| self.scanned + place);
+        let found = memchr::memchr(b'\n', &input[self.scanned..]).map(|place| self.scanned + place);
         let length = found.unwrap_or(input.len());
         // A line may end in CR LF.
         if length > LINE_BYTES_MAX + 1 {
