@@ -213,7 +213,7 @@ impl Loading {
             pushed.map_err(|error| Damage::new(&self.reader.name, error.to_string()))?;
         }
         if !matches!(read, ChunkContent::End { .. }) {
-            return Ok(LoadingStep::More(self));
+            return Ok(LoadingStep::More(Box::new(self)));
         }
         let Loading { reader, about, builder } = self;
         let store = builder.finish();
@@ -225,7 +225,7 @@ impl Loading {
 }
 
 pub enum LoadingStep {
-    More(Loading),
+    More(Box<Loading>),
     Done(Box<LoadedState>),
 }
 
@@ -240,7 +240,7 @@ pub(in super::super) fn load_state(
     loop {
         progress(loading.progress());
         match loading.step()? {
-            LoadingStep::More(more) => loading = more,
+            LoadingStep::More(more) => loading = *more,
             LoadingStep::Done(state) => return Ok(*state),
         }
     }

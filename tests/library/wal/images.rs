@@ -187,7 +187,7 @@ fn later_snapshots_and_other_nodes_know_the_first_readable_revision() {
     let mut loading = follower.opened.snapshots.load().unwrap();
     let state = loop {
         match loading.step().unwrap() {
-            LoadingStep::More(more) => loading = more,
+            LoadingStep::More(more) => loading = *more,
             LoadingStep::Done(state) => break *state,
         }
     };

@@ -142,7 +142,7 @@ impl Installing {
             }
         } else if let Some(loading) = self.loading.take() {
             match loading.step().map_err(|error| End::Damaged(error.to_string()))? {
-                LoadingStep::More(more) => self.loading = Some(more),
+                LoadingStep::More(more) => self.loading = Some(*more),
                 LoadingStep::Done(state) => exits.to_consensus(ConsensusEvent::StateLoaded(state)),
             }
         } else if let Some((transfer, mut incoming)) = self.incoming.take_if(|(_, incoming)| incoming.is_complete()) {
