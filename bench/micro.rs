@@ -15,8 +15,8 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group};
 use raftkv::api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv::base::limits::{self, ENVELOPE_VERSION, FRAME_BYTES_MAX};
 use raftkv::base::{
-    ClusterId, Command, Entry, EntryKind, Envelope, HardState, InstanceId, LogIndex, Member, Members, Moment, NodeId,
-    Operation, Random, Revision, Role, Term,
+    ClusterId, Command, CommandKind, Entry, EntryKind, Envelope, HardState, InstanceId, LogIndex, Member, Members,
+    Moment, NodeId, Operation, Random, Revision, Role, Term,
 };
 use raftkv::disk::{Disk, MemoryDisk, RealDisk, Wal, WalSettings};
 use raftkv::kv::{Store, StoreBuilder};
@@ -305,6 +305,8 @@ fn store(criterion: &mut Criterion) {
     for (count, name) in [(KEYS, "10,000"), (100 * KEYS, "1,000,000")] {
         let command = |number| Command::from(put(number));
         let mut store = filled_store(&shuffled(count));
+        // Real nodes keep a history.
+        store.on_level(limits::PEER_PROTOCOL_LEVEL);
         // Requests are used in the order in which they lie in memory, so that only the store waits for memory. They are
         // too many for the processor's caches.
         let mut random = Random::new(1);
@@ -315,8 +317,11 @@ fn store(criterion: &mut Criterion) {
             let mut batches = commands.chunks_exact(puts).cycle();
             group.throughput(Throughput::Elements(puts as u64));
             group.bench_function(format!("apply, {puts} PUTs of values as long as the old"), |bencher| {
-                let mut batch = || batches.next().expect("it has no end");
-                bencher.iter(|| store.apply_all(black_box(batch()), |applied| drop(black_box(applied))));
+                bencher.iter(|| {
+                    let batch = batches.next().expect("it has no end");
+                    store.apply_all(black_box(batch), |applied| drop(black_box(applied)));
+                    trim_history(&mut store);
+                });
             });
         }
         let keys: Vec<Bytes> = some.iter().copied().map(key).collect();
@@ -327,6 +332,16 @@ fn store(criterion: &mut Criterion) {
                 || store.view().get(black_box(keys.next().expect("it has no end"))).map(|found| found.version());
             bencher.iter(|| get().expect("every key was put"));
         });
+    }
+}
+
+/// Keeps the history short, as a leader does. The time for that is a part of each write.
+fn trim_history(store: &mut Store) {
+    const KEPT: u64 = 100_000;
+    const STEP: u64 = 1000;
+    let oldest = store.view().oldest_revision().0;
+    if store.view().revision().0 >= oldest + KEPT + STEP {
+        store.apply(&Command::from(CommandKind::Trim { oldest: Revision(oldest + STEP) }));
     }
 }
 

@@ -1,0 +1,109 @@
+//! The loads that the meter counts: their requests, and the node that gets them.
+
+use raftkv_base::Operation;
+use raftkv_base::api::{Action, Condition, Request, Transaction};
+
+pub const KEYS: u64 = 10_000;
+/// Requests in flight in a pipeline.
+pub const DEPTH: u64 = 256;
+/// The value of every put.
+pub const VALUE: &str = match str::from_utf8(&[b'v'; 128]) {
+    Ok(text) => text,
+    Err(_) => panic!("it is ASCII"),
+};
+
+pub struct Load {
+    pub name: &'static str,
+    pub kind: Kind,
+    pub setting: Setting,
+    /// The count that the project aims at.
+    pub goal: Option<u64>,
+}
+
+/// The form of a request. Each function gets the request's number.
+#[derive(Clone, Copy)]
+pub enum Kind {
+    /// A line, and the beginning of its answer.
+    Line(fn(u64) -> String, &'static str),
+    /// A command of Redis, and the beginning of its answer.
+    Resp(fn(u64) -> Vec<String>, &'static str),
+    Frame(fn(u64) -> Request),
+    /// A frame with a number in a session, as the library sends a write.
+    InSession(fn(u64) -> Request),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Setting {
+    /// A cluster of one node gets a pipeline.
+    Pipelined,
+    /// The same by TLS.
+    Encrypted,
+    /// Each request waits for the answer to the last one.
+    Single,
+    /// The leader of three nodes gets the pipeline, and the meter counts at a follower.
+    AtFollower,
+}
+
+impl Setting {
+    /// The number of requests in flight, and the number of batches that are counted.
+    pub fn depth_and_batches(self) -> (u64, u64) {
+        if self == Setting::Single { (1, 2560) } else { (DEPTH, 100) }
+    }
+}
+
+const PUT_LINE: Kind = Kind::Line(|number| format!("PUT {} {VALUE}", key(number)), "OK");
+const GET_LINE: Kind = Kind::Line(|number| format!("GET {}", key(number)), VALUE);
+const SET: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE]), "+OK");
+const SET_EX: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE, "EX", "3600"]), "+OK");
+const GET_RESP: Kind = Kind::Resp(|number| words(&["GET", &key(number)]), "$128");
+const INCR: Kind = Kind::Resp(|number| words(&["INCR", &key(number).replace("key", "sum")]), ":");
+
+pub const ALL: [Load; 16] = [
+    load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
+    load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
+    load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
+    load("GET in frames", Kind::Frame(get), Setting::Pipelined, Some(1750)),
+    load("SET", SET, Setting::Pipelined, Some(4800)),
+    load("GET in RESP", GET_RESP, Setting::Pipelined, Some(1750)),
+    load("SET ... EX", SET_EX, Setting::Pipelined, Some(7700)),
+    load("INCR", INCR, Setting::Pipelined, Some(3850)),
+    load("PUT in a session", Kind::InSession(put), Setting::Pipelined, None),
+    load("conditional PUT", Kind::Frame(|number| transaction(number, 1)), Setting::Pipelined, None),
+    load("transaction of 10 PUTs", Kind::Frame(|number| transaction(number, 10)), Setting::Pipelined, None),
+    load("PUT at a follower", Kind::Frame(put), Setting::AtFollower, None),
+    load("PUT by TLS", Kind::Frame(put), Setting::Encrypted, None),
+    load("GET by TLS", Kind::Frame(get), Setting::Encrypted, None),
+    load("single PUT", Kind::Frame(put), Setting::Single, None),
+    load("single GET", Kind::Frame(get), Setting::Single, None),
+];
+
+const fn load(name: &'static str, kind: Kind, setting: Setting, goal: Option<u64>) -> Load {
+    Load { name, kind, setting, goal }
+}
+
+/// A key of 11 bytes. Any [`KEYS`] consecutive numbers give all keys, in a scattered order.
+fn key(number: u64) -> String {
+    format!("key:{:07}", number * 7919 % KEYS)
+}
+
+fn words(words: &[&str]) -> Vec<String> {
+    words.iter().map(ToString::to_string).collect()
+}
+
+pub fn put(number: u64) -> Request {
+    Request::Write(Operation::Put { key: key(number).into(), value: VALUE.into() })
+}
+
+pub fn get(number: u64) -> Request {
+    Request::Get { key: key(number).into(), revision: None }
+}
+
+/// The condition holds, because the warm-up has written all keys.
+fn transaction(number: u64, puts: u64) -> Request {
+    let first = number * puts;
+    let mut transaction = Transaction::new().when(Condition::exists(key(first)));
+    for number in first..first + puts {
+        transaction = transaction.then(Action::put(key(number), VALUE));
+    }
+    transaction.into()
+}

@@ -1,0 +1,163 @@
+//! Counts the instructions that a node spends on one request, and compares them with `bench/instructions.md`. That page
+//! describes the method. `tools/cost` builds and runs this program.
+
+mod loads;
+mod nodes;
+mod record;
+mod talk;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
+
+use clap::Parser;
+use raftkv_base::api::IfNotLeading;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use crate::loads::{DEPTH, KEYS, Kind, Load, Setting};
+use crate::nodes::Nodes;
+use crate::record::{RISE_PERCENT_MAX, grouped, has_risen};
+use crate::talk::Talk;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bench/instructions.md");
+/// A busy machine splits batches, which adds instructions. So a count that has risen is repeated, and the least one counts.
+const RUNS_MAX: usize = 3;
+
+/// Counts the instructions of one request under valgrind, and fails if a count has risen by more than 3 %
+#[derive(Parser)]
+#[command(name = "tools/cost", after_help = "Exit status: 0 no count has risen, 1 a count has risen, 2 an error.")]
+struct Arguments {
+    /// Counts only the requests whose name contains this text
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
+
+    /// Writes the counts into bench/instructions.md
+    #[arg(long, conflicts_with = "only")]
+    record: bool,
+
+    /// The raftkv to measure [default: the one beside this program]
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+
+    /// Keeps each profile in this folder, for callgrind_annotate
+    #[arg(long, value_name = "DIR")]
+    profiles: Option<PathBuf>,
+}
+
+struct Meter {
+    program: PathBuf,
+    /// The nodes' data lie here, on the disk of the build.
+    scratch: PathBuf,
+    profiles: Option<PathBuf>,
+    is_interrupted: Arc<AtomicBool>,
+}
+
+fn main() -> ExitCode {
+    run(Arguments::parse()).unwrap_or_else(|error| {
+        eprintln!("tools/cost: {error}");
+        ExitCode::from(2)
+    })
+}
+
+fn run(arguments: Arguments) -> io::Result<ExitCode> {
+    let chosen = choose(&arguments.only)?;
+    let page = fs::read_to_string(PAGE)?;
+    let meter = Meter::new(&arguments)?;
+    let (mut counts, mut risen) = (Vec::new(), Vec::new());
+    println!("{:<24}{:>13}{:>10}{:>10}{:>8}", "request", "instructions", "recorded", "change", "goal");
+    for load in chosen {
+        let recorded = record::recorded(&page, load);
+        let is_high = |count: u64| !arguments.record && recorded.is_none_or(|recorded| has_risen(count, recorded));
+        let mut count = meter.count(load)?;
+        for _ in 1..RUNS_MAX {
+            if is_high(count) {
+                count = count.min(meter.count(load)?);
+            }
+        }
+        print_row(load, count, recorded);
+        risen.extend(is_high(count).then_some(load.name));
+        counts.push((load, count));
+    }
+    if arguments.record {
+        fs::write(PAGE, record::with_counts(&page, &counts).ok_or_else(|| io::Error::other("the page has no table"))?)?;
+    }
+    if risen.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    eprintln!("more than {RISE_PERCENT_MAX} % above the record, or without one: {}", risen.join("; "));
+    Ok(ExitCode::FAILURE)
+}
+
+fn choose(only: &[String]) -> io::Result<Vec<&'static Load>> {
+    let matches = |load: &Load, text: &str| load.name.to_lowercase().contains(&text.to_lowercase());
+    if let Some(text) = only.iter().find(|text| !loads::ALL.iter().any(|load| matches(load, text))) {
+        let names: Vec<&str> = loads::ALL.iter().map(|load| load.name).collect();
+        return Err(io::Error::other(format!("no request has {text:?} in its name; there are: {}", names.join("; "))));
+    }
+    Ok(loads::ALL.iter().filter(|load| only.is_empty() || only.iter().any(|text| matches(load, text))).collect())
+}
+
+fn print_row(load: &Load, count: u64, recorded: Option<u64>) {
+    let change = recorded.map(|recorded| format!("{:+.1} %", (count as f64 / recorded as f64 - 1.0) * 100.0));
+    let [recorded, change, goal] =
+        [recorded.map(grouped), change, load.goal.map(grouped)].map(Option::unwrap_or_default);
+    println!("{:<24}{:>13}{recorded:>10}{change:>10}{goal:>8}", load.name, grouped(count));
+}
+
+impl Meter {
+    fn new(arguments: &Arguments) -> io::Result<Meter> {
+        let own = std::env::current_exe()?;
+        let program = arguments.program.clone().unwrap_or_else(|| own.with_file_name("raftkv"));
+        let program =
+            program.canonicalize().map_err(|error| io::Error::other(format!("{}: {error}", program.display())))?;
+        arguments.profiles.iter().try_for_each(fs::create_dir_all)?;
+        let is_interrupted = Arc::<AtomicBool>::default();
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&is_interrupted))?;
+        }
+        Ok(Meter { program, scratch: own.with_file_name(""), profiles: arguments.profiles.clone(), is_interrupted })
+    }
+
+    /// The instructions for one request of `load`, on new nodes.
+    fn count(&self, load: &Load) -> io::Result<u64> {
+        let profile = self.profile(load).map_err(|error| io::Error::other(format!("{}: {error}", load.name)))?;
+        if let Some(folder) = &self.profiles {
+            let words: Vec<&str> = load.name.split([' ', '.']).filter(|word| !word.is_empty()).collect();
+            fs::write(folder.join(words.join("-")), &profile)?;
+        }
+        let total = profile.lines().find_map(|line| line.strip_prefix("summary: ")?.parse::<u64>().ok());
+        let (depth, batches) = load.setting.depth_and_batches();
+        Ok(total.ok_or_else(|| io::Error::other("callgrind's file has no summary"))? / (depth * batches))
+    }
+
+    fn profile(&self, load: &Load) -> io::Result<String> {
+        let nodes = Nodes::start(&self.program, load.setting, &self.scratch)?;
+        let (leader, certificates) = (nodes.leader_address()?, nodes.certificates.as_ref());
+        let mut follower = match load.setting {
+            Setting::AtFollower => Some(Talk::open(&nodes.addresses[0], certificates)?),
+            _ => None,
+        };
+        let mut send = |talk: &mut Talk, kind: Kind, first: u64, (depth, batches): (u64, u64)| {
+            for batch in 0..batches {
+                if self.is_interrupted.load(Ordering::Relaxed) {
+                    return Err(io::Error::other("interrupted"));
+                }
+                talk.batch(kind, first + batch * depth..first + (batch + 1) * depth)?;
+                // This read waits until the follower has applied the batch. Otherwise its speed would decide the size of its batches.
+                if let Some(follower) = &mut follower {
+                    follower.frames([loads::get(first + batch * depth)], IfNotLeading::Read)?;
+                }
+            }
+            Ok(())
+        };
+        let all_keys = (DEPTH, KEYS.div_ceil(DEPTH));
+        send(&mut Talk::open(&leader, certificates)?, Kind::Frame(loads::put), 0, all_keys)?;
+        let mut talk = Talk::open(&leader, certificates)?;
+        send(&mut talk, load.kind, 0, all_keys)?;
+        nodes.begin_count()?;
+        send(&mut talk, load.kind, all_keys.0 * all_keys.1, load.setting.depth_and_batches())?;
+        nodes.end_count()
+    }
+}

@@ -1,0 +1,139 @@
+//! The nodes of one measurement, on loopback. Node 1 runs under callgrind. Dropping the nodes stops them and removes their data.
+
+use std::fs::{self, File};
+use std::io;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use raftkv_client::{Client, ClientSettings};
+use raftkv_tls::{Certificates, TlsFiles};
+use tempfile::TempDir;
+
+use crate::loads::Setting;
+
+/// The meter gives up if a node needs longer for anything.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+pub struct Nodes {
+    processes: Vec<Child>,
+    /// Node 1 comes first.
+    pub addresses: Vec<String>,
+    pub certificates: Option<Certificates>,
+    directory: TempDir,
+}
+
+impl Nodes {
+    /// Starts the nodes, and waits until the cluster knows all features.
+    pub fn start(program: &Path, setting: Setting, parent: &Path) -> io::Result<Nodes> {
+        let count = if setting == Setting::AtFollower { 3 } else { 1 };
+        let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
+        let addresses = listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string()));
+        let mut nodes = Nodes {
+            processes: Vec::new(),
+            addresses: addresses.collect::<io::Result<_>>()?,
+            certificates: None,
+            directory: tempfile::Builder::new().prefix("raftkv-cost-").tempdir_in(parent)?,
+        };
+        if setting == Setting::Encrypted {
+            run(nodes.command(program).args(["certs", "new-cluster", "certs", "--nodes", "1=127.0.0.1"]))?;
+            let files = TlsFiles::in_directory(nodes.path("certs/client"));
+            nodes.certificates = Some(Certificates::load(files).map_err(io::Error::other)?);
+        }
+        for id in 1..=count {
+            nodes.spawn(program, id)?;
+        }
+        nodes.await_features()?;
+        Ok(nodes)
+    }
+
+    fn spawn(&mut self, program: &Path, id: usize) -> io::Result<()> {
+        let mut command = self.command(if id == 1 { Path::new("valgrind") } else { program });
+        if id == 1 {
+            command.args(["-q", "--tool=callgrind", "--fair-sched=yes", "--callgrind-out-file=counts"]).arg(program);
+        }
+        command.args(["node", "--id", &id.to_string(), "--listen", &self.addresses[id - 1]]);
+        command.args(["--data-dir", &format!("node{id}"), "--spin-us", "0"]);
+        for (peer, address) in (1..).zip(&self.addresses).filter(|(peer, _)| *peer != id) {
+            command.args(["--peer", &format!("{peer}={address}")]);
+        }
+        if id == 1 && self.addresses.len() > 1 {
+            // The slow node must neither lead nor miss the leader.
+            command.args(["--election-timeout-min-ms", "20000", "--election-timeout-max-ms", "30000"]);
+        }
+        if self.certificates.is_some() {
+            command.args(["--certs", "certs/node1"]);
+        }
+        let process = command.stderr(File::create(self.path(&format!("node{id}.log")))?).spawn();
+        let name = command.get_program().display();
+        self.processes.push(process.map_err(|error| io::Error::other(format!("{name} can't be started: {error}")))?);
+        Ok(())
+    }
+
+    /// The caller's variables must not configure the nodes.
+    fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.current_dir(self.directory.path()).stdin(Stdio::null()).stdout(Stdio::null());
+        command
+    }
+
+    fn await_features(&mut self) -> io::Result<()> {
+        let until = Instant::now() + PATIENCE;
+        loop {
+            let log = fs::read_to_string(self.path("node1.log"))?;
+            if log.contains("feature level") {
+                return Ok(());
+            }
+            if self.processes[0].try_wait()?.is_some() || Instant::now() >= until {
+                return Err(io::Error::other(format!("the node does not start under valgrind:\n{log}")));
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    pub fn leader_address(&self) -> io::Result<String> {
+        let settings = ClientSettings { timeout: PATIENCE, ..ClientSettings::default() };
+        let census = Client::with_tls(self.addresses.clone(), settings, self.certificates.clone()).census();
+        census.leader().map(|leader| leader.address.clone()).ok_or_else(|| io::Error::other("no node leads"))
+    }
+
+    /// Sets the count of node 1 to zero.
+    pub fn begin_count(&self) -> io::Result<()> {
+        self.control("zero")
+    }
+
+    /// Returns callgrind's file with all instructions since [`Nodes::begin_count`].
+    pub fn end_count(&self) -> io::Result<String> {
+        self.control("dump")?;
+        fs::read_to_string(self.path("counts.1"))
+    }
+
+    /// vgdb answers much sooner than callgrind_control, so the count has hardly any idle ticks.
+    fn control(&self, order: &str) -> io::Result<()> {
+        run(self.command(Path::new("vgdb")).arg(format!("--pid={}", self.processes[0].id())).arg(order))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+}
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        for process in &mut self.processes {
+            // An error means that the process has ended already.
+            let _ = process.kill().and_then(|()| process.wait());
+        }
+    }
+}
+
+fn run(command: &mut Command) -> io::Result<()> {
+    let output = command.stderr(Stdio::piped()).output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let (program, why) = (command.get_program().display(), String::from_utf8_lossy(&output.stderr));
+    Err(io::Error::other(format!("{program} has failed: {why}")))
+}

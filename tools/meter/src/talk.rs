@@ -1,0 +1,164 @@
+//! One connection that sends batches of requests, and checks every answer. A refusal would look like a cheap request.
+
+use std::io::{self, BufRead, BufReader, ErrorKind, IoSlice, Read, Write};
+use std::net::TcpStream;
+use std::ops::Range;
+use std::time::Instant;
+
+use raftkv_base::SessionId;
+use raftkv_base::api::{IfNotLeading, Outcome, Request, WriteId};
+use raftkv_client::Pipeline;
+use raftkv_tls::{Certificates, TlsSession};
+
+use crate::loads::Kind;
+use crate::nodes::PATIENCE;
+
+pub struct Talk {
+    stream: BufReader<Stream>,
+    pipeline: Pipeline,
+    session: Option<SessionId>,
+}
+
+struct Stream {
+    socket: TcpStream,
+    tls: Option<TlsSession>,
+}
+
+impl Talk {
+    pub fn open(address: &str, certificates: Option<&Certificates>) -> io::Result<Talk> {
+        let socket = TcpStream::connect(address)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = Stream { socket, tls: certificates.map(|own| own.dial(address)).transpose()? };
+        stream.shake_hands()?;
+        Ok(Talk { stream: BufReader::new(stream), pipeline: Pipeline::default(), session: None })
+    }
+
+    /// Sends the requests with these numbers at once, and waits for all answers.
+    pub fn batch(&mut self, kind: Kind, numbers: Range<u64>) -> io::Result<()> {
+        match kind {
+            Kind::Line(line, answer) => self.texts(numbers.map(|number| line(number) + "\n").collect(), answer),
+            Kind::Resp(words, answer) => self.texts(numbers.map(|number| resp(&words(number))).collect(), answer),
+            Kind::Frame(request) => self.frames(numbers.map(request), IfNotLeading::Refuse).map(drop),
+            Kind::InSession(request) => {
+                let (session, confirmed) = (self.session()?, numbers.start);
+                let numbered =
+                    |number| request(number).numbered(Some(WriteId { session, number: number + 1, confirmed }));
+                self.frames(numbers.map(numbered), IfNotLeading::Refuse).map(drop)
+            }
+        }
+    }
+
+    /// Returns the outcome of the last request.
+    pub fn frames(
+        &mut self,
+        requests: impl IntoIterator<Item = Request>,
+        if_not_leading: IfNotLeading,
+    ) -> io::Result<Option<Outcome>> {
+        for request in requests {
+            self.pipeline.queue(&request, if_not_leading);
+        }
+        self.stream.get_mut().write_all(&self.pipeline.outgoing().split())?;
+        let mut last = None;
+        while self.pipeline.waiting() > 0 {
+            match self.pipeline.take_reply().map_err(io::Error::other)? {
+                Some((_, reply)) => last = Some(checked(reply.result.map_err(io::Error::other)?)?),
+                None => self.read_frames()?,
+            }
+        }
+        Ok(last)
+    }
+
+    fn read_frames(&mut self) -> io::Result<()> {
+        let bytes = self.stream.fill_buf()?;
+        let length = bytes.len();
+        if length == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        self.pipeline.incoming().extend_from_slice(bytes);
+        self.stream.consume(length);
+        Ok(())
+    }
+
+    fn session(&mut self) -> io::Result<SessionId> {
+        if self.session.is_none()
+            && let Some(Outcome::Session { id, .. }) = self.frames([Request::OpenSession], IfNotLeading::Refuse)?
+        {
+            self.session = Some(id);
+        }
+        self.session.ok_or_else(|| io::Error::other("the node has opened no session"))
+    }
+
+    fn texts(&mut self, requests: Vec<String>, expected: &str) -> io::Result<()> {
+        self.stream.get_mut().write_all(requests.concat().as_bytes())?;
+        for _ in &requests {
+            let mut answer = String::new();
+            self.stream.read_line(&mut answer)?;
+            if !answer.starts_with(expected) {
+                return Err(io::Error::other(format!("the node answers {answer:?}")));
+            }
+            // Redis's protocol has the value on a second line.
+            if answer.starts_with('$') {
+                self.stream.skip_until(b'\n')?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn checked(outcome: Outcome) -> io::Result<Outcome> {
+    match outcome {
+        Outcome::Value { found: None, .. } => Err(io::Error::other("a key is missing")),
+        Outcome::Transaction(result) if !result.is_committed() => Err(io::Error::other("a condition is unmet")),
+        outcome => Ok(outcome),
+    }
+}
+
+fn resp(words: &[String]) -> String {
+    let parts: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    format!("*{}\r\n{parts}", words.len())
+}
+
+impl Stream {
+    fn shake_hands(&mut self) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else { return Ok(()) };
+        let until = Instant::now() + PATIENCE;
+        let mut result = tls.write(&mut self.socket, &[]);
+        while tls.is_handshaking() {
+            if let Some(error) =
+                result.err().filter(|error| error.kind() != ErrorKind::WouldBlock || Instant::now() >= until)
+            {
+                return Err(error);
+            }
+            result = tls.read(&mut self.socket, &mut [0; 4096]);
+        }
+        Ok(())
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.socket.read(into) };
+        let until = Instant::now() + PATIENCE;
+        loop {
+            match tls.read(&mut self.socket, into) {
+                // A part of a record has arrived.
+                Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < until => {}
+                other => return other,
+            }
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => tls.write(&mut self.socket, &[IoSlice::new(bytes)]),
+            None => self.socket.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
