@@ -132,3 +132,12 @@ identity!(
     /// comes back as another instance under its old node id, and counts in no quorum.
     InstanceId
 );
+
+impl Revision {
+    /// Whether the cluster comes from a restore or a recovery, which make the revision jump. Writes alone take months at full
+    /// rate to reach such a revision.
+    #[doc(hidden)]
+    pub fn follows_restore(self) -> bool {
+        self.0 >= crate::limits::RESTORE_REVISION_GAP
+    }
+}

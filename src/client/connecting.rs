@@ -88,7 +88,7 @@ impl Client {
             let is_last = at + 1 == candidates.len();
             match self.dial(address, &candidates[..at], if is_last { patience } else { patience.half() }) {
                 Ok(()) => return Ok(()),
-                Err(Failure::Again(error) | Failure::Elsewhere(error)) => failures.push((address.clone(), error)),
+                Err(Failure::Elsewhere(error)) => failures.push((address.clone(), error)),
                 Err(failure) => return Err(failure),
             }
             if Instant::now() >= patience.until {
@@ -138,7 +138,7 @@ impl Client {
         });
         let greeted = greeted.map_err(|error| match error {
             Error::Interrupted => Failure::Final(error),
-            error => Failure::Again(error),
+            error => Failure::Elsewhere(error),
         });
         let checked = greeted.and_then(|(channel, status)| {
             self.check_cluster(address, &status, failed, patience)?;

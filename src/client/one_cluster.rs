@@ -4,13 +4,13 @@
 //! A node names its peers in its greeting, which mostly explains all addresses. The client asks only the remaining ones, and only
 //! once for each cluster. So a client outlives a restore, after which a new cluster has the old addresses.
 //!
-//! Only a cluster with a leader counts. An old node that returns after a recovery therefore stops no client.
+//! Some nodes give way to a node of another cluster, so that they stop no client: see [`gives_way`].
 
 use std::time::{Duration, Instant};
 
 use raftkv_base::api::{self, ErrorCode, Outcome, Request, Status};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::is_same_address;
+use raftkv_base::{Role, is_same_address};
 
 use super::retry::Failure;
 use super::{Client, Error, Patience, Tried};
@@ -19,8 +19,8 @@ use super::{Client, Error, Patience, Tried};
 const OTHERS_AWAITED: Duration = Duration::from_millis(300);
 
 impl Client {
-    /// Checks the greeting of the node at `address` against the other addresses of the caller, except those
-    /// that have just `failed`.
+    /// Checks the greeting of the node at `address` against the other addresses of the caller, except those that have just
+    /// `failed`. After [`Failure::Elsewhere`], the client may use another address. After any other failure, it must use none.
     pub(super) fn check_cluster(
         &mut self,
         address: &str,
@@ -31,46 +31,46 @@ impl Client {
         if self.checked_cluster.as_ref() == Some(&status.cluster) || !holds(Guard::ClientSeesOneCluster) {
             return Ok(());
         }
-        let Some((other_address, other)) = self.other_cluster(address, status, failed, patience) else {
-            self.checked_cluster = status.leader.is_some().then(|| status.cluster.clone());
+        let answers = self.ask_unexplained(address, status, failed, patience);
+        let is_rival = |(_, other): &(String, Status)| other.cluster != status.cluster && !gives_way(other, status);
+        let Some((other_address, other)) = answers.into_iter().find(is_rival) else {
+            self.checked_cluster = has_id(status).then(|| status.cluster.clone());
             return Ok(());
         };
-        let (one, other) = (&status.cluster, other.cluster);
-        if status.leader.is_none() {
-            let why = format!("it has no leader, and is no node of cluster {other} at {other_address}");
-            return Err(Failure::Again(Error::Unreachable {
+        if gives_way(status, &other) {
+            let why = format!("it is no node of cluster {} at {other_address}", other.cluster);
+            return Err(Failure::Elsewhere(Error::Unreachable {
                 tried: vec![Tried { address: address.to_string(), why }],
             }));
         }
         let message = format!(
-            "the addresses lead to two clusters: {address} is a node of {one}, and {other_address} of {other}; nothing was \
-             done; name only the nodes of the cluster with the right data"
+            "the addresses lead to two clusters: {address} is a node of {}, and {other_address} of {}; nothing was done; name \
+             only the nodes of the cluster with the right data",
+            status.cluster, other.cluster
         );
-        Err(Failure::Final(Error::Refused(api::Error::new(ErrorCode::BadArguments, message))))
+        let error = Error::Refused(api::Error::new(ErrorCode::BadArguments, message));
+        // A node that has just started may still find out that it is the wrong cluster.
+        let may_withdraw = |node: &Status| node.peers.is_empty() && node.role == Role::Follower;
+        Err(if may_withdraw(status) || may_withdraw(&other) { Failure::Again(error) } else { Failure::Final(error) })
     }
 
-    fn other_cluster(
+    fn ask_unexplained(
         &self,
         address: &str,
         status: &Status,
         failed: &[String],
         patience: Patience<'_>,
-    ) -> Option<(String, Status)> {
+    ) -> Vec<(String, Status)> {
         let patience = Patience { until: patience.half().until.min(Instant::now() + OTHERS_AWAITED), ..patience };
         let ask = |other: &String| match self.greet(other, &Request::Status, patience).ok()?.1.result {
             Ok(Outcome::Status(answer)) => Some((other.clone(), *answer)),
             _ => None,
         };
-        let others = self
-            .addresses
-            .given()
-            .iter()
-            .filter(|other| !failed.contains(other) && !is_explained(other, address, status));
+        let is_unexplained = |other: &&String| !failed.contains(other) && !is_explained(other, address, status);
+        let others = self.addresses.given().iter().filter(is_unexplained);
         std::thread::scope(|scope| {
             let asked: Vec<_> = others.map(|other| scope.spawn(|| ask(other))).collect();
-            let mut answers =
-                asked.into_iter().filter_map(|thread| thread.join().expect("asking for a status does not panic"));
-            answers.find(|(_, answer)| answer.leader.is_some() && is_other_cluster(status, answer))
+            asked.into_iter().filter_map(|thread| thread.join().expect("asking for a status does not panic")).collect()
         })
     }
 }
@@ -82,8 +82,22 @@ fn is_explained(given: &str, address: &str, status: &Status) -> bool {
     is_same_address(given, address) || peers.any(|peer| is_same_address(given, &peer.address))
 }
 
-/// A node that has only just heard of its leader does not know the id of its cluster yet.
-fn is_other_cluster(own: &Status, other: &Status) -> bool {
-    let has_id = |status: &Status| status.cluster_name_and_id().1.is_some();
-    own.cluster != other.cluster && has_id(other) && (has_id(own) || own.leader.is_none())
+/// Whether `node` certainly has no data that the caller could mean instead of those of `other`.
+fn gives_way(node: &Status, other: &Status) -> bool {
+    let is_wrong_cluster = node.role == Role::Uncounted && node.peers.is_empty();
+    if !has_id(node) {
+        true
+    } else if is_wrong_cluster {
+        !node.revision.follows_restore()
+    } else {
+        // An old node has returned after a restore or a recovery.
+        node.leader.is_none()
+            && !node.peers.is_empty()
+            && other.revision.follows_restore()
+            && other.revision > node.revision
+    }
+}
+
+fn has_id(status: &Status) -> bool {
+    status.cluster_name_and_id().1.is_some()
 }

@@ -188,3 +188,16 @@ fn a_node_that_the_cluster_needs_is_not_safe_to_stop() {
     assert!(text.contains(&format!("keep node {other} running: node {dead}: ")), "{text}");
     assert_eq!(judged(&cluster, dead).0, Some(0), "the cluster goes on without it already");
 }
+
+#[test]
+fn a_write_at_the_follower_of_a_frozen_leader_is_answered_without_its_timeout() {
+    let mut cluster = Processes::start_with(3, &["--request-timeout-ms", "600000"]);
+    cluster.converge();
+    let leader = cluster.leader();
+    let mut talk = crate::common::talk::netcat(&cluster, leader % 3 + 1);
+    talk.say("PUT before 1").hear("OK");
+    cluster.signal(leader, rustix::process::Signal::STOP);
+    let answer = talk.say("PUT k v").line();
+    // The follower may have missed the leader already, and then holds the write for the next one.
+    assert!(["outcome_unknown", "no_leader", "OK"].iter().any(|word| answer.contains(word)), "{answer}");
+}

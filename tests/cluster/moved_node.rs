@@ -101,12 +101,7 @@ fn a_dead_node_is_replaced_at_its_own_address() {
     let node = cluster.add_joining(1);
     cluster.ports[node - 1] = cluster.ports[1];
     cluster.spawn(node);
-    cluster.await_log(
-        node,
-        "of nodes 1, 3, 4
-",
-        1,
-    );
+    cluster.await_log(node, "of nodes 1, 3, 4\n", 1);
     assert!(!cluster.log(node).contains("the cluster knows node 4 by"), "{}", cluster.log(node));
 }
 

@@ -43,8 +43,18 @@ fn assert_serves_nothing(cluster: &Processes, node: usize) {
 #[track_caller]
 fn assert_undisturbed(cluster: &Processes, refusals_before: usize) {
     cluster.await_log(1, "node 1 has no peer 2", refusals_before + 1);
-    assert_eq!(netcat(cluster, 1).say("PUT n 1").line(), "OK");
+    cluster.client_of(&[1], PATIENCE).put("n", "1").unwrap();
     assert!(!cluster.log(1).contains(WRONG), "{}", cluster.log(1));
+}
+
+/// Waits until nodes 2 and 3 have a leader, and node 1 has refused it.
+fn await_old_leader(cluster: &Processes) {
+    eventually("the old cluster has a leader", || {
+        let status = cluster.client().status(&cluster.address(2));
+        status.is_ok_and(|status| {
+            status.leader.is_some() && status.peers[0].down_because.contains("a cluster of its own")
+        })
+    });
 }
 
 #[test]
@@ -136,11 +146,65 @@ fn old_nodes_stop_no_restored_or_recovered_cluster() {
             assert!(found.is_some());
         }
         site.cluster.spawn(3);
-        eventually("the old cluster has a leader", || {
-            site.cluster.client().status(&site.cluster.address(2)).is_ok_and(|status| status.leader.is_some())
-        });
+        await_old_leader(&site.cluster);
         assert_undisturbed(&site.cluster, refusals);
     }
+}
+
+#[test]
+fn a_recovered_node_with_its_old_peers_outlasts_their_return_and_clients_refuse_to_choose() {
+    let mut site = Site::prepare(3).start(&[]);
+    site.succeed("raftkv put k old");
+    site.cluster.converge();
+    (1..=3).for_each(|node| site.cluster.kill(node));
+    site.succeed("raftkv recover --new-cluster --yes --data-dir node1");
+    site.cluster.spawn(1);
+    site.cluster.client_of(&[1], PATIENCE).put("k", "new").unwrap();
+    (2..=3).for_each(|node| site.cluster.spawn(node));
+    await_old_leader(&site.cluster);
+    for order in [[1, 2], [2, 1]] {
+        let error = site.cluster.client_of(&order, PATIENCE).get("k").unwrap_err();
+        assert!(error.message().contains("two clusters"), "{error}");
+    }
+    assert_undisturbed(&site.cluster, 0);
+}
+
+#[test]
+fn an_empty_node_at_the_address_of_a_removed_member_does_not_stop_the_last_one() {
+    let mut site = Site::prepare(2).start(&[]);
+    site.cluster.await_log(1, "feature level", 1);
+    site.succeed("raftkv transfer 1; raftkv put k v; raftkv member remove 2 --force");
+    site.cluster.kill(1);
+    lose_volume(&mut site.cluster, 2);
+    site.cluster.without_peers = Some(2);
+    site.cluster.spawn(2);
+    site.cluster.client_of(&[2], PATIENCE).get("k").expect("it is a cluster of its own");
+    site.cluster.spawn(1);
+    assert!(site.cluster.client_of(&[1], PATIENCE).get("k").unwrap().is_some());
+}
+
+#[test]
+fn a_node_that_has_formed_alone_stops_if_its_join_names_another_cluster() {
+    let (mut alone, other) = (Processes::start(1), Processes::start(1));
+    alone.client().put("n", "1").unwrap();
+    alone.kill(1);
+    alone.add_options(1, &["--join", &other.address(1)]);
+    alone.spawn(1);
+    alone.await_log(1, WRONG, 1);
+    assert_serves_nothing(&alone, 1);
+}
+
+#[test]
+fn a_client_refuses_a_wrong_cluster_that_has_grown_beside_a_survivor() {
+    let mut site = grown_from_one(Site::prepare(1));
+    site.cluster.kill(3);
+    (1..=2).for_each(|node| lose_volume(&mut site.cluster, node));
+    (1..=2).for_each(|node| site.cluster.spawn(node));
+    site.cluster.await_log(2, "has taken this node in", 2);
+    site.cluster.spawn(3);
+    eventually("node 3 answers", || site.cluster.client().status(&site.cluster.address(3)).is_ok());
+    let error = site.cluster.client().get("k").unwrap_err();
+    assert!(error.message().contains("two clusters"), "{error}");
 }
 
 #[test]

@@ -28,6 +28,11 @@ pub const RAFTKV: &str = env!("CARGO_BIN_EXE_raftkv");
 /// A test fails if an expected event takes longer than this.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The pause of a loop that polls a log or a status. Without it, the loop takes a core from the nodes that it waits for.
+fn pause() {
+    std::thread::sleep(Duration::from_millis(3));
+}
+
 pub fn id(number: u32) -> NodeId {
     NodeId::new(number).expect("test ids start at 1")
 }
@@ -53,6 +58,8 @@ pub struct Processes {
     /// The nodes that start with `--join`, and the node that takes each of them in. The others start with `--peer`, and
     /// form the cluster.
     joins: Vec<Option<usize>>,
+    /// The node that starts without `--peer`, although the others name it.
+    pub without_peers: Option<usize>,
 }
 
 impl Processes {
@@ -89,6 +96,7 @@ impl Processes {
             hosts: vec!["127.0.0.1".to_string(); nodes],
             peer_host: None,
             joins: vec![None; nodes],
+            without_peers: None,
         }
     }
 
@@ -168,7 +176,7 @@ impl Processes {
         let deadline = Instant::now() + PATIENCE;
         while self.log(node).matches(what).count() < times {
             assert!(Instant::now() < deadline, "node {node} does not log {what:?} {times} times:\n{}", self.log(node));
-            std::thread::yield_now();
+            pause();
         }
     }
 
@@ -192,7 +200,8 @@ impl Processes {
             arguments.extend(["--join".to_string(), self.address(member)]);
         }
         let forms = |node: usize| self.joins[node - 1].is_none();
-        for peer in (1..=self.len()).filter(|peer| *peer != node && forms(node) && forms(*peer)) {
+        let names_peers = forms(node) && self.without_peers != Some(node);
+        for peer in (1..=self.len()).filter(|peer| *peer != node && names_peers && forms(*peer)) {
             let host = self.peer_host.unwrap_or(&self.hosts[peer - 1]);
             arguments.extend(["--peer".to_string(), format!("{peer}={host}:{}", self.ports[peer - 1])]);
         }
@@ -265,7 +274,7 @@ impl Processes {
         let deadline = Instant::now() + PATIENCE;
         while self.is_running(node) {
             assert!(Instant::now() < deadline, "node {node} does not end:\n{}", self.log(node));
-            std::thread::yield_now();
+            pause();
         }
         let mut child = self.children[node - 1].take().expect("the node was started");
         child.wait().expect("it has ended").code()
@@ -299,6 +308,7 @@ impl Processes {
             if let Some(leader) = self.client().census().leader().and_then(|seen| seen.id) {
                 return leader.get() as usize;
             }
+            pause();
         }
         let logs: Vec<String> = (1..=self.len()).map(|node| format!("node {node}:\n{}", self.log(node))).collect();
         panic!("no leader after {PATIENCE:?}\n{}", logs.join("\n"));
@@ -331,6 +341,7 @@ impl Processes {
                 return;
             }
             assert!(Instant::now() < deadline, "the nodes don't converge: {statuses:#?}");
+            pause();
         }
     }
 }

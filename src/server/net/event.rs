@@ -63,9 +63,9 @@ pub enum ClusterSign {
     Dials,
     /// The same, and its log lists a member with a data directory at this address.
     Lists,
-    /// The other node answers at an address in this node's `--peer`. Its cluster has no leader, and further members.
+    /// The other node answers at an address in this node's `--peer` or `--join`.
     Answers,
-    /// The same, but its cluster has a leader, or no further members.
+    /// The same, and it is a restored cluster of one, or its cluster was running when this node started.
     Serves,
 }
 

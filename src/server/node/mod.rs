@@ -15,7 +15,8 @@
 //! | wal | `WalEvent` | `disk::Wal` | net (messages that had to wait for the disk), consensus, background |
 //! | background | `BackgroundEvent` | `disk::LogReader`, `disk::SegmentJob`, `disk::Snapshots` | consensus, wal |
 //!
-//! A node that joins a cluster also has the thread `join`, until the cluster has taken it in.
+//! A node that joins a cluster also has the thread `join`, until the cluster has taken it in. A cluster of one node has a thread
+//! `peer check` for each address in `--peer` and `--join`.
 //!
 //! | module | content |
 //! |---|---|

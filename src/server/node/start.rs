@@ -194,8 +194,10 @@ impl Node {
             stages: opened.stages.clone(),
         };
         let mut node = Node::start_threads(opened, config, address)?;
-        if is_alone && !flags.is_empty() {
-            node.check_peers(&settings.cluster_name, &flags)?;
+        if is_alone {
+            let named =
+                flags.into_iter().map(|(_, address)| address).chain(join.iter().map(|address| address.as_str().into()));
+            node.check_peers(&settings.cluster_name, named.collect())?;
         }
         log::info!("ready on {address}");
         if joins {
@@ -230,14 +232,14 @@ impl Node {
         Ok(Node { core, access, net, address, joining: None, peer_check: None, _reloading })
     }
 
-    fn check_peers(&mut self, cluster_name: &str, peers: &[(NodeId, Arc<str>)]) -> Result<(), NodeError> {
+    fn check_peers(&mut self, cluster_name: &str, addresses: Vec<Arc<str>>) -> Result<(), NodeError> {
         let node = CheckedNode {
             cluster_name: cluster_name.to_string(),
             roster: self.access.roster.clone(),
             certificates: self.access.tls.as_ref().map(|tls| tls.certificates.clone()),
             to_consensus: self.core.inbox.clone(),
         };
-        let check = PeerCheck::begin(&node, peers);
+        let check = PeerCheck::begin(&node, addresses);
         self.peer_check =
             Some(check.map_err(|source| io("the thread that checks the peers can't be started", source))?);
         Ok(())

@@ -142,6 +142,7 @@ fn the_old_cluster_refuses_a_restored_node() {
     let (backup, data_dir) = (folder.path().join("backup"), cluster.data_dir(2));
     let arguments = ["--data-dir", text(&data_dir), "--id", "2", "--address", &cluster.address(2)];
     printed(raftkv(&[&["restore", text(&backup)], &arguments[..]].concat()));
+    cluster.without_peers = Some(2);
     cluster.spawn(2);
     let mut new = client_of(&cluster.address(2));
     new.put("new", "1").expect("the node leads a cluster of its own");

@@ -41,11 +41,15 @@ impl Net {
             self.gate.report(remote, &std::io::Error::other(why.clone()));
             return self.refuse_hello(id, &self.me.refusal_of_stranger(why));
         }
-        if let Err(why) = self.me.check_hello(hello, &peers) {
+        if let Err(mut why) = self.me.check_hello(hello, &peers) {
             // While TLS is optional, anybody can send a plain hello.
             let is_credible = is_encrypted || self.gate.tls.is_none() || !holds(Guard::ClusterSignCertified);
             if let Some(other) = self.me.other_cluster(hello).filter(|_| is_credible) {
                 self.to_consensus.deliver(FromNet::OtherCluster(Box::new(other)));
+                why = format!(
+                    "node {} is a cluster of its own: it was restored, or has started without its data; {why}",
+                    self.me.id
+                );
             }
             if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.clone()) {
                 log::warn!("net: a peer's handshake from {remote} is refused: {why}");

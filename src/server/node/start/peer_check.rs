@@ -1,4 +1,4 @@
-//! The thread `peer check`. It runs only in a cluster of one node whose options name peers, and asks these for their cluster.
+//! The thread `peer check`. It runs only in a cluster of one node whose options name other nodes, and asks these for their cluster.
 //!
 //! Such a node has no links, because its log names no other members. The replica decides what an answer means
 //! (`replica/members/wrong_cluster.rs`). The thread ends when the cluster gets a second member.
@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftkv_base::NodeId;
 use raftkv_base::api::Status;
 use raftkv_client::{Client, ClientSettings, Patience};
 use raftkv_tls::Certificates;
@@ -40,12 +39,19 @@ pub struct CheckedNode {
     pub to_consensus: InboxSender<ConsensusEvent>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Question {
+    /// The question at the start of this node.
+    First,
+    Later,
+}
+
 impl PeerCheck {
-    pub fn begin(node: &CheckedNode, peers: &[(NodeId, Arc<str>)]) -> io::Result<PeerCheck> {
+    pub fn begin(node: &CheckedNode, addresses: Vec<Arc<str>>) -> io::Result<PeerCheck> {
         let mut check = PeerCheck { ends: Arc::default(), threads: Vec::new() };
-        for (peer, address) in peers.iter().cloned() {
+        for address in addresses {
             let (node, ends) = (node.clone(), Arc::clone(&check.ends));
-            let ask = move || node.keep_asking(peer, &address, &ends);
+            let ask = move || node.keep_asking(&address, &ends);
             check.threads.push(thread::Builder::new().name("peer check".into()).spawn(ask)?);
         }
         Ok(check)
@@ -62,27 +68,35 @@ impl PeerCheck {
 }
 
 impl CheckedNode {
-    fn keep_asking(&self, peer: NodeId, address: &Arc<str>, ends: &Arc<AtomicBool>) {
+    fn keep_asking(&self, address: &Arc<str>, ends: &Arc<AtomicBool>) {
         let settings =
             ClientSettings { timeout: ATTEMPT, interrupt: Some(Arc::clone(ends)), ..ClientSettings::default() };
         let client = Client::with_tls(Vec::new(), settings, self.certificates.clone());
         let started = Instant::now();
+        let mut question = Question::First;
         while !ends.load(Ordering::Relaxed) && self.roster.get().known.members.all().count() == 1 {
-            let status = client.status(address).ok().filter(|status| status.id == peer);
-            if let Some(other) = status.and_then(|status| self.other_cluster(address, &status)) {
+            let status = client.status(address).ok();
+            if let Some(other) = status.and_then(|status| self.other_cluster(address, &status, question)) {
                 self.to_consensus.send(ConsensusEvent::FromNet(FromNet::OtherCluster(Box::new(other))));
             }
+            question = Question::Later;
             let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);
             Patience { until: Instant::now() + pause, interrupt: Some(ends) }.pause(pause);
         }
     }
 
     /// A cluster of another name is a stranger that has taken over the address.
-    fn other_cluster(&self, address: &Arc<str>, status: &Status) -> Option<OtherCluster> {
+    fn other_cluster(&self, address: &Arc<str>, status: &Status, question: Question) -> Option<OtherCluster> {
         let (name, id) = status.cluster_name_and_id();
         let own = self.roster.get().known.members.cluster.to_string();
         let cluster = id.filter(|id| name == self.cluster_name && *id != own)?.to_string();
-        let serves = status.leader.is_some() || status.peers.is_empty();
+        let connected = status.peers.iter().filter(|peer| peer.down_because.is_empty()).count();
+        let serves = if status.peers.is_empty() {
+            status.revision.follows_restore()
+        } else {
+            // Old nodes that return later must not stop their successor.
+            question == Question::First && (status.leader.is_some() || 2 * (connected + 1) > status.peers.len() + 1)
+        };
         let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
         Some(OtherCluster { node: status.id, address: Arc::clone(address), cluster, sign })
     }

@@ -7,8 +7,8 @@
 //! | the cluster of this node | stops at these signs ([`ClusterSign`]) |
 //! |---|---|
 //! | has several members | none |
-//! | has formed alone, and has no writes | all |
-//! | has formed alone, and has writes | `Lists`, `Answers`, `Serves` |
+//! | has formed alone, has no writes, and has just started | all |
+//! | has formed alone otherwise | `Lists`, `Answers`, `Serves` |
 //! | was restored or recovered, or has shrunk to one node | `Serves` |
 //!
 //! The last row lets old nodes return without harm: they still list this node, but only its own options can name them. The
@@ -17,7 +17,6 @@
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::RESTORE_REVISION_GAP;
 use raftkv_base::{LogIndex, Moment, Revision};
 use raftkv_raft::Input;
 
@@ -27,6 +26,8 @@ use crate::node::replica::{Effects, Replica};
 /// A node that is alone waits for this time after its start, before it leads. The members of another cluster dial a missing
 /// peer more often than that.
 pub const PEERS_AWAITED: Duration = Duration::from_millis(300);
+/// Members of older versions dial a missing peer within this time.
+const JUST_STARTED: Duration = Duration::from_secs(2);
 
 impl Replica {
     /// Delays the first election until `until`, if this node is alone.
@@ -42,7 +43,9 @@ impl Replica {
             return;
         }
         let is_wrong = match other.sign {
-            ClusterSign::Dials => self.has_formed_alone() && self.has_no_writes(),
+            ClusterSign::Dials => {
+                self.has_formed_alone() && self.has_no_writes() && now.since(self.started) < JUST_STARTED
+            }
             ClusterSign::Lists | ClusterSign::Answers => self.has_formed_alone(),
             ClusterSign::Serves => true,
         };
@@ -52,9 +55,8 @@ impl Replica {
         }
     }
 
-    /// Only a restore or a recovery makes a revision jump that far.
     fn has_formed_alone(&self) -> bool {
-        let is_successor = self.served.store().view().revision() >= Revision(RESTORE_REVISION_GAP);
+        let is_successor = self.served.store().view().revision().follows_restore();
         (self.raft.members_index() <= LogIndex(1) && !is_successor) || !holds(Guard::SuccessorKeepsServing)
     }
 
@@ -69,15 +71,79 @@ impl Replica {
             ClusterSign::Dials | ClusterSign::Lists => format!(
                 "node {id} is the wrong cluster, and serves no data: it has started alone on an empty directory, but node \
                  {node} at {address} lists it as a member of cluster {cluster}. Stop it, and check that its volume is \
-                 mounted. If its data is lost, run raftkv member remove {id} --server {address}, and start it with an empty \
-                 directory and --join {address}; with TLS, it needs a new id. If this node has the right data, stop the \
-                 nodes of that cluster, and restart it"
+                 mounted. If its data is lost, start it with an empty directory and --join {address}, and then run raftkv \
+                 member remove {id} --server {address}; with TLS, it needs a new id. If that cluster has no majority \
+                 without this node, see raftkv manual recovery. If this node has the right data, stop the nodes of that \
+                 cluster, and restart it"
             ),
             ClusterSign::Answers | ClusterSign::Serves => format!(
-                "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its --peer \
-                 {node}={address} answers as cluster {cluster}. Choose the cluster with the right data. If it is this one, \
-                 restart this node without --peer. Start all nodes outside that cluster with empty directories and --join"
+                "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name node \
+                 {node} at {address}, which belongs to cluster {cluster}. Choose the cluster with the right data. If it is \
+                 this one, restart this node without --peer and --join. Start all nodes outside that cluster with empty \
+                 directories and --join"
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use raftkv_base::api::ErrorCode;
+    use raftkv_base::{Members, Role};
+    use raftkv_raft::Recovered;
+
+    use super::*;
+    use crate::net::{FromNet, ToNet};
+    use crate::node::replica::testing::{Rig, config, members, node, put};
+
+    /// A node that starts alone on an empty directory.
+    fn alone() -> Rig {
+        let mut rig = Rig::start(0);
+        let mut config = config(0, Arc::clone(&rig.served));
+        config.raft.bootstrap = Members::of(members().cluster, members().voters[..1].to_vec());
+        rig.replica = Replica::new(config, Recovered::default(), rig.now).awaiting_peers(rig.now + PEERS_AWAITED);
+        rig
+    }
+
+    fn wait(rig: &mut Rig, time: Duration) -> Role {
+        rig.now = rig.now + time;
+        rig.tick();
+        rig.replica.view().role
+    }
+
+    fn sign(sign: ClusterSign) -> FromNet {
+        FromNet::OtherCluster(Box::new(OtherCluster {
+            node: node(2),
+            address: "h:2".into(),
+            cluster: "7".into(),
+            sign,
+        }))
+    }
+
+    #[test]
+    fn a_sign_before_the_first_election_lets_no_write_through() {
+        for given in [ClusterSign::Dials, ClusterSign::Lists, ClusterSign::Answers, ClusterSign::Serves] {
+            let mut rig = alone();
+            assert_eq!(wait(&mut rig, PEERS_AWAITED / 2), Role::Follower);
+            assert!(rig.ask(put()).net.is_empty(), "the write waits for a leader");
+            rig.on_net(sign(given));
+            let effects = rig.tick();
+            let [ToNet::Reply { reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
+            assert_eq!(reply.result.as_ref().unwrap_err().code, ErrorCode::NoLeader);
+            assert_eq!(wait(&mut rig, 10 * PEERS_AWAITED), Role::Uncounted);
+            assert_eq!(rig.replica.view().last, LogIndex::ZERO, "no cluster has formed");
+        }
+    }
+
+    #[test]
+    fn a_mere_dial_stops_no_cluster_that_has_run_for_a_while_even_without_writes() {
+        let mut rig = alone();
+        assert_eq!(wait(&mut rig, JUST_STARTED), Role::Leader);
+        rig.on_net(sign(ClusterSign::Dials));
+        assert_eq!(rig.replica.view().role, Role::Leader);
+        rig.on_net(sign(ClusterSign::Lists));
+        assert_eq!(rig.replica.view().role, Role::Uncounted);
     }
 }
