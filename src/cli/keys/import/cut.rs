@@ -8,7 +8,7 @@
 //! | has the shape of an export | perhaps cut | cut |
 //! | has another shape | whole | perhaps cut |
 //!
-//! A last value in quotes is whole, so it leaves no doubt.
+//! A last value in quotes is whole, so that line is never *perhaps* cut. A long export is still cut there, before its line end.
 
 use bytes::{Bytes, BytesMut};
 
@@ -28,7 +28,7 @@ pub enum Verdict {
 
 /// The lines so far.
 #[derive(Debug, Default)]
-pub struct Shape {
+pub struct TextShape {
     is_from_terminal: bool,
     /// A line shows that no export has written the text.
     is_foreign: bool,
@@ -36,10 +36,10 @@ pub struct Shape {
     bytes: usize,
 }
 
-impl Shape {
+impl TextShape {
     /// For the input of a terminal, which nothing cuts.
-    pub fn typed() -> Shape {
-        Shape { is_from_terminal: true, ..Shape::default() }
+    pub fn typed() -> TextShape {
+        TextShape { is_from_terminal: true, ..TextShape::default() }
     }
 
     /// Notes a whole line with a `PUT`.

@@ -7,7 +7,7 @@
 //! | `etcdctl get -w json` | the array `kvs`; or `key`, `create_revision`, `mod_revision` | the key and the value |
 //! | any other | `key`, `value` | none |
 //!
-//! Other programs use the same names for plain text, for example `raftkv list --json`. So outside its own array, the first
+//! Other programs use the same names for plain text. `raftkv list --json` shows by the order of its fields. Otherwise, outside its own array, the first
 //! such object decides for the whole input. A decision for each object would decode a plain `8080` beside other texts.
 //!
 //! | value of another origin | is stored as |
@@ -152,26 +152,23 @@ impl Objects {
     }
 
     fn etcd_spelling(&mut self, object: &Object<'_>) -> Result<Spelling, String> {
+        const UNCLEAR: &str = "the object has the fields of etcd, and its key may be base64 or plain text; import the whole output \
+                               of etcdctl, or keep only the plain texts with jq -c '{key, value}'";
+        let key = read_etcd(object).ok().map(|entry| entry.key);
+        let is_padded = key.is_some() && object.string("key").is_some_and(|key| key.ends_with('='));
+        // `raftkv list --json` sorts the fields, and writes revisions as numbers. `jq -S` makes that of etcd's objects, too.
+        let begins_with_key = object.text[1..].trim_ascii_start().starts_with(b"\"key\"");
+        if !begins_with_key && !object.has_string("mod_revision") {
+            return if is_padded { Err(UNCLEAR.to_string()) } else { Ok(Spelling::Text) };
+        }
         if let Some(decided) = self.etcd {
             return Ok(decided);
         }
-        let Ok(Entry { key, .. }) = read_etcd(object) else { return Ok(*self.etcd.insert(Spelling::Text)) };
-        let is_readable = str::from_utf8(&key).is_ok_and(|key| key.bytes().all(|byte| matches!(byte, b' '..=b'~')));
-        let is_padded = object.string("key").is_some_and(|key| key.ends_with('='));
-        // raftkv sorts the fields of its objects, and etcd begins with the key.
-        let begins_with_key = object.text[1..].trim_ascii_start().starts_with(b"\"key\"");
-        let is_text = str::from_utf8(&key).is_ok() && begins_with_key;
-        if is_readable || is_padded || is_text || !object.has("value") {
+        let Some(key) = key else { return Ok(*self.etcd.insert(Spelling::Text)) };
+        if str::from_utf8(&key).is_ok() || is_padded || !object.has("value") {
             return Ok(*self.etcd.insert(Spelling::Base64));
         }
-        if begins_with_key {
-            return Err(
-                "the object has the fields of etcd, and its key may be base64 or plain text; import the whole \
-                        output of etcdctl, or keep only the plain texts with jq -c '{key, value}'"
-                    .to_string(),
-            );
-        }
-        Ok(*self.etcd.insert(Spelling::Text))
+        Err(UNCLEAR.to_string())
     }
 }
 

@@ -7,7 +7,7 @@ use raftkv_base::api::{Error, Request};
 use raftkv_wire::Quotes;
 
 use super::commands::{self, CR_ALONE};
-use super::cut::{CUT, CUT_OR_UNENDED, Shape, Verdict};
+use super::cut::{CUT, CUT_OR_UNENDED, TextShape, Verdict};
 use super::objects::{Entry, Object, Objects, Within, why};
 use super::records::{Input, Place, Put, RECORD_BYTES_MAX};
 use super::scanner::Scanner;
@@ -58,7 +58,7 @@ impl Rules {
 pub struct Reader<'a> {
     input: &'a mut Input,
     rules: Rules,
-    shape: Shape,
+    shape: TextShape,
     objects: Objects,
     /// `jq -c '.[]'` has put the header of etcd's answer on a line. The other fields follow without their names.
     is_after_header: bool,
@@ -67,7 +67,7 @@ pub struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    pub fn new(input: &mut Input, rules: Rules, shape: Shape) -> Reader<'_> {
+    pub fn new(input: &mut Input, rules: Rules, shape: TextShape) -> Reader<'_> {
         Reader { input, rules, shape, objects: Objects::default(), is_after_header: false, valueless: Some(Vec::new()) }
     }
 

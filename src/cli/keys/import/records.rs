@@ -11,7 +11,7 @@ use raftkv_base::Operation;
 use raftkv_base::api::Error;
 use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-use super::cut::Shape;
+use super::cut::TextShape;
 use super::reader::{Reader, Rules};
 use super::{Stop, wrong};
 use crate::input::lines;
@@ -65,7 +65,7 @@ struct Batch {
 
 impl Records {
     pub fn of(input: File, rules: Rules) -> io::Result<Records> {
-        let shape = if input.is_terminal() { Shape::typed() } else { Shape::default() };
+        let shape = if input.is_terminal() { TextShape::typed() } else { TextShape::default() };
         let lines = Lines::in_parts(RECORD_BYTES_MAX, input)?;
         let (to_import, batches) = bounded(BATCHES_MAX);
         let read_ahead = move || {

@@ -93,6 +93,11 @@ fn the_exports_of_consul_and_etcd_are_decoded_in_every_layout() {
 #[test]
 fn plain_texts_with_the_same_fields_stay_plain_or_are_refused() {
     let listed = r#"{"create_revision":1,"key":"app/port","mod_revision":1,"value":"8080","version":1}"#;
+    // "city" is valid base64 for a printable text.
+    let city = r#"{"create_revision":1,"key":"city","mod_revision":1,"value":"Oslo","version":1}"#;
+    assert_eq!(all(city), pairs(&[("city", "Oslo")]));
+    let sorted = serde_json::from_str::<serde_json::Value>(PORT).unwrap().to_string();
+    assert!(refused(&sorted).contains("may be"));
     assert_eq!(all(listed), pairs(&[("app/port", "8080")]));
     let [text, port] = ["a b", "8080"].map(|value| format!("{{\"key\":\"k\",\"flags\":0,\"value\":\"{value}\"}}\n"));
     assert_eq!(all(format!("{text}{port}")), pairs(&[("k", "a b"), ("k", "8080")]));
