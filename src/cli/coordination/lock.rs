@@ -12,7 +12,7 @@ use raftkv_base::time_text;
 use raftkv_client::{Candidate, Lock, LockQueue};
 
 use super::supervision::watchdog::{Deadlines, Supervision};
-use super::supervision::{Ended, Job, Supervisor};
+use super::supervision::{CommandEnd, Job, Supervisor};
 use super::user_command;
 use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
@@ -129,7 +129,7 @@ fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
     }
 }
 
-fn run_command(args: &LockArgs, lock: &Lock, supervisor: Supervisor<'_>) -> Ended {
+fn run_command(args: &LockArgs, lock: &Lock, supervisor: Supervisor<'_>) -> CommandEnd {
     let grace = (args.ttl / GRACES_PER_TTL).min(GRACE_MAX);
     let deadlines = || {
         // The clock comes first, so a stall between the two readings only shortens the time.

@@ -19,7 +19,8 @@ pub(crate) mod watchdog;
 use std::io::{self, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -31,6 +32,7 @@ use watchdog::{Deadlines, Helpers, Supervision, Watchdog};
 use super::user_command;
 use crate::Exit;
 use crate::input::interrupt::{self, Interrupt};
+use crate::node::signals::is_ignored;
 use crate::output::complain;
 
 /// How often this process passes the deadlines and its own signals on.
@@ -58,7 +60,7 @@ pub struct Supervisor<'a> {
     interrupt: &'a Interrupt,
 }
 
-pub struct Ended {
+pub struct CommandEnd {
     /// An error: the command has not run.
     pub status: Result<ExitStatus, Exit>,
     pub supervision: Supervision,
@@ -71,7 +73,7 @@ impl<'a> Supervisor<'a> {
         Ok(Supervisor { watchdog: Watchdog::start().map_err(|error| broken(&error))?, interrupt })
     }
 
-    pub fn run(mut self, command: &mut Command, job: &Job<'_>) -> Ended {
+    pub fn run(mut self, command: &mut Command, job: &Job<'_>) -> CommandEnd {
         let status = self.run_command(command, job);
         let is_stopped = self.interrupt.is_set();
         let is_interrupted = status.is_ok_and(|status| status.signal() == Some(SIGINT));
@@ -84,11 +86,13 @@ impl<'a> Supervisor<'a> {
         reap_orphans();
         // Ctrl-C ends a watch even if its command catches the signal.
         let was_ctrl_c = had_terminal && !is_stopped && (is_interrupted || (has_seen_sigint && !job.is_locked()));
-        Ended { status, supervision, was_ctrl_c }
+        CommandEnd { status, supervision, was_ctrl_c }
     }
 
     fn run_command(&mut self, command: &mut Command, job: &Job<'_>) -> Result<ExitStatus, Exit> {
         self.watchdog.renew(job.deadlines());
+        // Earlier signals were not meant for this command.
+        take_user_signals();
         let input = match job {
             Job::Locked(_) if !self.watchdog.is_in_time() => return Err(Exit::LockLost),
             Job::Locked(_) => {
@@ -128,6 +132,9 @@ impl<'a> Supervisor<'a> {
     fn pass_on(&mut self, job: &Job<'_>) {
         self.watchdog.renew(job.deadlines());
         if let Some(signal) = self.interrupt.take_signal().and_then(Signal::from_named_raw) {
+            self.watchdog.signal_command(signal);
+        }
+        for signal in take_user_signals() {
             self.watchdog.signal_command(signal);
         }
     }
@@ -194,7 +201,7 @@ impl Job<'_> {
     }
 }
 
-impl Ended {
+impl CommandEnd {
     /// The terminal has told only the command's group about Ctrl-C. This process and a script around it must end too.
     pub fn pass_on_ctrl_c(&self) {
         if self.was_ctrl_c {
@@ -202,6 +209,24 @@ impl Ended {
             interrupt::end_by(SIGINT);
         }
     }
+}
+
+/// SIGUSR1 and SIGUSR2, if they have come since the last call. The first call begins to catch them.
+fn take_user_signals() -> Vec<Signal> {
+    static CAUGHT: LazyLock<Vec<(Signal, Arc<AtomicBool>)>> = LazyLock::new(|| {
+        let catch = |signal: Signal| {
+            let has_come = Arc::<AtomicBool>::default();
+            // Without its handler, the signal ends this process, and the watchdog ends the command.
+            signal_hook::flag::register(signal.as_raw(), Arc::clone(&has_come)).ok()?;
+            Some((signal, has_come))
+        };
+        [Signal::USR1, Signal::USR2]
+            .into_iter()
+            .filter(|signal| !is_ignored(signal.as_raw()))
+            .filter_map(catch)
+            .collect()
+    });
+    CAUGHT.iter().filter(|(_, has_come)| has_come.swap(false, Ordering::SeqCst)).map(|(signal, _)| *signal).collect()
 }
 
 fn listed(helpers: &[String]) -> String {
@@ -225,15 +250,12 @@ fn awaits_terminal(process: Pid) -> bool {
     matches!(state.ok().flatten().and_then(|state| state.stopping_signal()), Some(SIGTTIN | SIGTTOU))
 }
 
-/// Writing the input blocks while the command does not read, so the thread does that too.
 fn await_in_thread(mut child: Child, input: Bytes) -> io::Result<mpsc::Receiver<io::Result<ExitStatus>>> {
+    if let Some(mut pipe) = child.stdin.take() {
+        // The write may block after the command's end, if a server has inherited the pipe. The command need not read its input.
+        std::thread::Builder::new().name("input".into()).spawn(move || pipe.write_all(&input))?;
+    }
     let (sender, ended) = mpsc::channel();
-    std::thread::Builder::new().name("command".into()).spawn(move || {
-        if let Some(mut pipe) = child.stdin.take() {
-            // The command need not read its input.
-            let _ = pipe.write_all(&input);
-        }
-        sender.send(child.wait())
-    })?;
+    std::thread::Builder::new().name("command".into()).spawn(move || sender.send(child.wait()))?;
     Ok(ended)
 }

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::common::site::eventually;
 use crate::common::talk::Running;
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, commands, has, signal, skip};
@@ -53,6 +54,34 @@ fn the_command_of_a_watch_may_leave_a_server_running() {
     let asks = cluster.directory.path().join("asks");
     std::thread::spawn(move || std::fs::write(asks, "alive\n"));
     assert_eq!(watch.end(), (Some(0), "alive\n".to_string()));
+}
+
+#[test]
+fn a_server_that_inherits_the_unread_value_does_not_keep_the_watch() {
+    let cluster = Processes::start(1);
+    cluster.client().put("k", vec![b'v'; 512 * 1024]).unwrap();
+    let mut watch =
+        Running::start(&cluster, "watch --from 1 --limit 1", "mkfifo asks; setsid -f cat asks; echo started");
+    watch.talk.hear("started");
+    eventually("the watch ends", || watch.process.try_wait().unwrap().is_some());
+    std::fs::write(cluster.directory.path().join("asks"), "alive\n").unwrap();
+    assert_eq!(watch.end(), (Some(0), "alive\n".to_string()));
+}
+
+#[test]
+fn the_signals_for_users_reach_the_command_and_end_nothing() {
+    let cluster = cluster_with_a_change();
+    let script =
+        "trap 'echo got USR1' USR1; trap 'echo got USR2; exit' USR2; echo runs; while :; do sleep 1 & wait; done";
+    for words in ["lock a", "watch --from 1 --limit 1"] {
+        let mut running = Running::start(&cluster, words, script);
+        running.talk.hear("runs");
+        for (sent, name) in [(Signal::USR1, "USR1"), (Signal::USR2, "USR2")] {
+            signal(&running.process, sent);
+            running.talk.hear(&format!("got {name}"));
+        }
+        assert!(running.end().0.is_some(), "{words} was killed");
+    }
 }
 
 #[test]
