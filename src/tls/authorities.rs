@@ -10,7 +10,7 @@ use rustls::{CertificateError as Fault, Error};
 use webpki::VerifiedPath;
 
 use super::CertificateError;
-use super::contents::{Contents, Item, Place};
+use super::contents::{BlockPlace, Contents, Item};
 use super::lifetime::Lifetime;
 use super::revocations::Revocations;
 use super::x509::{Algorithms, Certificate, Signer};
@@ -32,7 +32,7 @@ pub(super) struct Authorities {
 
 #[derive(Debug)]
 struct Entry {
-    place: Place,
+    place: BlockPlace,
     certificate: Certificate,
     /// The entries whose key has signed this certificate. Empty for a root.
     issuers: Vec<usize>,

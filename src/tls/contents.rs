@@ -18,18 +18,18 @@ use super::pem::{Block, BlockKind};
 
 /// The start of a block, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BlockPlace {
     pub path: PathBuf,
     line: usize,
 }
 
-impl Display for Place {
+impl Display for BlockPlace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, line {}", self.path.display(), self.line)
     }
 }
 
-impl Place {
+impl BlockPlace {
     pub fn error(&self, why: impl Display) -> CertificateError {
         CertificateError::new(self, why)
     }
@@ -37,7 +37,7 @@ impl Place {
 
 #[derive(Clone)]
 pub(super) struct Item {
-    pub place: Place,
+    pub place: BlockPlace,
     pub block: Block,
 }
 
@@ -81,7 +81,7 @@ impl Contents {
 fn items_of(file: &PemFile, required: BlockKind) -> Result<Vec<Item>, CertificateError> {
     let blocks = file.blocks()?;
     let first = |kind| blocks.iter().find(|block| block.kind == kind);
-    let place = |block: &Block| Place { path: file.path.clone(), line: block.line };
+    let place = |block: &Block| BlockPlace { path: file.path.clone(), line: block.line };
     if let Some(block) = first(BlockKind::Unknown).filter(|_| required == BlockKind::List) {
         return Err(place(block).error(
             "this is no revocation list in the PEM format; openssl crl -inform DER converts DER, and the output of \

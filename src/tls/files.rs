@@ -73,6 +73,12 @@ impl TlsFiles {
             let path = named.as_ref().or(found.as_ref()).or(in_use.map(|file| &file.path));
             path.map(|path| PemFile::read(path)).transpose()
         };
+        if let Some(directory) = self.directory.as_ref().filter(|_| self.revocations.is_none())
+            && ["crl.pem", "ca.crl"].iter().all(|name| first_present(directory, &[name]).is_some())
+        {
+            let why = "it has both crl.pem and ca.crl, and the revocations of one would have no effect; join them into one file";
+            return Err(CertificateError::new(directory.display(), why));
+        }
         let clients_in_use = in_use.and_then(|files| files.client_authority.as_ref());
         let lists_in_use = in_use.and_then(|files| files.revocations.as_ref());
         Ok(PemFiles {

@@ -9,7 +9,7 @@
 use rustls::{CertificateError as Fault, Error};
 
 use super::CertificateError;
-use super::contents::{Item, Place};
+use super::contents::{BlockPlace, Item};
 use super::x509::{Algorithms, Certificate, RevocationList, Signer};
 
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Revocations {
 
 #[derive(Debug)]
 struct PlacedList {
-    place: Place,
+    place: BlockPlace,
     list: RevocationList,
     /// Empty for a foreign list.
     signers: Vec<Signer>,

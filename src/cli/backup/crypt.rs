@@ -273,14 +273,17 @@ fn without_mark(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)
 }
 
+/// Whether the name of a missing file may be the secret itself. Most names are short, have an extension, or lie in a folder.
+fn may_be_secret(path: &Path) -> bool {
+    const SECRET_BYTES_MIN: usize = 12;
+    path.as_os_str().len() >= SECRET_BYTES_MIN && path.extension().is_none() && !path.parent().is_some_and(Path::is_dir)
+}
+
 fn secret_file(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(SECRET_FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     read.map_err(|error| match error.kind() {
-        // The name may be the secret itself, unless it has an extension or lies in a folder that exists.
-        io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename
-            if path.parent().is_none_or(|folder| !folder.is_dir()) && path.extension().is_none() =>
-        {
+        io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename if may_be_secret(path) => {
             format!("the file with the secret can't be read: {error}; give the name of a file, not the secret itself")
         }
         _ => format!("{}: {error}", path.display()),

@@ -81,10 +81,12 @@ impl Destination {
         // A file under its own name keeps its protection: only a complete file replaces it, and only with --force.
         let is_pipe = !is_device && target.as_ref().is_some_and(|target| !target.is_file());
         let is_stream = is_dash || is_pipe || names_descriptor(path);
-        let way = match is_stream {
-            true if shares_stdout => Way::Stdout,
-            true if shares_stderr => Way::Stderr,
-            _ => Way::Path,
+        let way = if is_stream && shares_stdout {
+            Way::Stdout
+        } else if is_stream && shares_stderr {
+            Way::Stderr
+        } else {
+            Way::Path
         };
         let shares_stdout = way == Way::Stdout || (shares_stdout && !is_device);
         Destination { path: path.to_path_buf(), way, shares_stdout }

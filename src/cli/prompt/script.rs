@@ -24,7 +24,7 @@ use raftkv_client::{Error, WriteWindow};
 use raftkv_wire::{LineCommand, LineForm};
 
 use super::interpreter::{Command, Flow, Interpreter, Listing, Printer};
-use super::secrets::{Place, masked_message};
+use super::secrets::{LineContext, masked_message};
 use crate::Exit;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::keys::batched_writes::Writes;
@@ -140,14 +140,14 @@ impl Script<'_> {
     /// Reads a line. No error repeats the line's words.
     fn parse(&mut self, number: u64, line: &[u8]) -> Command {
         let reader = &mut self.interpreter.reader;
-        let place = if reader.is_in_transaction() { Place::InTransaction } else { Place::Alone };
+        let place = if reader.is_in_transaction() { LineContext::InTransaction } else { LineContext::Alone };
         let mut command = Command::read(line, reader);
         if let Some(error) = reader.new_refusal() {
             self.refusal = Some((error.message.clone(), masked_message(line, place, error)));
             complain(&format!("line {number}: this line is refused, so its transaction will not run"));
         }
         match &mut command {
-            Command::Wrong(error) if place == Place::Alone => error.message = masked_message(line, place, error),
+            Command::Wrong(error) if place == LineContext::Alone => error.message = masked_message(line, place, error),
             Command::Wrong(error) => self.mask_refusal(error),
             _ => {}
         }
@@ -268,10 +268,10 @@ impl Script<'_> {
             }
             self.reads_max = if count.max(1) == reads.len() { (self.reads_max * 2).min(READS_MAX) } else { 1 };
             match taken? {
-                Some(Rest::List { prefix, after, left }) => {
+                Some(RemainingPages::List { prefix, after, left }) => {
                     self.interpreter.list(prefix, Some(after), left, Listing::Rest, self.out)?;
                 }
-                Some(Rest::Scan(scan)) => self.interpreter.scan(scan, self.out)?,
+                Some(RemainingPages::Scan(scan)) => self.interpreter.scan(scan, self.out)?,
                 None => {}
             }
         }
@@ -283,7 +283,7 @@ fn operation_of(write: &Request) -> Option<&Operation> {
 }
 
 /// The part of a read that its first page leaves open.
-enum Rest {
+enum RemainingPages {
     /// The later pages.
     List { prefix: Bytes, after: Bytes, left: Option<usize> },
     /// All pages, because the later pages decide how the first one is printed.
@@ -340,11 +340,11 @@ impl Group {
         answer: Result<Outcome, Error>,
         printer: &mut Printer,
         out: &mut dyn Write,
-    ) -> io::Result<Option<Rest>> {
+    ) -> io::Result<Option<RemainingPages>> {
         self.answer_wrong(printer, out)?;
         let rest = answer.as_ref().ok().zip(self.items.front()).and_then(|(page, item)| item.rest_after(page));
         match rest {
-            Some(Rest::Scan(_)) => printer.line = self.items.pop_front().map(|item| item.line),
+            Some(RemainingPages::Scan(_)) => printer.line = self.items.pop_front().map(|item| item.line),
             _ => self.answer(answer, printer, out)?,
         }
         Ok(rest)
@@ -357,15 +357,15 @@ impl Item {
     }
 
     /// What is left of this read after its first `page`.
-    fn rest_after(&self, page: &Outcome) -> Option<Rest> {
+    fn rest_after(&self, page: &Outcome) -> Option<RemainingPages> {
         match (&self.asked, page) {
             (Wanted::List { prefix, limit, .. }, Outcome::Keys { keys, more: true, .. }) => {
                 let left = limit.map(|limit| limit.saturating_sub(keys.len()));
                 let after = keys.last().filter(|_| left != Some(0))?.clone();
-                Some(Rest::List { prefix: prefix.clone(), after, left })
+                Some(RemainingPages::List { prefix: prefix.clone(), after, left })
             }
             (Wanted::Scan(scan), Outcome::Scanned { revision, page }) => {
-                scan.rest(*revision, page).map(|_| Rest::Scan(scan.clone()))
+                scan.rest(*revision, page).map(|_| RemainingPages::Scan(scan.clone()))
             }
             _ => None,
         }

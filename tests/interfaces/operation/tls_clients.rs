@@ -74,5 +74,10 @@ fn a_node_and_a_client_read_and_follow_a_kubernetes_secret() {
     site.succeed(&format!("{mount}; raftkv certs revoke made node2; mount made/node1 certs/node1 2"));
     site.cluster.await_log(1, "changed files of the certificates are in use", 1);
     site.expect("raftkv get k --certs secret --timeout-ms 2000", 3, "revoked");
+    site.expect(
+        "cp -rL secret both; cp made/node1/crl.pem both; raftkv get k --certs both",
+        2,
+        "both crl.pem and ca.crl",
+    );
     site.expect("rm secret/ca.crt; raftkv get k --certs secret", 2, "secret/ca.crt");
 }
