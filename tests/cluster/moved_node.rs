@@ -83,7 +83,9 @@ fn nodes_that_swap_their_addresses_are_listed_at_the_new_ones() {
     cluster.ports.swap(1, 2);
     cluster.start_all();
     await_addresses(&cluster);
-    (1..=3).for_each(|node| cluster.kill(node));
+    // Node 2 returns to its first address. Without the entry about its move, it would count as an old copy.
+    cluster.converge();
+    (1..=3).for_each(|node| assert_eq!(cluster.stop(node), Some(0)));
     cluster.ports.rotate_left(1);
     cluster.start_all();
     await_addresses(&cluster);
