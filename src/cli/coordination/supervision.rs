@@ -14,6 +14,7 @@
 //! | awaiting or ending helpers | the last helper ends | | done |
 
 pub(crate) mod process_groups;
+pub(crate) mod series;
 pub(crate) mod watchdog;
 
 use std::io::{self, Write};
@@ -75,6 +76,10 @@ impl<'a> Supervisor<'a> {
 
     pub fn run(mut self, command: &mut Command, job: &Job<'_>) -> CommandEnd {
         let status = self.run_command(command, job);
+        self.finish(status, job)
+    }
+
+    fn finish(mut self, status: Result<ExitStatus, Exit>, job: &Job<'_>) -> CommandEnd {
         let is_stopped = self.interrupt.is_set();
         let is_interrupted = status.is_ok_and(|status| status.signal() == Some(SIGINT));
         let helpers = if job.is_locked() || is_stopped || is_interrupted { Helpers::Kill } else { Helpers::Leave };

@@ -15,7 +15,7 @@ use raftkv_client::{ClientSettings, Error, Watcher};
 use raftkv_http::json::{event_of, hex};
 use rustix::event::{PollFd, PollFlags, poll};
 
-use super::supervision::{Job, Supervisor};
+use super::supervision::series::CommandSeries;
 use super::user_command;
 use crate::Exit;
 use crate::arguments::client::{ReadArgs, ServerArgs, number_within};
@@ -125,13 +125,14 @@ fn follow(args: &WatchArgs, interrupt: &Interrupt) -> Result<ExitCode, Error> {
         announce(&watcher, args.from.map(Revision));
     }
     let mut left = args.limit.unwrap_or(u64::MAX);
+    let mut commands = CommandSeries::new(interrupt);
     while left > 0 {
-        let Some(changes) = next_despite_outage(&mut watcher)? else { continue };
+        let Some(changes) = next_changes(&mut watcher, &mut commands)? else { continue };
         let delivered = match args.command.is_empty() {
             true => emit_part(&results::changes(&changes, format(&args.server))).map_break(ExitCode::from),
             false => (1..)
                 .zip(&changes)
-                .try_for_each(|(count, change)| run_command(args, change, changes.len() - count, interrupt)),
+                .try_for_each(|(count, change)| run_command(args, change, changes.len() - count, &mut commands)),
         };
         if let ControlFlow::Break(code) = delivered {
             return Ok(code);
@@ -139,6 +140,19 @@ fn follow(args: &WatchArgs, interrupt: &Interrupt) -> Result<ExitCode, Error> {
         left -= 1;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Keeps the watchdog of the last command while changes follow each other closely.
+fn next_changes(watcher: &mut Watcher, commands: &mut CommandSeries<'_>) -> Result<Option<Vec<Change>>, Error> {
+    const WATCHDOG_KEPT: Duration = Duration::from_millis(200);
+    if commands.has_watchdog() {
+        match watcher.next_within(WATCHDOG_KEPT) {
+            Ok(None) => commands.end_watchdog(),
+            Err(error) if is_outage(&error) => commands.end_watchdog(),
+            other => return other,
+        }
+    }
+    next_despite_outage(watcher)
 }
 
 /// Prints `from` if the user gave it, because the first poll may already have moved the watcher past it.
@@ -170,8 +184,13 @@ fn is_outage(error: &Error) -> bool {
     }
 }
 
-fn run_command(args: &WatchArgs, change: &Change, following: usize, interrupt: &Interrupt) -> ControlFlow<ExitCode> {
-    if interrupt.is_set() {
+fn run_command(
+    args: &WatchArgs,
+    change: &Change,
+    following: usize,
+    commands: &mut CommandSeries<'_>,
+) -> ControlFlow<ExitCode> {
+    if commands.is_interrupted() {
         return ControlFlow::Break(Exit::Refused.into());
     }
     let Change { revision, key, current, .. } = change;
@@ -189,8 +208,8 @@ fn run_command(args: &WatchArgs, change: &Change, following: usize, interrupt: &
         true => results::write_change(change, following, Format::Json, &mut input),
         false => input.extend_from_slice(current.as_ref().map_or(&[], |found| &found.value)),
     }
-    let ended = match Supervisor::start(interrupt) {
-        Ok(supervisor) => supervisor.run(&mut command, &Job::Change(input.freeze())),
+    let ended = match commands.run(&mut command, input.freeze()) {
+        Ok(ended) => ended,
         Err(exit) => return report_failure(change, exit.into()),
     };
     let flow = match ended.status {

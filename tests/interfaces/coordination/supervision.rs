@@ -56,6 +56,34 @@ fn the_command_of_a_watch_may_leave_a_server_running() {
     assert_eq!(watch.end(), (Some(0), "alive\n".to_string()));
 }
 
+/// The first command leaves a server. The stop of the watch during the second command must not reach it.
+#[test]
+fn a_server_of_an_earlier_command_outlives_the_stop_of_a_later_one() {
+    let cluster = cluster_with_a_change();
+    cluster.client().put("k", "2").unwrap();
+    let script = "if [ $RAFTKV_REVISION = 1 ]; then mkfifo asks; cat asks & else echo runs; exec sleep 600; fi";
+    let mut watch = Running::start(&cluster, "watch --from 1", script);
+    watch.talk.hear("runs");
+    signal(&watch.process, Signal::TERM);
+    watch.process.wait().unwrap();
+    let asks = cluster.directory.path().join("asks");
+    std::thread::spawn(move || std::fs::write(asks, "alive\n"));
+    assert!(watch.end().1.ends_with("alive\n"));
+}
+
+#[test]
+fn a_killed_watch_ends_its_command_also_after_earlier_commands() {
+    let cluster = cluster_with_a_change();
+    (2..=9).for_each(|value| _ = cluster.client().put("k", value.to_string()).unwrap());
+    let script =
+        "[ $RAFTKV_REVISION = 9 ] || exit 0; trap 'echo got TERM; exit' TERM; sh -c 'echo runs; exec sleep 600' & wait";
+    let mut watch = Running::start(&cluster, "watch --from 1", script);
+    watch.talk.hear("runs");
+    signal(&watch.process, Signal::KILL);
+    watch.talk.hear("got TERM");
+    watch.end();
+}
+
 #[test]
 fn a_server_that_inherits_the_unread_value_does_not_keep_the_watch() {
     let cluster = Processes::start(1);

@@ -2,7 +2,9 @@
 //! begin such groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::DirEntry;
+use std::os::unix::fs::DirEntryExt;
 use std::path::Path;
 
 use rustix::process::{Pid, getpid};
@@ -38,9 +40,36 @@ fn ids_of(folder: &Path) -> Option<ProcessIds> {
     })
 }
 
-fn all_processes() -> Option<impl Iterator<Item = ProcessIds>> {
+fn process_folders() -> Option<impl Iterator<Item = DirEntry>> {
     let is_process = |entry: &DirEntry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
-    Some(std::fs::read_dir("/proc").ok()?.flatten().filter(is_process).filter_map(|entry| ids_of(&entry.path())))
+    Some(std::fs::read_dir("/proc").ok()?.flatten().filter(is_process))
+}
+
+fn all_processes() -> Option<impl Iterator<Item = ProcessIds>> {
+    Some(process_folders()?.filter_map(|entry| ids_of(&entry.path())))
+}
+
+/// The processes that existed at the last look. Listing them is much quicker than reading their ids.
+pub struct KnownProcesses {
+    /// The name and inode of each folder. The inode tells a new process from an old one with the same id.
+    folders: BTreeSet<(OsString, u64)>,
+    own_session: Option<i32>,
+}
+
+impl KnownProcesses {
+    pub fn now() -> KnownProcesses {
+        let folders = process_folders().into_iter().flatten().map(|entry| (entry.file_name(), entry.ino())).collect();
+        KnownProcesses { folders, own_session: ids_of(Path::new("/proc/self")).map(|own| own.session) }
+    }
+
+    /// Looks again. True: each process that has begun since the last look is certainly in another session.
+    pub fn has_no_newcomer_in_session(&mut self) -> bool {
+        let before = std::mem::replace(self, KnownProcesses::now());
+        let Some(own_session) = self.own_session else { return false };
+        // A process that has just ended may have left a child that this look has missed.
+        let is_elsewhere = |name| ids_of(&Path::new("/proc").join(name)).is_some_and(|ids| ids.session != own_session);
+        !self.folders.is_empty() && self.folders.difference(&before.folders).all(|(name, _)| is_elsewhere(name))
+    }
 }
 
 /// The id of this process as `/proc` shows it, which may be the id in an outer namespace.

@@ -29,7 +29,7 @@ use std::time::Duration;
 use raftkv_base::Moment;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
-use rustix::process::{Pid, Signal, getpid, getppid, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, getppid, kill_process_group, waitid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2};
 
@@ -146,6 +146,20 @@ impl Watchdog {
         // This process may have been frozen just before the start.
         self.is_overdue |= raftkv_clock::now() >= self.supervised.deadlines.term_at;
         self.renew(self.supervised.deadlines);
+    }
+
+    /// The command has ended, and another process may get its id.
+    pub fn forget_command(&mut self) {
+        self.supervised.command = None;
+        self.supervised.descendants.clear();
+        self.renew(self.supervised.deadlines);
+    }
+
+    /// Whether the watchdog still runs, and has nothing to undo at its end.
+    pub fn may_serve_again(&self) -> bool {
+        // The zombie keeps the id of the group reserved until `finish`.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        self.is_in_time() && !self.has_terminal && matches!(waitid(WaitId::Pid(self.group()), options), Ok(None))
     }
 
     /// Lets the command read the terminal. In a pipeline, the terminal stays with the other programs, such as a pager.
