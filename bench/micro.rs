@@ -314,12 +314,20 @@ fn store(criterion: &mut Criterion) {
         let commands: Vec<Command> = some.iter().copied().map(command).collect();
         let mut group = criterion.benchmark_group(format!("store, {name} keys"));
         for puts in [1, MANY] {
-            let mut batches = commands.chunks_exact(puts).cycle();
+            let entry = |commands: &[Command]| {
+                wire::encode_envelope(&Envelope {
+                    version: ENVELOPE_VERSION,
+                    cluster_time_ms: 1,
+                    commands: commands.to_vec(),
+                })
+            };
+            let entries: Vec<Bytes> = commands.chunks_exact(puts).map(entry).collect();
+            let mut entries = entries.iter().cycle();
             group.throughput(Throughput::Elements(puts as u64));
             group.bench_function(format!("apply, {puts} PUTs of values as long as the old"), |bencher| {
                 bencher.iter(|| {
-                    let batch = batches.next().expect("it has no end");
-                    store.apply_all(black_box(batch), |applied| drop(black_box(applied)));
+                    let envelope = wire::read_envelope(entries.next().expect("it has no end")).expect("it is sound");
+                    store.apply_all(black_box(&envelope.commands), Some(black_box(&mut Vec::with_capacity(puts))));
                     trim_history(&mut store);
                 });
             });

@@ -3,12 +3,19 @@
 use std::fmt;
 
 /// Reads a whole number in its shortest form: no plus sign, no leading zero, no space.
+#[inline]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
-    let is_shortest = matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    str::from_utf8(Some(text).filter(|text| is_shortest && text.len() <= super::limits::NUMBER_BYTES_MAX)?)
-        .ok()?
-        .parse()
-        .ok()
+    let (sign, digits) = match text {
+        [b'0'] => return Some(0),
+        [b'1'..=b'9', ..] => (1, text),
+        [b'-', b'1'..=b'9', ..] => (-1, &text[1..]),
+        _ => return None,
+    };
+    // Each digit gets the sign, because the least number has no positive counterpart.
+    digits.iter().try_fold(0_i64, |number, digit| {
+        digit.is_ascii_digit().then_some(())?;
+        number.checked_mul(10)?.checked_add(sign * i64::from(digit - b'0'))
+    })
 }
 
 /// A number with 17 decimal places. Its sums are exact, and the same on each processor.

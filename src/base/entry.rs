@@ -11,8 +11,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::limits::{
     COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION,
-    EXPIRY_LEVEL, ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION,
-    TRANSACTIONS_LEVEL,
+    EXPIRY_LEVEL, NUMBERED_ROUTINES_ENVELOPE_VERSION, NUMBERED_ROUTINES_LEVEL, ROUTINES_ENVELOPE_VERSION,
+    ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
 };
 use super::{LeaseCommand, LogIndex, NodeId, Revision, Routine, SessionId, Term, Transaction};
 
@@ -99,6 +99,20 @@ pub struct Envelope {
     pub commands: Vec<Command>,
 }
 
+impl Envelope {
+    /// The feature level that the log must have before an envelope of this version.
+    #[inline]
+    pub fn level_of(version: u32) -> u32 {
+        match version {
+            ..=ENVELOPE_VERSION => 0,
+            TRANSACTIONS_ENVELOPE_VERSION => TRANSACTIONS_LEVEL,
+            EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,
+            ROUTINES_ENVELOPE_VERSION => ROUTINES_LEVEL,
+            NUMBERED_ROUTINES_ENVELOPE_VERSION.. => NUMBERED_ROUTINES_LEVEL,
+        }
+    }
+}
+
 /// One step of the state machine. It takes effect as a whole or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
@@ -165,7 +179,7 @@ impl Command {
         let operations: usize = self.operations.iter().map(Operation::cost_bytes).sum();
         match self.version() {
             ENVELOPE_VERSION => operations,
-            ROUTINES_ENVELOPE_VERSION => {
+            ROUTINES_ENVELOPE_VERSION.. => {
                 self.routine().map_or(0, |routine| routine.demands().cost_bytes) + SESSION_OVERHEAD_BYTES
             }
             _ => operations + self.transaction().map_or(0, Transaction::cost_bytes) + SESSION_OVERHEAD_BYTES,
@@ -177,7 +191,8 @@ impl Command {
     pub fn version(&self) -> u32 {
         match (&self.kind, self.session) {
             (CommandKind::Plain, 0) => ENVELOPE_VERSION,
-            (CommandKind::Routine(_), _) => ROUTINES_ENVELOPE_VERSION,
+            (CommandKind::Routine(_), 0) => ROUTINES_ENVELOPE_VERSION,
+            (CommandKind::Routine(_), _) => NUMBERED_ROUTINES_ENVELOPE_VERSION,
             (CommandKind::Lease { .. } | CommandKind::Expire, _) => EXPIRY_ENVELOPE_VERSION,
             (CommandKind::Transaction(transaction), _) if transaction.has_lifetimes() => EXPIRY_ENVELOPE_VERSION,
             _ => TRANSACTIONS_ENVELOPE_VERSION,
@@ -187,12 +202,7 @@ impl Command {
     /// The feature level that the log must have before this command.
     #[inline]
     pub fn level(&self) -> u32 {
-        match self.version() {
-            ENVELOPE_VERSION => 0,
-            TRANSACTIONS_ENVELOPE_VERSION => TRANSACTIONS_LEVEL,
-            EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,
-            _ => ROUTINES_LEVEL,
-        }
+        Envelope::level_of(self.version())
     }
 
     pub fn transaction(&self) -> Option<&Transaction> {

@@ -120,6 +120,8 @@ guards! {
     LeaseWithDrift,
     /// The net thread samples the clock after it has taken the read that the clock must decide about.
     ClockAfterRequest,
+    /// A batch of reads is answered only if the lease has lasted until after the last of them.
+    UnconfirmedReadsWithdrawn,
     /// The consensus thread samples the clock after it has taken the events that it handles at that time.
     ClockAfterEvents,
     /// A node that no longer leads gives up its lease at once.

@@ -50,6 +50,10 @@ pub mod role;
 #[doc(hidden)]
 pub mod routine;
 #[doc(hidden)]
+pub mod run;
+#[doc(hidden)]
+pub mod simple;
+#[doc(hidden)]
 pub mod space;
 #[doc(hidden)]
 pub mod stage;
@@ -97,6 +101,8 @@ pub use self::{
     routine::{
         Attribute, Instruction, InstructionFault, InstructionResult, NewEnd, Routine, RoutineCondition, RoutineResult,
     },
+    run::{RUN_WRITES_MAX, Run, RunAdmission},
+    simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite},
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
     watch::{Change, ChangePage, Watch, WatchPoll},

@@ -23,7 +23,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        RETIRED_IDS_LEVEL.. => 6,
+        RUNS_LEVEL.. => 7,
+        RETIRED_IDS_LEVEL => 6,
         EXPIRY_LEVEL => 5,
         TRANSACTIONS_LEVEL => 4,
         _ => 3,
@@ -42,11 +43,13 @@ pub const TRANSACTIONS_ENVELOPE_VERSION: u32 = 2;
 pub const EXPIRY_ENVELOPE_VERSION: u32 = 3;
 /// Version of an envelope with a routine.
 pub const ROUTINES_ENVELOPE_VERSION: u32 = 4;
+/// Version of an envelope with a routine in a session.
+pub const NUMBERED_ROUTINES_ENVELOPE_VERSION: u32 = 5;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = ROUTINES_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = NUMBERED_ROUTINES_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 8;
+pub const PEER_PROTOCOL_LEVEL: u32 = 9;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -67,6 +70,10 @@ pub const EXPIRY_LEVEL: u32 = 7;
 pub const RETIRED_IDS_LEVEL: u32 = 8;
 /// The first level with routines, which the clients of Redis and etcd need.
 pub const ROUTINES_LEVEL: u32 = 8;
+/// The first level at which nodes forward runs of writes.
+pub const RUNS_LEVEL: u32 = 9;
+/// The first level with routines in sessions.
+pub const NUMBERED_ROUTINES_LEVEL: u32 = 9;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
@@ -296,7 +303,7 @@ pub const RESP_WORDS_MAX: usize = 64 * 1024;
 pub const RESP_SCAN_KEYS_MAX: u64 = 1000;
 /// Memory for the cursors of all unfinished scans of a node. Reached: the oldest cursor becomes invalid.
 pub const RESP_CURSORS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Most pipelined `SET`s that become one list of writes.
+/// Most pipelined `SET`s that version 0.2.0 has joined into one list of writes. Later versions join them into runs.
 pub const RESP_MERGED_SETS_MAX: usize = 64;
 /// Bytes of one connection's writes in flight. Reached: its further writes wait, so a bulk load does not get `busy`.
 pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;

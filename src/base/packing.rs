@@ -20,14 +20,17 @@ use super::{Found, KeyRange, Order, Revision, Scan, ScanContent, ScanPage};
 pub trait Pack {
     fn raw(&mut self, bytes: &[u8]) -> &mut Self;
 
+    #[inline(always)]
     fn tag(&mut self, tag: u8) -> &mut Self {
         self.raw(&[tag])
     }
 
+    #[inline(always)]
     fn number(&mut self, number: u64) -> &mut Self {
         self.raw(&number.to_be_bytes())
     }
 
+    #[inline(always)]
     fn sized(&mut self, bytes: &[u8]) -> &mut Self {
         self.raw(&u32::try_from(bytes.len()).expect("keys and values are bounded").to_be_bytes()).raw(bytes)
     }
@@ -47,6 +50,7 @@ pub trait Pack {
         values.iter().fold(self.number(values.len() as u64), pack)
     }
 
+    #[inline(always)]
     fn signed(&mut self, number: i64) -> &mut Self {
         self.number(number.cast_unsigned())
     }
@@ -70,6 +74,7 @@ pub trait Pack {
 }
 
 impl Pack for Vec<u8> {
+    #[inline(always)]
     fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.extend_from_slice(bytes);
         self
@@ -80,10 +85,12 @@ impl Pack for Vec<u8> {
 pub struct Unpacker<'a>(pub &'a [u8]);
 
 impl<'a> Unpacker<'a> {
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.0.split_off(..N)?.try_into().ok()
     }
 
+    #[inline]
     pub fn tag(&mut self) -> Option<u8> {
         self.0.split_off_first().copied()
     }
@@ -92,10 +99,12 @@ impl<'a> Unpacker<'a> {
         self.tag().filter(|tag| *tag <= 1).map(|tag| tag == 1)
     }
 
+    #[inline]
     pub fn number(&mut self) -> Option<u64> {
         self.array().map(u64::from_be_bytes)
     }
 
+    #[inline]
     pub fn sized(&mut self) -> Option<&'a [u8]> {
         let length = u32::from_be_bytes(self.array()?);
         self.0.split_off(..length as usize)
@@ -111,6 +120,7 @@ impl<'a> Unpacker<'a> {
         (0..count).map(|_| unpack(self)).collect()
     }
 
+    #[inline]
     pub fn signed(&mut self) -> Option<i64> {
         self.number().map(u64::cast_signed)
     }

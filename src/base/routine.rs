@@ -5,7 +5,7 @@
 //! - Its branches nest, and some conditions see the changes of earlier instructions.
 //! - An instruction can return an [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
 //! - A routine without a writing instruction is a read, and needs no log entry.
-//! - It has no session, and is no part of the interface for programs.
+//! - It is no part of the interface for programs.
 
 use bytes::Bytes;
 
@@ -368,10 +368,21 @@ impl Routine {
         &self.demands
     }
 
-    pub fn operands(&self) -> Vec<Operand<'_>> {
-        let mut operands = Vec::new();
-        self.root.walk(0, &mut |instruction, _| instruction.operands(&mut |operand| operands.push(operand)));
-        operands
+    /// Returns the first error of `check` for the operands of all branches.
+    pub fn try_each_operand<E>(&self, check: impl Fn(Operand<'_>) -> Result<(), E>) -> Result<(), E> {
+        let mut result = Ok(());
+        self.root.walk(0, &mut |instruction, _| {
+            instruction.operands(&mut |operand| {
+                if result.is_ok() {
+                    result = check(operand);
+                }
+            });
+        });
+        result
+    }
+
+    pub fn has_operand(&self, is_wanted: impl Fn(Operand<'_>) -> bool) -> bool {
+        self.try_each_operand(|operand| if is_wanted(operand) { Err(()) } else { Ok(()) }).is_err()
     }
 
     /// The instructions of all branches.

@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use crate::api::ErrorCodeView;
-use crate::api::{IfNotLeading, ImageChunk, Latency, MemberChange, MemberList, Outcome, Report, Status, StoredData};
+use crate::api::{
+    Error, IfNotLeading, ImageChunk, Latency, MemberChange, MemberList, Outcome, Report, Status, StoredData,
+};
 use crate::{
     Action, ActionResult, ChangePage, Comparison, Expected, Found, InstanceId, KeyRange, LeaseCommand, LeaseId,
     LeaseResult, Lifetime, LogIndex, NodeId, Operation, Revision, RoutineResult, Scan, ScanContent, ScanPage,
@@ -115,6 +117,7 @@ view! {
         TimeLeft { revision: Revision, left: Option<TimeLeft> },
         Changes { revision: Revision, page: Box<ChangePage> },
         Routine(it: Box<RoutineResult>),
+        Run(it: Vec<Result<Outcome, Error>>),
     }
 }
 

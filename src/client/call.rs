@@ -197,7 +197,7 @@ impl Client {
     /// Sends any request, and repeats it as long as this is safe and may help.
     pub fn call(&mut self, request: &Request) -> Result<Outcome, Error> {
         request.check().map_err(Error::Refused)?;
-        if request.describe().fits_session() || matches!(request, Request::Once { .. }) {
+        if request.describe().fits_session() || request.is_numbered() {
             return self.write_once(request);
         }
         if let (Request::Changes(poll), Some(wait)) = (request, request.describe().wait()) {
@@ -254,7 +254,7 @@ impl Client {
     pub(super) fn share<'a>(&self, request: &Request, patience: Patience<'a>) -> Patience<'a> {
         let left = patience.until.saturating_duration_since(Instant::now());
         let alone = self.addresses.known().len() < 2 || left < self.settings.dial_timeout;
-        let is_sent_once = has_effect(request) && !matches!(request, Request::Once { .. });
+        let is_sent_once = has_effect(request) && !request.is_numbered();
         if is_sent_once || alone || request.describe().wait().is_some() { patience } else { patience.half() }
     }
 

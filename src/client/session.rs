@@ -13,7 +13,7 @@
 use std::time::{Duration, Instant};
 
 use raftkv_base::SessionId;
-use raftkv_base::api::{ErrorCode, Outcome, Request, WriteId};
+use raftkv_base::api::{self, ErrorCode, Outcome, Request, WriteId};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
 
@@ -37,6 +37,23 @@ pub(super) enum OwnSession {
     },
     /// See [`Client::without_session`].
     Unwanted,
+}
+
+impl OwnSession {
+    /// The ids for writes that are in flight together. They confirm only earlier writes. Empty: no session is open.
+    pub(super) fn next_ids(self) -> impl Iterator<Item = WriteId> {
+        let open = if let OwnSession::Open { id, last_number } = self { Some((id, last_number)) } else { None };
+        open.into_iter().flat_map(|(session, confirmed)| {
+            (confirmed + 1..).map(move |number| WriteId { session, number, confirmed })
+        })
+    }
+
+    /// This many of the next ids are taken.
+    pub(super) fn use_up(&mut self, ids: usize) {
+        if let OwnSession::Open { last_number, .. } = self {
+            *last_number += ids as u64;
+        }
+    }
 }
 
 /// A write between its attempts.
@@ -86,6 +103,11 @@ impl Client {
             attempts.numbered = Some(write.clone().numbered(Some(id)));
         }
         match self.attempt(attempts.numbered.as_ref().unwrap_or(write), patience) {
+            // The session refuses all writes of a run alike. An earlier attempt may have been applied.
+            Ok(Outcome::Run(results)) if results.iter().any(is_session_expired) => {
+                let error = results.into_iter().find(is_session_expired).and_then(Result::err);
+                Err(Failure::Final(Error::Refused(error.expect("it was just found"))))
+            }
             Err(Failure::Final(error @ Error::OutcomeUnknown { .. })) => {
                 self.leave();
                 attempts.unknown.get_or_insert_with(|| error.clone());
@@ -119,14 +141,6 @@ impl Client {
         Ok(Some(WriteId { session: *id, number: *last_number, confirmed: *last_number - 1 }))
     }
 
-    /// The ids for `count` writes that are in flight together. They confirm only earlier writes. Empty: no session is open.
-    pub(super) fn take_ids(&mut self, count: usize) -> Vec<WriteId> {
-        let OwnSession::Open { id, last_number } = &mut self.session else { return Vec::new() };
-        let confirmed = *last_number;
-        *last_number += count as u64;
-        (confirmed + 1..=*last_number).map(|number| WriteId { session: *id, number, confirmed }).collect()
-    }
-
     fn open_own(&mut self, patience: Patience<'_>) -> Result<OwnSession, Failure> {
         match self.attempt(&Request::OpenSession, patience) {
             Ok(Outcome::Session { id, .. }) => Ok(OwnSession::Open { id, last_number: 0 }),
@@ -148,6 +162,10 @@ pub(super) fn is_result(error: &Error) -> bool {
     [NotANumber, Overflow, ResultTooLarge, TooManyKeys, TransactionTooLarge, LeaseExpired, TooManyLeases]
         .into_iter()
         .any(|code| error.is(code))
+}
+
+fn is_session_expired(result: &Result<Outcome, api::Error>) -> bool {
+    result.as_ref().is_err_and(|error| error.code == ErrorCode::SessionExpired)
 }
 
 /// The last two codes come from clusters with an older version.

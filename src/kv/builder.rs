@@ -118,7 +118,7 @@ impl StoreBuilder {
             Item::Expiring(end, key) => {
                 require((1..=KEY_BYTES_MAX).contains(&key.len()) && expiries.end_of(key).is_none())?;
                 require(if let KeyEnd::Lease(id) = end { expiries.lease(id).is_some() } else { true })?;
-                expiries.attach(key, end);
+                expiries.set_end(key, end);
             }
         }
         Ok(())

@@ -49,7 +49,7 @@ impl Store {
             for (key, record) in &changes {
                 self.set(key, record.as_ref());
             }
-            ends.iter().for_each(|(key, end)| self.expiries.attach(key, *end));
+            ends.iter().for_each(|(key, end)| self.expiries.set_end(key, *end));
         }
         result
     }

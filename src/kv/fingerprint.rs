@@ -4,6 +4,7 @@
 //! taking effect. The hash is a format constant, because snapshots contain it.
 
 use raftkv_base::packing::Pack;
+use raftkv_base::protobuf::routines;
 use raftkv_base::views::{ActionView, ExpectedView, LeaseCommandView, LifetimeView, OperationView};
 use raftkv_base::{Action, Command, CommandKind, Condition, Transaction, whole_ms};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -33,6 +34,9 @@ pub fn fingerprint(command: &Command) -> u64 {
             LeaseCommandView::Keep(id) => hasher.tag(1).number(id.0),
             LeaseCommandView::End(id) => hasher.tag(2).number(id.0),
         };
+    }
+    if let Some(routine) = command.routine() {
+        hasher.tag(3).sized(&routines::encode(routine));
     }
     hasher.0
 }

@@ -36,6 +36,7 @@ mod ranges;
 mod result;
 mod routine;
 mod sessions;
+mod single_key;
 mod size;
 mod store;
 #[cfg(test)]

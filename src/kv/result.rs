@@ -1,6 +1,6 @@
 //! The result of a command, and the bytes in which a session keeps it. Pure.
 //!
-//! Snapshots and the digest contain these bytes. So they hold no sentences, which could differ between versions.
+//! Snapshots and the digest contain these bytes. So they hold no sentences of a node, which could differ between versions.
 //! `base::packing` describes the single values.
 //!
 //! ```text
@@ -10,6 +10,10 @@
 //!          | 6 too many keys |      | 7 reads too much |      | 8 replaces too much |
 //!          | 9 lease expired | id |      | 10 too many leases |
 //!          | 11 lease | revision | 0 granted, 1 kept, 2 ended | id, time to live in ms, or number of keys |
+//!          | 12 routine | revision | bytes: the result as in `base::protobuf::routines` |      | 13 | error of a routine |
+//! error of a routine
+//!          | one of the results 4 to 10 |      | 20 refused | sentence |      | 21 reads, 22 stores too much |
+//!          | 23 future, 24 compacted, 25 changes compacted | asked revision | current, oldest or first revision |
 //! action   | 0 put |   | 1 deleted |   | 2 absent |   | 3 | number |   | 4 | deleted keys |   | 5 | option: found |
 //!          | 6 | page |
 //! ```
@@ -19,6 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
 use raftkv_base::packing::{Pack, Unpacker};
+use raftkv_base::protobuf::routines;
 use raftkv_base::views::{ActionResultView, LeaseResultView};
 use raftkv_base::{
     ActionResult, LeaseId, LeaseResult, Revision, RoutineResult, SessionId, TransactionResult, Unmet, Written, whole_ms,
@@ -26,6 +31,7 @@ use raftkv_base::{
 use smallvec::SmallVec;
 
 use super::routine::RoutineError;
+use super::view::RevisionError;
 
 /// The result of one command. `revision` is the state's revision after the command. The result of a write does not contain
 /// the changed records: without them, writes are 1.05 to 1.06 times as fast.
@@ -50,7 +56,7 @@ pub enum CommandResult {
         revision: Revision,
         result: LeaseResult,
     },
-    Routine(Box<Result<RoutineResult, RoutineError>>),
+    Routine(Result<Box<RoutineResult>, Box<RoutineError>>),
     /// The command has changed no key.
     Refused(Box<TransactionError>),
     /// The command's session did not let it run.
@@ -85,8 +91,11 @@ pub enum Barred {
 
 impl CommandResult {
     pub(super) fn read_bytes(&self) -> usize {
-        let CommandResult::Transaction(transaction) = self else { return 0 };
-        transaction.read_bytes()
+        match self {
+            CommandResult::Transaction(transaction) => transaction.read_bytes(),
+            CommandResult::Routine(Ok(result)) => result.returned.read_bytes(),
+            _ => 0,
+        }
     }
 
     pub(super) fn pack(&self, out: &mut Vec<u8>) {
@@ -97,19 +106,13 @@ impl CommandResult {
                 let TransactionResult { revision, unmet, results } = &**transaction;
                 out.tag(3).number(revision.0).option(unmet.as_ref(), pack_unmet).list(results, pack_action)
             }
-            CommandResult::Refused(refusal) => match &**refusal {
-                TransactionError::NotANumber { key, value_start } => out.tag(4).sized(key).sized(value_start),
-                TransactionError::Overflow { key, number, amount } => {
-                    out.tag(5).sized(key).number(number.cast_unsigned()).number(amount.cast_unsigned())
-                }
-                TransactionError::TooManyKeys => out.tag(6),
-                TransactionError::ReadsTooMuch => out.tag(7),
-                TransactionError::ReplacesTooMuch => out.tag(8),
-                TransactionError::LeaseExpired(id) => out.tag(9).number(id.0),
-                TransactionError::TooManyLeases => out.tag(10),
-            },
+            CommandResult::Refused(refusal) => pack_refusal(out, refusal),
+            CommandResult::Routine(Ok(result)) => {
+                out.tag(12).number(result.revision.0).sized(&routines::encode_result(result))
+            }
+            CommandResult::Routine(Err(error)) => pack_routine_error(out.tag(13), error),
             CommandResult::Lease { revision, result } => pack_lease(out.tag(11).number(revision.0), *result),
-            CommandResult::Session { .. } | CommandResult::Routine(_) | CommandResult::Barred { .. } => {
+            CommandResult::Session { .. } | CommandResult::Barred { .. } => {
                 unreachable!("a session keeps only the results of writes that have run")
             }
         };
@@ -127,9 +130,23 @@ impl CommandResult {
                 results: from.list(TRANSACTION_KEYS_MAX, unpack_action)?,
             })),
             11 => CommandResult::Lease { revision: Revision(from.number()?), result: unpack_lease(&mut from)? },
+            12 => CommandResult::Routine(Ok(routines::decode_result(from.revision()?, from.sized()?)?.into())),
+            13 => CommandResult::Routine(Err(unpack_routine_error(&mut from)?.into())),
             tag => CommandResult::Refused(Box::new(unpack_refusal(tag, &mut from)?)),
         };
         from.end(result)
+    }
+}
+
+fn pack_refusal<'o>(out: &'o mut Vec<u8>, refusal: &TransactionError) -> &'o mut Vec<u8> {
+    match refusal {
+        TransactionError::NotANumber { key, value_start } => out.tag(4).sized(key).sized(value_start),
+        TransactionError::Overflow { key, number, amount } => out.tag(5).sized(key).signed(*number).signed(*amount),
+        TransactionError::TooManyKeys => out.tag(6),
+        TransactionError::ReadsTooMuch => out.tag(7),
+        TransactionError::ReplacesTooMuch => out.tag(8),
+        TransactionError::LeaseExpired(id) => out.tag(9).number(id.0),
+        TransactionError::TooManyLeases => out.tag(10),
     }
 }
 
@@ -143,6 +160,38 @@ fn unpack_refusal(tag: u8, from: &mut Unpacker<'_>) -> Option<TransactionError> 
         9 => TransactionError::LeaseExpired(LeaseId(from.number()?)),
         10 => TransactionError::TooManyLeases,
         _ => return None,
+    })
+}
+
+fn pack_routine_error<'o>(out: &'o mut Vec<u8>, error: &RoutineError) -> &'o mut Vec<u8> {
+    match *error {
+        RoutineError::Transaction(ref refusal) => pack_refusal(out, refusal),
+        RoutineError::Refused(ref sentence) => out.tag(20).sized(sentence),
+        RoutineError::ReadsTooMuch => out.tag(21),
+        RoutineError::StoresTooMuch => out.tag(22),
+        RoutineError::Revision(RevisionError::Future { asked, current }) => {
+            out.tag(23).number(asked.0).number(current.0)
+        }
+        RoutineError::Revision(RevisionError::Compacted { asked, oldest }) => {
+            out.tag(24).number(asked.0).number(oldest.0)
+        }
+        RoutineError::Revision(RevisionError::ChangesCompacted { asked, first }) => {
+            out.tag(25).number(asked.0).number(first.0)
+        }
+    }
+}
+
+fn unpack_routine_error(from: &mut Unpacker<'_>) -> Option<RoutineError> {
+    Some(match from.tag()? {
+        20 => RoutineError::Refused(from.bytes()?),
+        21 => RoutineError::ReadsTooMuch,
+        22 => RoutineError::StoresTooMuch,
+        23 => RoutineError::Revision(RevisionError::Future { asked: from.revision()?, current: from.revision()? }),
+        24 => RoutineError::Revision(RevisionError::Compacted { asked: from.revision()?, oldest: from.revision()? }),
+        25 => {
+            RoutineError::Revision(RevisionError::ChangesCompacted { asked: from.revision()?, first: from.revision()? })
+        }
+        tag => RoutineError::Transaction(unpack_refusal(tag, from)?),
     })
 }
 

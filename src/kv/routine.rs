@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::decimal::{Decimal, parse_integer};
+use raftkv_base::decimal::Decimal;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, ROUTINE_TRIMMED_MAX,
@@ -19,6 +19,7 @@ use raftkv_base::{
 use super::draft::Draft;
 use super::expiry::tables::KeyEnd;
 use super::result::TransactionError;
+use super::single_key::redis_sum;
 use super::store::Store;
 use super::view::{RevisionError, View};
 
@@ -284,11 +285,8 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     }
 
     fn add(&mut self, key: &Bytes, amount: i64) -> Result<InstructionResult, InstructionFault> {
-        let sum = parse_integer(self.counter(key))
-            .ok_or(InstructionFault::NoInteger)?
-            .checked_add(amount)
-            .ok_or(InstructionFault::Overflow)?;
-        self.update(key, sum.to_string().as_bytes());
+        let sum = redis_sum(self.counter(key), amount)?;
+        self.update(key, itoa::Buffer::new().format(sum).as_bytes());
         Ok(InstructionResult::Number(sum))
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTIONS_LEVEL};
+use raftkv_base::protobuf::LoggedCommand;
 use raftkv_base::views::OperationView;
 use raftkv_base::{Action, Command, CommandKind, Operation, Record, RecordMaker, Revision, Written, prefetch};
 
@@ -21,6 +22,9 @@ use super::sessions::Sessions;
 use super::size::record_bytes;
 use super::tree::{PREFETCHED_MAX, Tree};
 use super::view::View;
+
+/// Smaller stores mostly stay in the processor's cache.
+const PREFETCHED_FROM_KEYS: usize = 32 * 1024;
 
 /// The current state. Starts empty, at revision 0.
 #[derive(Debug, Default)]
@@ -83,16 +87,32 @@ impl Store {
         result
     }
 
-    /// Calls [`Store::apply`] for each command, in order. The memory for several commands is prefetched together. In a
-    /// store of 1,000,000 keys, 64 puts take half the time that way. With 10,000 keys in a cache that no other work
-    /// uses, they take 1.4 times as long; on a busy node, the processor time is the same or a little lower. Doing the
-    /// same for the reads that a client has pipelined gained nothing.
-    pub fn apply_all(&mut self, commands: &[Command], mut on_applied: impl FnMut(CommandResult)) {
+    /// Applies the commands of an entry in order. Appends their results to `results`, if somebody waits for them.
+    pub fn apply_all(&mut self, commands: &[LoggedCommand<'_>], mut results: Option<&mut Vec<CommandResult>>) {
         for chunk in commands.chunks(PREFETCHED_MAX) {
-            if chunk.len() > 1 && prefetch::IS_KNOWN {
-                self.records.prefetch(chunk.iter().filter_map(first_key));
+            self.prefetch(chunk.iter().filter_map(first_key));
+            for command in chunk {
+                match (command, &mut results) {
+                    (LoggedCommand::Simple(write), results) => {
+                        let began = self.revision;
+                        let result = self.write_simple(write);
+                        if let Some(results) = results {
+                            results.push(self.result_of(result, began));
+                        }
+                    }
+                    (LoggedCommand::Other(command), Some(results)) => results.push(self.apply(command)),
+                    (LoggedCommand::Other(command), None) => drop(self.apply(command)),
+                }
             }
-            chunk.iter().for_each(|command| on_applied(self.apply(command)));
+        }
+    }
+
+    /// Prefetches the memory for several keys together, at the price of a second descent. In a store of 1,000,000 keys, 64
+    /// puts then take half the time. With 10,000 keys, which fit the processor's cache, they would take 1.4 times as long.
+    /// Doing the same for the reads that a client has pipelined gained nothing.
+    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) {
+        if prefetch::IS_KNOWN && self.records.len() >= PREFETCHED_FROM_KEYS && keys.clone().nth(1).is_some() {
+            self.records.prefetch(keys);
         }
     }
 
@@ -108,7 +128,7 @@ impl Store {
             CommandKind::List => {
                 let mut written = Vec::with_capacity(command.operations.len());
                 for chunk in command.operations.chunks(PREFETCHED_MAX) {
-                    self.records.prefetch(chunk.iter().map(Operation::key));
+                    self.prefetch(chunk.iter().map(Operation::key));
                     written.extend(chunk.iter().map(|operation| self.write(operation)));
                 }
                 CommandResult::List { revision: self.revision, written }
@@ -124,7 +144,9 @@ impl Store {
                 Ok(result) => CommandResult::Lease { revision: self.revision, result },
                 Err(refusal) => CommandResult::Refused(Box::new(refusal)),
             },
-            CommandKind::Routine(routine) => CommandResult::Routine(Box::new(self.run_routine(routine))),
+            CommandKind::Routine(routine) => {
+                CommandResult::Routine(self.run_routine(routine).map(Box::new).map_err(Box::new))
+            }
             CommandKind::Expire => {
                 self.expire();
                 CommandResult::Written { revision: self.revision, written: Default::default() }
@@ -139,43 +161,13 @@ impl Store {
 
     /// Runs one operation at a new revision.
     fn write(&mut self, operation: &Operation) -> Written {
-        self.revision = self.revision.next();
         match operation.view() {
             OperationView::Put { key, value } => {
                 self.put(key, value);
                 Written::Put
             }
-            OperationView::Delete { key } => Written::Deleted { existed: self.set(key, None) },
+            OperationView::Delete { key } => self.delete(key),
         }
-    }
-
-    /// The fast form of [`Store::set`] for the only change of a revision. It changes the record in place where possible.
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.expiries.detach(key);
-        let Store { records, revision, digest, maker, bytes, history, time_ms, hidden_work, .. } = self;
-        *bytes += record_bytes(key.len(), value.len());
-        records.upsert(key, |record| {
-            let Some(record) = record else {
-                let record = maker.create(key, value, *revision);
-                digest.add(record.parts());
-                if let Some(history) = history {
-                    history.add_creation(&record, *time_ms);
-                }
-                return Some(record);
-            };
-            let hash = digest.remove(record.parts());
-            *bytes -= record_bytes(key.len(), record.value().len());
-            *hidden_work += (record.value().len() / KEY_WORK_BYTES) as u64;
-            match history {
-                Some(history) => {
-                    let old = maker.replace(record, value, *revision);
-                    history.add(old, hash, Some(record), *revision, *time_ms);
-                }
-                None => maker.change(record, value, *revision),
-            }
-            digest.add(record.parts());
-            None
-        });
     }
 
     /// Gives `key` a record of the current revision, or deletes it. Returns whether the key existed. The calls for one
@@ -246,7 +238,11 @@ impl Store {
 }
 
 #[inline]
-fn first_key(command: &Command) -> Option<&[u8]> {
+fn first_key<'a>(command: &'a LoggedCommand<'_>) -> Option<&'a [u8]> {
+    let command = match command {
+        LoggedCommand::Simple(write) => return Some(write.key()),
+        LoggedCommand::Other(command) => command,
+    };
     match command.transaction() {
         Some(transaction) => transaction.then.first().and_then(Action::key).map(|key| &key[..]),
         None => command.operations.first().map(Operation::key),

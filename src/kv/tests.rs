@@ -5,6 +5,7 @@ mod expiry;
 mod limits;
 mod model;
 mod sessions;
+mod single_key;
 
 use raftkv_base::limits::{SNAPSHOT_CHUNK_BYTES_MAX, TRANSACTIONS_LEVEL};
 use raftkv_base::{Action, Command, CommandKind, Operation, Revision, Scan, ScanPage, SessionId, Transaction};

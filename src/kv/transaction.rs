@@ -48,11 +48,16 @@ impl Store {
         let unmet = self.view().first_unmet(&transaction.conditions);
         let actions = if unmet.is_none() { &transaction.then } else { &transaction.otherwise };
         let results = match &actions[..] {
-            // A conditional put can't fail, so it needs no draft.
             [Action::Put { key, value }] => {
-                self.revision = self.revision.next();
                 self.put(key, value);
                 vec![ActionResult::Put]
+            }
+            [Action::PutExpiring { key, value, lifetime }] => {
+                self.put_expiring(key, value, *lifetime)?;
+                vec![ActionResult::Put]
+            }
+            [Action::Add { key, amount }] => {
+                vec![ActionResult::Number(self.add(key, |value| sum(key, value, *amount))?)]
             }
             actions => self.run_actions(actions, transaction.conditions.len())?,
         };
@@ -61,7 +66,7 @@ impl Store {
 
     fn run_actions(&mut self, actions: &[Action], conditions: usize) -> Result<Vec<ActionResult>, TransactionError> {
         let keys = || actions.iter().filter_map(Action::key).map(|key| &key[..]);
-        self.records.prefetch(keys());
+        self.prefetch(keys());
         let named_keys = conditions + keys().count();
         self.drafted(|draft| {
             draft.named_keys = named_keys;
@@ -115,17 +120,20 @@ impl Draft<'_> {
     }
 
     fn add(&mut self, key: &Bytes, amount: i64) -> Result<i64, TransactionError> {
-        let value = self.get(key).map_or(&b"0"[..], Record::value);
-        // One byte more than a number can have shows that the value is too long.
-        let value = &value[..value.len().min(NUMBER_BYTES_MAX + 1)];
-        let text = str::from_utf8(value).ok().filter(|text| text.len() <= NUMBER_BYTES_MAX);
-        let own_key = || Bytes::copy_from_slice(key);
-        let Some(number) = text.and_then(|text| text.parse::<i64>().ok()) else {
-            return Err(TransactionError::NotANumber { key: own_key(), value_start: Bytes::copy_from_slice(value) });
-        };
-        let sum =
-            number.checked_add(amount).ok_or_else(|| TransactionError::Overflow { key: own_key(), number, amount })?;
-        self.put(key, sum.to_string().as_bytes(), self.end_of(key));
+        let sum = sum(key, self.get(key).map_or(b"0", Record::value), amount)?;
+        self.put(key, itoa::Buffer::new().format(sum).as_bytes(), self.end_of(key));
         Ok(sum)
     }
+}
+
+/// Adds to the value of `key` by the rules of transactions.
+fn sum(key: &[u8], value: &[u8], amount: i64) -> Result<i64, TransactionError> {
+    // One byte more than a number can have shows that the value is too long.
+    let value = &value[..value.len().min(NUMBER_BYTES_MAX + 1)];
+    let text = str::from_utf8(value).ok().filter(|text| text.len() <= NUMBER_BYTES_MAX);
+    let own_key = || Bytes::copy_from_slice(key);
+    let Some(number) = text.and_then(|text| text.parse::<i64>().ok()) else {
+        return Err(TransactionError::NotANumber { key: own_key(), value_start: Bytes::copy_from_slice(value) });
+    };
+    number.checked_add(amount).ok_or_else(|| TransactionError::Overflow { key: own_key(), number, amount })
 }

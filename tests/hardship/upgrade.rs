@@ -7,7 +7,7 @@ use crate::common::talk::netcat;
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The log line about the new feature level.
-const LEVEL: &str = "feature level 8";
+const LEVEL: &str = "feature level 9";
 
 /// The node runs the old program from its next start on.
 fn use_old_program(cluster: &mut Processes, node: usize) {
@@ -83,7 +83,7 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     restart(cluster, last, new(last));
     (1..=3).for_each(|node| cluster.await_log(node, LEVEL, 1));
     assert_links_stay(cluster, progress);
-    assert_eq!(formats(cluster), ["6", "6", "6"]);
+    assert_eq!(formats(cluster), ["7", "7", "7"]);
     assert_eq!(transact(cluster), Ok(()));
     assert_eq!(delete_by_resp(cluster, first), ":0");
 
@@ -92,7 +92,7 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     use_old_program(cluster, first);
     cluster.spawn(first);
     assert_eq!(cluster.end(first), Some(10), "{}", cluster.log(first));
-    let sentence = "format version 6 (use a raftkv whose --version shows data format 6)";
+    let sentence = "format version 7 (use a raftkv whose --version shows data format 7)";
     assert!(cluster.log(first).contains(sentence), "{}", cluster.log(first));
     cluster.run_old_program(first, None);
     cluster.spawn(first);

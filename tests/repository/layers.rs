@@ -50,8 +50,18 @@ const PURE: [&str; 11] = [
 /// The switch of the guards reads the environment, but only with the feature `mutants`.
 const GUARD_FILE: &str = "base/guard.rs";
 /// Crates that pure code may use. `log` is allowed because a log message changes no result.
-const PURE_CRATES: [&str; 9] =
-    ["bytes", "log", "memchr", "prost", "smallvec", "thiserror", "triomphe", "unicode_normalization", "xxhash_rust"];
+const PURE_CRATES: [&str; 10] = [
+    "bytes",
+    "itoa",
+    "log",
+    "memchr",
+    "prost",
+    "smallvec",
+    "thiserror",
+    "triomphe",
+    "unicode_normalization",
+    "xxhash_rust",
+];
 /// The only file with unsafe code, which gives a hint to the processor. Cargo.toml denies unsafe code in all others.
 const UNSAFE_FILE: &str = "base/prefetch.rs";
 const IMPURE_STD: [&str; 8] = ["env", "fs", "io", "net", "os", "process", "random", "thread"];

@@ -225,7 +225,7 @@ impl World {
 
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
     fn transfer(&mut self) {
-        let origin = Origin { connection: ConnectionId { slot: u32::MAX, generation: 0 }, sequence: 0 };
+        let origin = Origin::single(ConnectionId { slot: u32::MAX, generation: 0 }, 0);
         for at in 0..self.plan.nodes {
             if !self.nodes[at].leads() {
                 continue;

@@ -9,8 +9,9 @@ use super::{
     Transaction, WriteId,
 };
 use crate::limits::{
-    ADDRESS_BYTES_MAX, KEY_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX, TRANSACTION_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TTL_MAX, TTL_MIN, VALUE_BYTES_MAX, WRITES_BYTES_MAX, WRITES_MAX,
+    ADDRESS_BYTES_MAX, FOUND_OVERHEAD_BYTES, KEY_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX,
+    TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, TTL_MAX, TTL_MIN, VALUE_BYTES_MAX,
+    WRITES_BYTES_MAX, WRITES_MAX,
 };
 use crate::routine::{Demands, Operand};
 use crate::{Operation, Routine, time_text};
@@ -33,7 +34,9 @@ impl Request {
                 after.as_ref().map_or(Ok(()), |after| check_length("key after AFTER", after))
             }
             Request::Image { prefix } => check_length("prefix", prefix),
-            Request::Status
+            Request::Run(run) if run.is_empty() => Err(Error::new(ErrorCode::BadArguments, "the run has no write")),
+            Request::Run(_)
+            | Request::Status
             | Request::OpenSession
             | Request::LeaseTimeLeft(_)
             | Request::Scrub
@@ -85,7 +88,7 @@ pub fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
 /// Every node repeats this check when it applies a routine. So the check must never become stricter.
 #[doc(hidden)]
 pub fn check_routine(routine: &Routine) -> Result<(), Error> {
-    routine.operands().into_iter().try_for_each(|operand| match operand {
+    routine.try_each_operand(|operand| match operand {
         Operand::Key(key) => check_key(key),
         Operand::Value(value) => check_value(value),
         Operand::Range(range) => check_range(range),
@@ -100,6 +103,23 @@ pub fn check_routine(routine: &Routine) -> Result<(), Error> {
             let message = format!("the command or transaction has {count} {what}, the limit is {limit}; split it");
             return Err(Error::new(ErrorCode::TransactionTooLarge, message));
         }
+    }
+    Ok(())
+}
+
+/// A session keeps the result of its routine, so the result has the limit of a transaction's. Every node repeats this check.
+#[doc(hidden)]
+pub fn check_numbered_routine(routine: &Routine) -> Result<(), Error> {
+    let demands = routine.demands();
+    if !demands.writes {
+        return Err(Error::new(ErrorCode::BadArguments, "only writes and transactions get a number in a session"));
+    }
+    if demands.answer_bytes + demands.parts * FOUND_OVERHEAD_BYTES > TRANSACTION_ANSWER_BYTES_MAX {
+        let message = format!(
+            "the command may read more than the {TRANSACTION_ANSWER_BYTES_MAX} bytes that a session keeps; read one key at \
+             most, or use no session"
+        );
+        return Err(Error::new(ErrorCode::ResultTooLarge, message));
     }
     Ok(())
 }
@@ -167,7 +187,9 @@ fn check_once(WriteId { session, number, confirmed }: WriteId, write: &Request) 
     if let Request::Once { .. } = write {
         return refuse(ErrorCode::BadArguments, "the write has two numbers in a session; give it one");
     }
-    if !write.describe().fits_session() {
+    if let Request::Routine(routine) = write {
+        check_numbered_routine(routine)?;
+    } else if !write.describe().fits_session() {
         return refuse(ErrorCode::BadArguments, "only writes and transactions get a number in a session");
     }
     if session.0 == 0 {

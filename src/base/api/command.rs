@@ -21,6 +21,7 @@ impl Command {
                 confirmed: id.confirmed,
                 ..Command::of_write(*write)
             },
+            Request::Run(_) => unreachable!("a run has a command for each write"),
             Request::Get { .. }
             | Request::GetAt { .. }
             | Request::List { .. }

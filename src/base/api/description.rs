@@ -9,11 +9,12 @@ use bytes::Bytes;
 
 use super::{Action, Request, Scan, Transaction, WatchPoll};
 use crate::limits::{
-    EXPIRY_LEVEL, POLL_WAIT_MAX, ROUTINES_LEVEL, SHORT_READ_KEYS_MAX, TRANSACTION_ANSWER_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
+    EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, ROUTINES_LEVEL, RUNS_LEVEL, SHORT_READ_KEYS_MAX,
+    TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX,
+    VALUE_BYTES_MAX,
 };
 use crate::routine::Demands;
-use crate::{Instruction, Operation, Revision, Routine};
+use crate::{Instruction, Operation, Revision, Routine, Run};
 
 /// The memory of a waiting request without its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
@@ -36,7 +37,7 @@ pub struct Description<'a> {
 pub enum Handling {
     /// The leader appends it to the log as a command. [`Request::Once`] can carry it.
     Write,
-    /// The leader appends it to the log as a command. [`Request::Once`] can't carry it.
+    /// The leader appends it to the log. The client library gives it no number in a session.
     UnnumberedWrite,
     /// The leader changes the members, or hands over the lead.
     ChangeMembers,
@@ -76,6 +77,7 @@ pub enum Subject<'a> {
     Operations(&'a [Operation]),
     Transaction(&'a Transaction),
     Routine(&'a Routine),
+    Run(&'a Run),
 }
 
 impl Request {
@@ -94,11 +96,14 @@ impl Request {
             Request::OpenSession => row(UnnumberedWrite, Subject::NoKey, TRANSACTIONS_LEVEL),
             Request::Once { write, .. } => {
                 let Description { subject, level, .. } = write.describe_carried();
-                let numbered = row(UnnumberedWrite, subject, level.max(TRANSACTIONS_LEVEL));
+                let least =
+                    if let Subject::Routine(_) = subject { NUMBERED_ROUTINES_LEVEL } else { TRANSACTIONS_LEVEL };
+                let numbered = row(UnnumberedWrite, subject, level.max(least));
                 // The write is a second request, in a box.
                 Description { overhead_bytes: 2 * REQUEST_OVERHEAD_BYTES, ..numbered }
             }
             Request::Routine(routine) => row(handling_of(routine.demands()), Subject::Routine(routine), ROUTINES_LEVEL),
+            Request::Run(run) => row(UnnumberedWrite, Subject::Run(run), RUNS_LEVEL),
 
             Request::Get { key, .. } => row(Read, Subject::Value(key), 0),
             Request::GetAt { key, .. } => row(Read, Subject::Key(key), 0),
@@ -215,7 +220,8 @@ impl<'a> Description<'a> {
             | Subject::Prefix(_)
             | Subject::Operation(_)
             | Subject::Operations(_)
-            | Subject::Transaction(_) => false,
+            | Subject::Transaction(_)
+            | Subject::Run(_) => false,
         }
     }
 
@@ -234,7 +240,8 @@ impl<'a> Description<'a> {
             | Subject::Scan(_)
             | Subject::Changes(_)
             | Subject::Operation(_)
-            | Subject::Operations(_) => 0,
+            | Subject::Operations(_)
+            | Subject::Run(_) => 0,
         }
     }
 
@@ -256,6 +263,7 @@ impl<'a> Description<'a> {
             Subject::Routine(routine) => {
                 routine.demands().cost_bytes + routine.demands().parts * size_of::<Instruction>()
             }
+            Subject::Run(run) => run.cost_bytes() + size_of::<Run>(),
         };
         held + self.overhead_bytes
     }
@@ -272,6 +280,7 @@ impl<'a> Description<'a> {
             Subject::Operations(operations) => operations.len(),
             Subject::Transaction(transaction) => transaction.parts().max(1),
             Subject::Routine(routine) => routine.demands().parts.min(TURN_REQUESTS_MAX),
+            Subject::Run(run) => run.keys_max().min(TURN_REQUESTS_MAX),
             Subject::NoKey
             | Subject::Value(_)
             | Subject::Key(_)
@@ -297,7 +306,8 @@ mod tests {
         let mut commands = 0;
         for seed in 0..2000 {
             let request = testing::request(&mut Random::new(seed));
-            if matches!(request.describe().handling, Handling::Write | Handling::UnnumberedWrite) {
+            let is_logged = matches!(request.describe().handling, Handling::Write | Handling::UnnumberedWrite);
+            if is_logged && !matches!(request, Request::Run(_)) {
                 let command = Command::of_write(request.clone());
                 assert_eq!(command.into_request(), request, "seed {seed}");
                 commands += 1;

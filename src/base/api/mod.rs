@@ -19,7 +19,9 @@ mod watch_cursor;
 
 pub use check::check_key;
 #[doc(hidden)]
-pub use check::{check_condition, check_lease, check_length, check_routine, check_size, check_transaction};
+pub use check::{
+    check_condition, check_lease, check_length, check_numbered_routine, check_routine, check_size, check_transaction,
+};
 #[doc(hidden)]
 pub use description::{Description, Handling, Subject};
 #[doc(hidden)]

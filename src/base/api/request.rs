@@ -11,7 +11,8 @@ use super::{
     MemberChange, MemberList, Report, Scan, ScanPage, StoredData, TimeLeft, Transaction, TransactionResult, WatchPoll,
 };
 use crate::{
-    Instruction, LeaseId, LogIndex, NodeId, Operation, Revision, Role, Routine, RoutineResult, SessionId, Term, Written,
+    Instruction, LeaseId, LogIndex, NodeId, Operation, Revision, Role, Routine, RoutineResult, Run, SessionId, Term,
+    Written,
 };
 
 /// A client's request to the cluster.
@@ -89,6 +90,9 @@ pub enum Request {
     /// A command of Redis or etcd.
     #[doc(hidden)]
     Routine(Arc<Routine>),
+    /// Several writes that share one log entry. The answer is [`Outcome::Run`].
+    #[doc(hidden)]
+    Run(Box<Run>),
 }
 
 impl From<Instruction> for Request {
@@ -103,6 +107,12 @@ impl Request {
     #[inline]
     pub fn is_write(&self) -> bool {
         self.describe().is_write()
+    }
+
+    /// Whether a session applies this write once, however often it is sent.
+    #[doc(hidden)]
+    pub fn is_numbered(&self) -> bool {
+        matches!(self, Request::Once { .. }) || matches!(self, Request::Run(run) if run.is_numbered())
     }
 
     /// This write in a session, if there is an `id`.
@@ -285,6 +295,9 @@ pub enum Outcome {
     },
     #[doc(hidden)]
     Routine(Box<RoutineResult>),
+    /// One result for each write of a run, in order. An error in place of this outcome holds for all its writes.
+    #[doc(hidden)]
+    Run(Vec<Result<Outcome, Error>>),
 }
 
 impl Outcome {

@@ -11,12 +11,12 @@ use super::frame::{BadFrame, put_frame, put_frame_of, take_decoded};
 use super::generated::raft_message::Type;
 use super::generated::{self as proto};
 use super::{convert, fast, legacy};
-use crate::NodeId;
 use crate::api::{Error, ErrorCode, IfNotLeading, Leader, Reply, Request};
 use crate::limits::{
-    CHANGE_PAGE_CHANGES_MAX, FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX, RESULT_KEYS_MAX, SCAN_VISITS_MAX,
-    STATUS_PEERS_MAX, TRANSACTION_KEYS_MAX, WRITES_MAX,
+    CHANGE_PAGE_CHANGES_MAX, ENVELOPE_OPERATIONS_MAX, FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX,
+    RESULT_KEYS_MAX, SCAN_VISITS_MAX, STATUS_PEERS_MAX, TRANSACTION_KEYS_MAX, WRITES_MAX,
 };
+use crate::{NodeId, RUN_WRITES_MAX};
 
 // Field numbers that the decoders look for before prost decodes.
 const CLIENT_REQ: u32 = 14;
@@ -185,6 +185,9 @@ pub fn check_response_counts(frame: &[u8], parents: &[u32]) -> Result<(), BadFra
         Bound { path: &[37, 1], elements: "changes", max: CHANGE_PAGE_CHANGES_MAX },
         Bound { path: &[33, 2], elements: "results", max: TRANSACTION_KEYS_MAX },
         Bound { path: &[33, 2, 6, 2], elements: "pairs", max: TRANSACTION_KEYS_MAX },
+        Bound { path: &[39, 1], elements: "results", max: RUN_WRITES_MAX },
+        Bound { path: &[39, 1, 33, 2], elements: "results", max: ENVELOPE_OPERATIONS_MAX },
+        Bound { path: &[39, 1, 33, 2, 6, 2], elements: "pairs", max: 0 },
     ];
     check_counts(frame, parents, bounds).map_err(|many| BadFrame::new(format!("an answer of {many}")))
 }

@@ -12,7 +12,7 @@ use super::transactions::{
     found_from_proto, found_to_proto, page_from_proto, page_to_proto, result_from_proto, result_to_proto,
     scan_from_proto, scan_to_proto, transaction_from_proto, transaction_to_proto,
 };
-use super::{generated as proto, leases, members, routines, watches};
+use super::{generated as proto, leases, members, routines, runs, watches};
 use crate::api::{Error, ErrorCode, IfNotLeading, ImageChunk, Leader, Outcome, Reply, Request, WriteId, Written};
 use crate::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, WRITES_MAX};
 use crate::{LeaseId, LogIndex, NodeId, Operation, Revision, SessionId};
@@ -66,6 +66,7 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::KeyTimeLeft(key) => Op::KeyTimeLeft(key.clone()),
         Request::Changes(poll) => Op::Changes(watches::poll_to_proto(poll)),
         Request::Routine(routine) => Op::Routine(proto::AskRoutine { code: routines::encode(routine), by }),
+        Request::Run(run) => Op::Run(runs::run_to_proto(run)),
         Request::Status => Op::Status(proto::AskStatus {}),
         Request::Scrub => Op::Scrub(proto::AskScrub {}),
         Request::Latency => Op::Latency(proto::AskLatency {}),
@@ -92,6 +93,7 @@ fn once_to_proto(WriteId { session, number, confirmed }: WriteId, write: &Reques
         Some(Op::Lease(command)) => Some(Write::Lease(command)),
         Some(Op::Writes(writes)) => Some(Write::Writes(writes)),
         Some(Op::Transaction(transaction)) => Some(Write::Transaction(transaction)),
+        Some(Op::Routine(asked)) => Some(Write::Routine(asked.code)),
         _ => None,
     };
     proto::Once { session: session.0, number, confirmed, write }
@@ -106,6 +108,7 @@ fn once_from_proto(proto::Once { session, number, confirmed, write }: proto::Onc
         Write::Lease(command) => Op::Lease(command),
         Write::Writes(writes) => Op::Writes(writes),
         Write::Transaction(transaction) => Op::Transaction(transaction),
+        Write::Routine(code) => Op::Routine(proto::AskRoutine { code, ..Default::default() }),
     })?;
     Some(Request::Once { id: WriteId { session: SessionId(session), number, confirmed }, write: Box::new(write) })
 }
@@ -176,6 +179,7 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::KeyTimeLeft(key) => Request::KeyTimeLeft(key),
         Op::Changes(poll) => Request::Changes(Box::new(watches::poll_from_proto(poll))),
         Op::Routine(asked) => Request::Routine(routines::decode(&asked.code)?.into()),
+        Op::Run(run) => Request::Run(runs::run_from_proto(&run)?.into()),
         Op::Status(proto::AskStatus {}) => Request::Status,
         Op::Scrub(proto::AskScrub {}) => Request::Scrub,
         Op::Latency(proto::AskLatency {}) => Request::Latency,
@@ -206,12 +210,18 @@ pub fn reply_to_proto(id: u64, reply: &Reply) -> Option<proto::ClientResponse> {
     if matches!(&reply.result, Ok(Outcome::Keys { keys, .. }) if keys.len() > RESULT_KEYS_MAX) {
         return None;
     }
-    let mut response = proto::ClientResponse { request_id: id, ..proto::ClientResponse::default() };
+    let mut response = proto::ClientResponse { request_id: id, ..result_to_response(&reply.result) };
     if let Some(leader) = &reply.leader {
         response.leader_hint = leader.id.get();
         response.leader_address = leader.address.to_string();
     }
-    match &reply.result {
+    Some(response)
+}
+
+/// An answer without an id and without a leader.
+pub(super) fn result_to_response(result: &Result<Outcome, Error>) -> proto::ClientResponse {
+    let mut response = proto::ClientResponse::default();
+    match result {
         Ok(outcome) => {
             response.success = true;
             response.revision = revision_of(outcome).0;
@@ -222,7 +232,7 @@ pub fn reply_to_proto(id: u64, reply: &Reply) -> Option<proto::ClientResponse> {
             response.error_code = error.code as u32;
         }
     }
-    Some(response)
+    response
 }
 
 fn revision_of(outcome: &Outcome) -> Revision {
@@ -242,6 +252,8 @@ fn revision_of(outcome: &Outcome) -> Revision {
         Outcome::Routine(result) => result.revision,
         Outcome::Status(status) => status.revision,
         Outcome::ImageChunk(chunk) => chunk.revision,
+        // Each result has its own revision.
+        Outcome::Run(_) => Revision(0),
         // These belong to no revision.
         Outcome::Latency(_) | Outcome::Storage(_) | Outcome::Report(_) | Outcome::Members(_) => Revision(0),
     }
@@ -262,6 +274,7 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::TimeLeft { left, .. } => Out::TimeLeft(leases::left_to_proto(*left)),
         Outcome::Changes { page, .. } => Out::Changes(watches::page_to_proto(page)),
         Outcome::Routine(result) => Out::Routine(routines::encode_result(result)),
+        Outcome::Run(results) => Out::Run(runs::results_to_proto(results)),
         Outcome::Session { id, .. } => Out::Session(id.0),
         Outcome::Keys { keys, more, .. } => Out::Listed(proto::ListDone { keys: keys.clone(), more: *more }),
         Outcome::Status(status) => Out::Status(Box::new(status_to_proto(status))),
@@ -349,6 +362,7 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Routine(bytes) => {
             Outcome::Routine(routines::decode_result(revision, &bytes).ok_or_else(unknown_result)?.into())
         }
+        Out::Run(done) => Outcome::Run(runs::results_from_proto(done)?),
         Out::Session(id) => Outcome::Session { revision, id: SessionId(id) },
         Out::Listed(proto::ListDone { keys, more }) => Outcome::Keys { revision, keys, more },
         Out::Status(status) => Outcome::Status(Box::new(status_from_proto(*status)?)),

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::fields::{Bound, check_counts};
+use super::fields::{Append, Bound, Fields, Reader, check_counts, length_of};
 use super::generated::command::Kind;
 use super::{convert, fast, generated as proto, leases, routines, transactions};
 use crate::guard::{Guard, holds};
@@ -15,35 +15,156 @@ use crate::limits::{
     COMMAND_OPERATIONS_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, ENVELOPE_VERSION_MAX, KEY_BYTES_MAX,
     SESSION_BASE_MAX, VALUE_BYTES_MAX,
 };
-use crate::{Command, CommandKind, Envelope, Operation, Revision, SessionId, api};
+use crate::{Command, CommandKind, Envelope, Operation, Revision, Run, SessionId, SimpleWrite, api};
 
-pub fn encode_envelope(envelope: &Envelope) -> Bytes {
-    fast::encode_envelope(envelope).unwrap_or_else(|| encode_by_prost(envelope))
+/// A command of an entry, as a node applies it.
+#[derive(Debug, PartialEq, Eq)]
+pub enum LoggedCommand<'a> {
+    Simple(SimpleWrite<'a>),
+    Other(Box<Command>),
 }
 
+/// An [`Envelope`] whose simple writes stay in the bytes of the entry.
+#[derive(Debug)]
+pub struct LoggedEnvelope<'a> {
+    pub version: u32,
+    pub cluster_time_ms: u64,
+    pub commands: Vec<LoggedCommand<'a>>,
+}
+
+/// Consecutive commands of a new envelope.
+#[derive(Clone, Copy, Debug)]
+pub enum EnvelopePart<'a> {
+    Commands(&'a [Command]),
+    Run(&'a Run),
+}
+
+impl LoggedCommand<'_> {
+    pub fn into_command(self) -> Command {
+        match self {
+            LoggedCommand::Simple(write) => write.to_command(),
+            LoggedCommand::Other(command) => *command,
+        }
+    }
+}
+
+impl From<Command> for LoggedCommand<'_> {
+    fn from(command: Command) -> Self {
+        LoggedCommand::Other(Box::new(command))
+    }
+}
+
+// ---- encoding ----------------------------------------------------------------------------------------------
+
+pub fn encode_envelope(envelope: &Envelope) -> Bytes {
+    encode_parts(envelope.version, envelope.cluster_time_ms, [EnvelopePart::Commands(&envelope.commands)].into_iter())
+}
+
+/// `version` must be high enough for all `parts`.
+pub fn encode_parts<'a>(
+    version: u32,
+    cluster_time_ms: u64,
+    parts: impl Iterator<Item = EnvelopePart<'a>> + Clone,
+) -> Bytes {
+    const HEAD_BYTES_MAX: usize = 17;
+    let bytes_max = |part| match part {
+        EnvelopePart::Commands(commands) => commands.iter().map(encoded_bytes_max).sum(),
+        EnvelopePart::Run(run) => run.encoded().len(),
+    };
+    let mut data = Vec::with_capacity(HEAD_BYTES_MAX + parts.clone().map(bytes_max).sum::<usize>());
+    Append(&mut data).number(1, version.into());
+    Append(&mut data).number(2, cluster_time_ms);
+    for part in parts {
+        match part {
+            EnvelopePart::Commands(commands) => commands.iter().for_each(|command| append_command(command, &mut data)),
+            EnvelopePart::Run(run) => data.extend_from_slice(run.encoded()),
+        }
+    }
+    // The budget of the log counts only the length of an entry.
+    let is_tight = data.capacity() - data.len() <= HEAD_BYTES_MAX + data.len() / 8;
+    if is_tight { data.into() } else { Bytes::copy_from_slice(&data) }
+}
+
+fn encoded_bytes_max(command: &Command) -> usize {
+    const TAG_AND_LENGTH_BYTES_MAX: usize = 5;
+    if fast::is_frequent(command) { length_of(command) + TAG_AND_LENGTH_BYTES_MAX } else { command.cost_bytes() }
+}
+
+/// Appends `command` as one of the `commands` of an envelope.
+pub fn append_command(command: &Command, out: &mut Vec<u8>) {
+    if fast::is_frequent(command) {
+        Append(out).message(3, command);
+    } else {
+        prost::encoding::message::encode(3, &command_to_proto(command), out);
+    }
+}
+
+#[cfg(test)]
 pub(super) fn encode_by_prost(envelope: &Envelope) -> Bytes {
     let Envelope { version, cluster_time_ms, .. } = *envelope;
     let commands = envelope.commands.iter().map(command_to_proto).collect();
     proto::Envelope { version, cluster_time_ms, commands }.encode_to_vec().into()
 }
 
-/// Keys and values share the memory of `data`. After an error, the caller must not apply any later entry.
+// ---- decoding ----------------------------------------------------------------------------------------------
+
+/// Checks all commands before it returns any. After an error, the caller must not apply any later entry.
+pub fn read_envelope(data: &Bytes) -> Result<LoggedEnvelope<'_>, String> {
+    if let Some(envelope) = read_usual(data) {
+        return Ok(envelope);
+    }
+    let Envelope { version, cluster_time_ms, commands } = decode_by_prost(data.clone())?;
+    Ok(LoggedEnvelope { version, cluster_time_ms, commands: commands.into_iter().map(LoggedCommand::from).collect() })
+}
+
+/// Like [`read_envelope`], with the general form of each command.
 pub fn decode_envelope(data: Bytes) -> Result<Envelope, String> {
-    check_element_counts(&data)?;
-    let Some(envelope) = fast::decode_envelope(&data) else { return general(data) };
-    check_version(envelope.version)?;
-    envelope.commands.iter().try_for_each(|command| check_command(command, envelope.version))?;
-    Ok(envelope)
+    let LoggedEnvelope { version, cluster_time_ms, commands } = read_envelope(&data)?;
+    Ok(Envelope { version, cluster_time_ms, commands: commands.into_iter().map(LoggedCommand::into_command).collect() })
+}
+
+/// Reads and checks the field `commands` of an envelope. `None`: it is faulty, or has more than `count_max` commands.
+pub fn read_commands(data: &Bytes, count_max: usize) -> Option<Vec<LoggedCommand<'_>>> {
+    usual_commands(data, Reader::new(data), ENVELOPE_VERSION_MAX, count_max)
+}
+
+/// `None`: the envelope is faulty, or its fields are in another order than raftkv writes them. prost then decides.
+pub(super) fn read_usual(data: &Bytes) -> Option<LoggedEnvelope<'_>> {
+    let mut message = Reader::new(data);
+    let version = message.number_32(1).filter(|version| check_version(*version).is_ok())?;
+    let cluster_time_ms = message.number(2)?;
+    let commands = usual_commands(data, message, version, ENVELOPE_OPERATIONS_MAX)?;
+    Some(LoggedEnvelope { version, cluster_time_ms, commands })
+}
+
+fn usual_commands<'a>(
+    data: &'a Bytes,
+    mut message: Reader<'a>,
+    version: u32,
+    count_max: usize,
+) -> Option<Vec<LoggedCommand<'a>>> {
+    let mut commands = Vec::with_capacity(message.count_next(3).filter(|count| *count <= count_max)?);
+    let mut has_checked_counts = false;
+    while let Some(fields) = message.message(3)? {
+        if let Some(write) = fast::simple::command(fields) {
+            (write.is_valid() && write.version() <= version).then_some(())?;
+            commands.push(LoggedCommand::Simple(write));
+            continue;
+        }
+        if !std::mem::replace(&mut has_checked_counts, true) {
+            check_element_counts(data).ok()?;
+        }
+        let by_prost = || command_from_proto(proto::Command::decode(data.slice_ref(fields.rest())).ok()?).ok();
+        let command = fast::command(data, fields).or_else(by_prost)?;
+        check_command(&command, version).ok()?;
+        commands.push(command.into());
+    }
+    message.end().map(|()| commands)
 }
 
 /// Decodes an envelope without the fast path.
 pub fn decode_by_prost(data: Bytes) -> Result<Envelope, String> {
     check_element_counts(&data)?;
-    general(data)
-}
-
-/// The caller has checked the number of elements.
-fn general(data: Bytes) -> Result<Envelope, String> {
     let message = proto::Envelope::decode(data).map_err(|error| format!("the envelope is damaged: {error}"))?;
     // The version explains what this program does not know, so it comes first.
     check_version(message.version)?;
@@ -68,8 +189,11 @@ fn check_command(command: &Command, version: u32) -> Result<(), String> {
             Err(format!("session ids after {after}, the limit is {SESSION_BASE_MAX}"))
         }
         CommandKind::Lease { command, .. } => api::check_lease(*command).map_err(|error| error.message),
-        _ if command.session != 0 => Err("a command in a session is no write".to_string()),
+        CommandKind::Routine(routine) if command.session != 0 => api::check_routine(routine)
+            .and_then(|()| api::check_numbered_routine(routine))
+            .map_err(|error| error.message),
         CommandKind::Routine(routine) => api::check_routine(routine).map_err(|error| error.message),
+        _ if command.session != 0 => Err("a command in a session is no write".to_string()),
         CommandKind::OpenSession { .. } | CommandKind::Trim { .. } | CommandKind::Expire => Ok(()),
     }
 }
@@ -212,7 +336,7 @@ mod tests {
     fn what_is_not_known_is_an_error_and_never_skipped() {
         let mut later = envelope(vec![delete(1)]);
         later.version = ENVELOPE_VERSION_MAX + 1;
-        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains("version 5"));
+        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains("version 6"));
         assert!(decode_envelope(Bytes::new()).unwrap_err().contains("version 0"));
         // Version 1, with one command. Its only operation has the unknown number 3.
         let unknown = Bytes::from_static(b"\x08\x01\x1a\x04\x32\x02\x1a\x00");

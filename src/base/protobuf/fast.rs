@@ -7,18 +7,19 @@
 //!
 //! The numbers in the code are the field numbers of `proto/raftkv.proto`.
 
+pub mod simple;
 mod transactions;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::client::{ClientRequest, Style, checked};
-use super::fields::{Fields, Message, Reader, length_of, write_over};
+use super::fields::{Append, Fields, Message, Reader, length_of};
 use super::frame::begin_frame;
 use super::generated::raft_message::Type;
 use crate::api::{ActionResult, Found, IfNotLeading, Leader, Outcome, Reply, Request, Transaction, WriteId};
 use crate::limits::FRAME_BYTES_MAX;
-use crate::{Command, CommandKind, Envelope, NodeId, Operation, Revision, SessionId};
+use crate::{Command, CommandKind, NodeId, Operation, RecordParts, Revision, SessionId};
 
 /// Appends `message` as a frame. Returns false if it is too long for one.
 fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
@@ -27,9 +28,7 @@ fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
         return false;
     }
     begin_frame(length, out);
-    let begin = out.len();
-    out.resize(begin + length, 0);
-    write_over(&mut out[begin..], message);
+    message.write(&mut Append(out));
     true
 }
 
@@ -170,13 +169,18 @@ pub fn decode_request(frame: &[u8]) -> Option<ClientRequest> {
     } else {
         (once(asked.message(36)??)?, false)
     };
-    let if_not_leading = match (asked.flag(21)?, by_any) {
+    let if_not_leading = if_not_leading(asked.flag(21)?, by_any);
+    asked.end()?;
+    Some(ClientRequest { id, style: Style::Typed, if_not_leading, request: checked(request) })
+}
+
+#[inline(always)]
+fn if_not_leading(no_forward: bool, by_any: bool) -> IfNotLeading {
+    match (no_forward, by_any) {
         (_, true) => IfNotLeading::Read,
         (true, false) => IfNotLeading::Refuse,
         (false, false) => IfNotLeading::Forward,
-    };
-    asked.end()?;
-    Some(ClientRequest { id, style: Style::Typed, if_not_leading, request: checked(request) })
+    }
 }
 
 /// Reads the next field of `message` if it is one of these three.
@@ -197,6 +201,7 @@ fn once(mut message: Reader<'_>) -> Option<Request> {
     Some(Request::Once { id, write })
 }
 
+#[inline(always)]
 fn get(mut message: Reader<'_>) -> Option<Get<'_>> {
     let key = message.bytes(1)?;
     let revision = message.present_number(2)?.map(Revision);
@@ -236,8 +241,11 @@ struct ReplyMessage<'a> {
 
 enum Done<'a> {
     Put,
-    Deleted { existed: bool },
-    Value(Option<&'a Found>),
+    Deleted {
+        existed: bool,
+    },
+    /// An answer leaves out the key.
+    Value(Option<RecordParts<'a>>),
     Committed(&'a [ActionResult]),
 }
 
@@ -271,15 +279,20 @@ impl Message for Done<'_> {
         match self {
             Done::Put | Done::Value(None) => {}
             Done::Deleted { existed } => out.number(1, u64::from(*existed)),
-            Done::Value(Some(found)) => out.message(1, *found),
+            Done::Value(Some(found)) => out.message(1, found),
             Done::Committed(results) => results.iter().for_each(|result| out.message(2, result)),
         }
     }
 }
 
-impl Message for Found {
+fn parts_of(found: &Found) -> RecordParts<'_> {
+    let Found { ref value, create_revision, mod_revision, version } = *found;
+    RecordParts { key: &[], value, create_revision, mod_revision, version }
+}
+
+impl Message for RecordParts<'_> {
     fn write(&self, out: &mut impl Fields) {
-        out.bytes(1, &self.value);
+        out.bytes(1, self.value);
         out.number(2, self.create_revision.0);
         out.number(3, self.mod_revision.0);
         out.number(4, self.version);
@@ -292,7 +305,7 @@ pub fn encode_reply(id: u64, reply: &Reply, answering: NodeId, out: &mut BytesMu
     let (revision, done) = match &reply.result {
         Ok(Outcome::Put { revision }) => (*revision, Done::Put),
         Ok(Outcome::Deleted { revision, existed }) => (*revision, Done::Deleted { existed: *existed }),
-        Ok(Outcome::Value { revision, found }) => (*revision, Done::Value(found.as_ref())),
+        Ok(Outcome::Value { revision, found }) => (*revision, Done::Value(found.as_ref().map(parts_of))),
         Ok(Outcome::Transaction(result)) if transactions::is_frequent_result(result) => {
             (result.revision, Done::Committed(&result.results))
         }
@@ -361,14 +374,6 @@ fn leader_at(id: u32, address: &[u8], known: &mut Option<Leader>) -> Option<Opti
 
 // ---- the data of log entries -------------------------------------------------------------------------------
 
-impl Message for Envelope {
-    fn write(&self, out: &mut impl Fields) {
-        out.number(1, self.version.into());
-        out.number(2, self.cluster_time_ms);
-        self.commands.iter().for_each(|command| out.message(3, command));
-    }
-}
-
 impl Message for Command {
     fn write(&self, out: &mut impl Fields) {
         out.number(1, self.group);
@@ -387,6 +392,7 @@ impl Message for Command {
 }
 
 impl Message for Operation {
+    #[inline]
     fn write(&self, out: &mut impl Fields) {
         match self {
             Operation::Put { .. } => out.message(1, &PutOrDelete(self)),
@@ -395,9 +401,9 @@ impl Message for Operation {
     }
 }
 
-/// `None`: prost must write the envelope.
-pub fn encode_envelope(envelope: &Envelope) -> Option<Bytes> {
-    let is_frequent = |command: &Command| match &command.kind {
+/// Whether this file can write the command.
+pub fn is_frequent(command: &Command) -> bool {
+    match &command.kind {
         CommandKind::Plain | CommandKind::List => true,
         CommandKind::Transaction(transaction) => transactions::is_frequent(transaction),
         CommandKind::OpenSession { .. }
@@ -405,29 +411,11 @@ pub fn encode_envelope(envelope: &Envelope) -> Option<Bytes> {
         | CommandKind::Lease { .. }
         | CommandKind::Routine(_)
         | CommandKind::Expire => false,
-    };
-    if !envelope.commands.iter().all(is_frequent) {
-        return None;
     }
-    let mut bytes = vec![0; length_of(envelope)];
-    write_over(&mut bytes, envelope);
-    Some(bytes.into())
 }
 
-/// Keys and values share the memory of `data`. The caller checks the version and the limits.
-pub fn decode_envelope(data: &Bytes) -> Option<Envelope> {
-    let mut message = Reader::new(data);
-    let version = message.number_32(1)?;
-    let cluster_time_ms = message.number(2)?;
-    let mut commands = Vec::new();
-    while let Some(fields) = message.message(3)? {
-        commands.push(command(data, fields)?);
-    }
-    message.end()?;
-    Some(Envelope { version, cluster_time_ms, commands })
-}
-
-fn command(data: &Bytes, mut message: Reader<'_>) -> Option<Command> {
+/// Keys and values share the memory of `data`, which contains `message`. The caller checks the limits.
+pub fn command(data: &Bytes, mut message: Reader<'_>) -> Option<Command> {
     let group = message.number(1)?;
     let session = message.number(2)?;
     let sequence = message.number(3)?;

@@ -11,6 +11,7 @@
 //!
 //! As prost does, [`Fields`] leaves out numbers that are 0 and bytes that are empty.
 
+use bytes::BytesMut;
 use prost::encoding::{WireType, encoded_len_varint};
 
 use crate::guard::{Guard, holds};
@@ -74,17 +75,11 @@ fn tag(field: u32, form: WireType) -> u64 {
 }
 
 /// The number of bytes that `message` takes.
+#[inline(always)]
 pub fn length_of(message: &impl Message) -> usize {
     let mut length = Length(0);
     message.write(&mut length);
     length.0
-}
-
-/// Writes `message` over `place`, which has exactly its length.
-pub fn write_over(place: &mut [u8], message: &impl Message) {
-    let mut place = Place(place);
-    message.write(&mut place);
-    debug_assert!(place.0.is_empty(), "the message was measured");
 }
 
 struct Length(usize);
@@ -106,9 +101,29 @@ impl Fields for Length {
     }
 }
 
-struct Place<'a>(&'a mut [u8]);
+/// Appends fields to a buffer. The caller reserves room first, so that the buffer does not move.
+pub struct Append<'a, B>(pub &'a mut B);
 
-impl Fields for Place<'_> {
+/// `BufMut` would cost a call and a loop for each byte of a tag.
+pub trait Buffer {
+    fn append(&mut self, bytes: &[u8]);
+}
+
+impl Buffer for Vec<u8> {
+    #[inline(always)]
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
+impl Buffer for BytesMut {
+    #[inline(always)]
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
+impl<B: Buffer> Fields for Append<'_, B> {
     #[inline(always)]
     fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
@@ -120,8 +135,7 @@ impl Fields for Place<'_> {
 
     #[inline(always)]
     fn raw(&mut self, bytes: &[u8]) {
-        let place = self.0.split_off_mut(..bytes.len()).expect("the message was measured");
-        place.copy_from_slice(bytes);
+        self.0.append(bytes);
     }
 
     #[inline(always)]
@@ -134,11 +148,17 @@ impl Fields for Place<'_> {
 
 /// Reads fields that arrive in the order of their numbers, each at most once. A method returns `None` if the message is
 /// malformed.
+#[derive(Clone, Copy)]
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     pub fn new(message: &'a [u8]) -> Reader<'a> {
         Reader(message)
+    }
+
+    /// The bytes that are not read yet.
+    pub fn rest(self) -> &'a [u8] {
+        self.0
     }
 
     /// The next field's number; 0 if it was left out.
@@ -187,6 +207,16 @@ impl<'a> Reader<'a> {
         if self.skip_tag(field, WireType::LengthDelimited) { delimited(&mut self.0).map(Some) } else { Some(None) }
     }
 
+    /// The number of messages in the repeated `field` that comes next. They stay unread.
+    #[inline]
+    pub fn count_next(mut self, field: u32) -> Option<usize> {
+        let mut count = 0;
+        while self.message(field)?.is_some() {
+            count += 1;
+        }
+        Some(count)
+    }
+
     /// Whether the next field has this number and form.
     #[inline(always)]
     fn skip_tag(&mut self, field: u32, form: WireType) -> bool {
@@ -208,8 +238,19 @@ impl<'a> Reader<'a> {
 }
 
 /// Accepts the same numbers as `prost::encoding::decode_varint`, which takes more instructions for short numbers.
-#[inline]
+#[inline(always)]
 fn varint(rest: &mut &[u8]) -> Option<u64> {
+    let (value, behind) = match *rest {
+        [low @ ..0x80, behind @ ..] => (u64::from(*low), behind),
+        [low, high @ ..0x80, behind @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, behind),
+        _ => return long_varint(rest),
+    };
+    *rest = behind;
+    Some(value)
+}
+
+#[inline]
+fn long_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..70).step_by(7) {
         let byte = *rest.split_off_first()?;

@@ -72,7 +72,7 @@ pub struct ClientRequest {
     pub no_forward: bool,
     #[prost(
         oneof = "client_request::Operation",
-        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
+        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42"
     )]
     pub operation: ::core::option::Option<client_request::Operation>,
 }
@@ -152,6 +152,9 @@ pub mod client_request {
         Changes(super::WatchPoll),
         #[prost(message, tag = "41")]
         Routine(super::AskRoutine),
+        /// The answer is a RunDone. Nodes before version 0.3.0 answer with the error bad_frame.
+        #[prost(message, tag = "42")]
+        Run(super::Run),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -171,6 +174,22 @@ pub struct Delete {
 pub struct Writes {
     #[prost(message, repeated, tag = "1")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
+}
+/// 1 to 256 writes that share one log entry. Only raftkv's own programs send it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Run {
+    /// An Envelope with only the field `commands`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub commands: ::prost::bytes::Bytes,
+    /// If true, the leader refuses the whole run if it must refuse one of its writes.
+    #[prost(bool, tag = "2")]
+    pub all_or_none: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunDone {
+    /// One ClientResponse for each write.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Get {
@@ -432,7 +451,7 @@ pub struct Once {
     /// The client will never again send a number up to this one. Less than `number`.
     #[prost(uint64, tag = "3")]
     pub confirmed: u64,
-    #[prost(oneof = "once::Write", tags = "4, 5, 6, 7, 8")]
+    #[prost(oneof = "once::Write", tags = "4, 5, 6, 7, 8, 9")]
     pub write: ::core::option::Option<once::Write>,
 }
 /// Nested message and enum types in `Once`.
@@ -449,6 +468,9 @@ pub mod once {
         Transaction(super::Transaction),
         #[prost(message, tag = "8")]
         Lease(super::LeaseCommand),
+        /// The `code` of `AskRoutine`. It needs version 0.3.0 on all members.
+        #[prost(bytes, tag = "9")]
+        Routine(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -593,7 +615,7 @@ pub struct ClientResponse {
     pub leader_address: ::prost::alloc::string::String,
     #[prost(
         oneof = "client_response::Outcome",
-        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38"
+        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39"
     )]
     pub outcome: ::core::option::Option<client_response::Outcome>,
 }
@@ -641,6 +663,8 @@ pub mod client_response {
         /// The answer to `AskRoutine`.
         #[prost(bytes, tag = "38")]
         Routine(::prost::bytes::Bytes),
+        #[prost(message, tag = "39")]
+        Run(super::RunDone),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1515,7 +1539,7 @@ pub mod command {
         Lease(super::LoggedLease),
         #[prost(message, tag = "13")]
         Expire(super::Expire),
-        /// From version 4 on: the `code` of `AskRoutine`.
+        /// From version 4 on: the `code` of `AskRoutine`. With a session, it needs version 5.
         #[prost(bytes, tag = "14")]
         Routine(::prost::bytes::Bytes),
     }

@@ -7,7 +7,9 @@
 //! | the answer to a request | `client.rs` | PUT, DELETE, GET, simple transactions | [`encode_reply`] | [`take_reply`] |
 //! | a text command of the original program | `legacy.rs` | | | [`take_request`] |
 //! | the answer to a text command | `legacy.rs` | | [`encode_reply`] | |
-//! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_envelope`] | [`decode_envelope`] |
+//! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_parts`] | [`read_envelope`] |
+//! | a simple request or command, without a copy | `fast/simple.rs` | all | [`append_simple`] | [`simple_request`] |
+//! | a run of writes or its results, within a frame | `runs.rs` | | | |
 //! | a routine or its result, within these | `routines.rs` | | | |
 //!
 //! `frame.rs` puts a length before each message on a connection. A `take` function reads directly from the connection's
@@ -65,12 +67,17 @@ mod leases;
 mod legacy;
 mod members;
 mod reports;
-mod routines;
+pub mod routines;
+mod runs;
 mod transactions;
 mod watches;
 
 pub use client::{ClientRequest, Style, encode_reply, encode_request, take_reply, take_request};
-pub use envelope::{decode_envelope, encode_envelope};
+pub use envelope::{
+    EnvelopePart, LoggedCommand, LoggedEnvelope, append_command, decode_envelope, encode_envelope, encode_parts,
+    read_commands, read_envelope,
+};
+pub use fast::simple::{append_simple, encode_simple_read, simple_request};
 pub use frame::{BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES, take_frame};
 
 /// The decoders without the fast path. Tests and benchmarks compare them with the others.

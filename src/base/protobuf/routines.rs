@@ -25,12 +25,13 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
+use super::fields::{Fields, Message};
 use crate::decimal::Decimal;
 use crate::limits::{FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX};
 use crate::packing::{Pack, Unpacker};
 use crate::{
     Attribute, Comparison, Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Revision, Routine,
-    RoutineCondition, RoutineResult,
+    RoutineCondition, RoutineResult, SimpleWrite,
 };
 
 pub fn encode(routine: &Routine) -> Bytes {
@@ -44,6 +45,52 @@ pub fn decode(code: &[u8]) -> Option<Routine> {
     let mut from = Unpacker(code);
     let root = Allowance(Cell::new(ROUTINE_PARTS_MAX)).instruction(&mut from, 0)?;
     from.end(Routine::new(root))
+}
+
+/// The code of a [`SimpleWrite`] that is a routine.
+pub(super) enum SimpleRoutine<'a> {
+    PutExpiring { key: &'a [u8], value: &'a [u8], ttl_ms: u64 },
+    Add { key: &'a [u8], amount: i64 },
+}
+
+impl Message for SimpleRoutine<'_> {
+    #[inline(always)]
+    fn write(&self, out: &mut impl Fields) {
+        let out = &mut Content(out);
+        match *self {
+            SimpleRoutine::PutExpiring { key, value, ttl_ms } => {
+                out.tag(8).sized(key).sized(value).tag(2).number(ttl_ms)
+            }
+            SimpleRoutine::Add { key, amount } => out.tag(12).sized(key).signed(amount),
+        };
+    }
+}
+
+/// Packs values as the content of a field.
+struct Content<'a, F>(&'a mut F);
+
+impl<F: Fields> Pack for Content<'_, F> {
+    #[inline(always)]
+    fn raw(&mut self, bytes: &[u8]) -> &mut Self {
+        self.0.raw(bytes);
+        self
+    }
+}
+
+/// `None`: the routine is no simple write. The caller checks the limits of the key and the value.
+#[inline]
+pub(super) fn decode_simple(code: &[u8]) -> Option<SimpleWrite<'_>> {
+    let mut from = Unpacker(code);
+    let write = match from.tag()? {
+        8 => {
+            let (key, value) = (from.sized()?, from.sized()?);
+            let NewEnd::AfterMs(ttl_ms) = unpack_end(&mut from)? else { return None };
+            SimpleWrite::PutExpiring { key, value, ttl_ms }
+        }
+        12 => SimpleWrite::Add { key: from.sized()?, amount: from.signed()? },
+        _ => return None,
+    };
+    from.end(write)
 }
 
 /// Leaves out the revision, which the answer has.

@@ -14,8 +14,8 @@ use crate::api::{
     Transaction, TransactionResult, Unmet, WriteId, Written,
 };
 use crate::{
-    Command, CommandKind, Envelope, InstanceId, LeaseId, LogIndex, NodeId, Operation, Random, Revision, Role,
-    SessionId, Stage, Term,
+    Command, CommandKind, Envelope, InstanceId, LeaseId, LogIndex, NodeId, Operation, Random, Revision, Role, Run,
+    RunAdmission, SessionId, SimpleWrite, Stage, Term,
 };
 
 pub const fn node(id: u32) -> NodeId {
@@ -88,8 +88,39 @@ pub fn operation(random: &mut Random) -> Operation {
     }
 }
 
+pub fn simple_write<'a>(random: &mut Random, key: &'a [u8], value: &'a [u8]) -> SimpleWrite<'a> {
+    match random.below(4) {
+        0 => SimpleWrite::Put { key, value },
+        1 => SimpleWrite::Delete { key },
+        2 => SimpleWrite::PutExpiring { key, value, ttl_ms: number(random) },
+        _ => SimpleWrite::Add { key, amount: number(random).cast_signed() * if flag(random) { 1 } else { -1 } },
+    }
+}
+
+fn run(random: &mut Random) -> Run {
+    let mut run = Run::new(if flag(random) { RunAdmission::EachWrite } else { RunAdmission::AllOrNone });
+    let (key, value) = (bytes(random, 1), bytes(random, 0));
+    assert!(run.push_simple(&simple_write(random, &key, &value)));
+    for request in several(random, request) {
+        // The run declines most requests.
+        let _ = run.push(request);
+    }
+    run
+}
+
+fn run_result(random: &mut Random) -> Result<Outcome, Error> {
+    let revision = revision(random);
+    match random.below(4) {
+        0 => Err(Error::new(ErrorCode::NoSpace, text(random))),
+        1 => Ok(Outcome::Put { revision }),
+        2 => Ok(Outcome::Deleted { revision, existed: flag(random) }),
+        _ => Ok(Outcome::Lease { revision, result: lease_result(random) }),
+    }
+}
+
 pub fn request(random: &mut Random) -> Request {
-    match random.below(26) {
+    match random.below(27) {
+        26 => Request::Run(Box::new(run(random))),
         25 => instruction(random).into(),
         21 => Request::Lease(lease_command(random)),
         22 => Request::LeaseTimeLeft(LeaseId(number(random))),
@@ -150,7 +181,8 @@ pub fn reply(random: &mut Random) -> Reply {
 
 fn outcome(random: &mut Random) -> Outcome {
     let at = revision(random);
-    match random.below(19) {
+    match random.below(20) {
+        19 => Outcome::Run(several(random, run_result)),
         18 => Outcome::Routine(Box::new(routine_result(random))),
         15 => Outcome::Lease { revision: at, result: lease_result(random) },
         16 => Outcome::TimeLeft { revision: at, left: maybe(random, time_left) },
@@ -309,7 +341,11 @@ pub fn envelope(random: &mut Random) -> Envelope {
 
 fn command(random: &mut Random) -> Command {
     let operations = (0..1 + random.below(3)).map(|_| operation(random)).collect();
-    let (kind, operations) = match random.below(16) {
+    let (kind, operations) = match random.below(20) {
+        16.. => {
+            let (key, value) = (bytes(random, 1), bytes(random, 0));
+            return simple_write(random, &key, &value).to_command();
+        }
         0 => return CommandKind::OpenSession { after: SessionId(random.next() >> 2) }.into(),
         1 => return CommandKind::Trim { oldest: revision(random) }.into(),
         2..5 => (CommandKind::Transaction(transaction(random).into()), Default::default()),

@@ -1,47 +1,56 @@
-//! Writes in flight together keep their order and take effect once, whichever of them a node refuses or loses.
+//! The writes of a script keep their order and take effect once, whichever run a node refuses or loses.
 
-use std::collections::BTreeMap;
-
-use raftkv_base::api::Transaction;
+use std::collections::BTreeSet;
 
 use super::*;
 
-/// What a node does with the first copy of a write.
-#[derive(Clone, Copy, PartialEq)]
+/// What a node does with the first run.
+#[derive(Clone, Copy, Debug)]
 enum Fault {
-    Refuse,
-    Lose,
+    Refuse(ErrorCode),
     LoseAnswer,
     RunAndClose,
+    /// The session expires before the run.
+    ForgetSession,
+    /// The session expires after the run, whose answer is lost.
+    RunAndForgetSession,
+    /// The node refuses all runs.
+    OldVersion,
 }
 
-/// Sends 15 writes to a node with sessions. The writes 7 to 14 are in flight together. Returns the code of each answer, and the
-/// writes that have run, in their order.
-fn run(faults: impl IntoIterator<Item = (u8, Fault)>) -> (Vec<&'static str>, Vec<u8>) {
-    let (mut faults, mut kept) = (BTreeMap::from_iter(faults), BTreeMap::new());
-    let (to_test, ran) = mpsc::channel();
+/// Sends 15 writes to a node with sessions. Returns the code of each answer, the writes that have run in their order, and the
+/// number of requests.
+fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
+    let (mut kept, mut forgets) = (BTreeSet::new(), false);
+    let ((to_test, ran), (count, requests)) = (mpsc::channel(), mpsc::channel());
     let server = Server::start(1, move |_, request| {
-        let Request::Once { id, write } = request else { panic!("{request:?}") };
-        kept.retain(|number, _| *number > id.confirmed);
-        if let Some(first) = kept.get(&id.number) {
-            return if first == write { put_done() } else { refused(ErrorCode::BadArguments) };
-        }
-        let mut fault = None;
-        if let Request::Write(Operation::Put { key, .. }) = &**write {
-            fault = faults.remove(&key[0]);
-            match fault {
-                Some(Fault::Refuse) => return refused(ErrorCode::NoLeader),
-                Some(Fault::Lose) => return refused(ErrorCode::OutcomeUnknown),
-                _ => to_test.send(key[0]).unwrap(),
+        count.send(()).unwrap();
+        let mut apply = |command: raftkv_base::Command| {
+            if kept.insert(command.operations[0].key()[0]) {
+                to_test.send(command.operations[0].key()[0]).unwrap();
             }
-        } else {
-            assert_eq!(**write, Transaction::new().into());
+            Ok(Outcome::Put { revision: Revision(1) })
+        };
+        let Request::Run(run) = request else {
+            apply(raftkv_base::Command::of_write(request.clone())).unwrap();
+            return put_done();
+        };
+        assert!(run.is_numbered() && run.admission == raftkv_base::RunAdmission::AllOrNone);
+        let answer = |results| Act::Answer(Ok(Outcome::Run(results)));
+        let fault = if let Some(Fault::OldVersion) = fault { fault } else { fault.take() };
+        if std::mem::take(&mut forgets) || matches!(fault, Some(Fault::ForgetSession)) {
+            return answer(vec![Err(raftkv_base::api::Error::new(ErrorCode::SessionExpired, "unknown")); run.len()]);
         }
-        kept.insert(id.number, write.clone());
         match fault {
-            Some(Fault::LoseAnswer) => refused(ErrorCode::OutcomeUnknown),
+            Some(Fault::Refuse(code)) => return refused(code),
+            Some(Fault::OldVersion) => return refused(ErrorCode::BadFrame),
+            _ => forgets = matches!(fault, Some(Fault::RunAndForgetSession)),
+        }
+        let results = run.commands().into_iter().map(apply).collect();
+        match fault {
+            Some(Fault::LoseAnswer | Fault::RunAndForgetSession) => refused(ErrorCode::OutcomeUnknown),
             Some(Fault::RunAndClose) => Act::Close,
-            _ => put_done(),
+            _ => answer(results),
         }
     });
     server.state.lock().unwrap().sessions = Some(0);
@@ -52,33 +61,28 @@ fn run(faults: impl IntoIterator<Item = (u8, Fault)>) -> (Vec<&'static str>, Vec
         answers.extend(window.send(&mut client, &writes[answers.len()..]));
     }
     let codes = answers.iter().map(|answer| answer.as_ref().map_or_else(Error::code, |_| "ok"));
-    (codes.collect(), ran.try_iter().collect())
+    (codes.collect(), ran.try_iter().collect(), requests.try_iter().count())
 }
 
 #[test]
-fn writes_that_no_later_write_has_overtaken_run_once_and_in_order() {
-    let from = |first, fault| (first..15).map(move |write| (write, fault));
-    for faults in [
-        vec![],
-        from(9, Fault::Refuse).collect(),
-        from(7, Fault::Lose).collect(),
-        from(9, Fault::LoseAnswer).collect(),
-        vec![(10, Fault::RunAndClose)],
-        from(11, Fault::Lose).chain([(8, Fault::LoseAnswer), (10, Fault::Refuse)]).collect(),
+fn all_writes_run_once_and_in_order_after_a_refusal_or_a_lost_answer() {
+    for (fault, requests) in [
+        (None, 2),
+        (Some(Fault::Refuse(ErrorCode::Busy)), 3),
+        (Some(Fault::Refuse(ErrorCode::NoLeader)), 3),
+        (Some(Fault::Refuse(ErrorCode::OutcomeUnknown)), 3),
+        (Some(Fault::LoseAnswer), 3),
+        (Some(Fault::RunAndClose), 3),
+        (Some(Fault::ForgetSession), 4),
+        (Some(Fault::OldVersion), 16),
     ] {
-        assert_eq!(run(faults), (vec!["ok"; 15], (0..15).collect()));
+        assert_eq!(run(fault), (vec!["ok"; 15], (0..15).collect(), requests), "{fault:?}");
     }
 }
 
 #[test]
-fn an_overtaken_write_gets_an_error_and_never_runs() {
-    for (faults, code) in [
-        (vec![(9, Fault::Refuse)], "no_leader"),
-        (vec![(9, Fault::Lose)], "busy"),
-        (vec![(9, Fault::Lose), (10, Fault::RunAndClose)], "busy"),
-    ] {
-        let (codes, ran) = run(faults);
-        assert_eq!(codes, (0..15).map(|write| if write == 9 { code } else { "ok" }).collect::<Vec<_>>());
-        assert_eq!(ran, (0..15).filter(|write| *write != 9).collect::<Vec<u8>>());
-    }
+fn a_run_whose_session_expires_after_a_lost_answer_has_an_unknown_outcome() {
+    let (codes, ran, _) = run(Some(Fault::RunAndForgetSession));
+    assert_eq!((codes[0], &codes[1..]), ("ok", &["outcome_unknown"; 14][..]));
+    assert_eq!(ran, (0..15).collect::<Vec<u8>>());
 }

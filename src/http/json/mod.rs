@@ -54,6 +54,7 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         | OutcomeView::Storage(_)
         | OutcomeView::Report(_)
         | OutcomeView::Routine(_)
+        | OutcomeView::Run(_)
         | OutcomeView::Members(_) => {
             json!({ "ok": true })
         }

@@ -143,14 +143,16 @@ impl Expiries {
         Some(lease)
     }
 
-    /// `key` must have no end yet, and the lease in `end` must exist.
-    pub fn attach(&mut self, key: &[u8], end: KeyEnd) {
-        let expiring = Arc::new(ExpiringKey { end, key: key.into() });
+    /// Gives `key` this end, in place of any other. The lease in `end` must exist.
+    pub fn set_end(&mut self, key: &[u8], end: KeyEnd) {
+        let new = Arc::new(ExpiringKey { end, key: key.into() });
+        if let Some(old) = self.trees.keys.insert(&new) {
+            self.forget(&old);
+        }
         self.digest = self.digest.plus(annex::expiring_digest(end, key));
         self.keys_bytes += key.len();
         self.count_key(end, 1);
-        self.trees.keys.insert(&expiring);
-        self.keys_by_end.insert(expiring);
+        self.keys_by_end.insert(new);
     }
 
     /// Makes `key` permanent. Every write calls this.
@@ -159,11 +161,16 @@ impl Expiries {
         if !self.keys_by_end.is_empty()
             && let Some(expiring) = self.trees.keys.remove(key)
         {
-            self.digest = self.digest.minus(annex::expiring_digest(expiring.end, key));
-            self.keys_bytes -= key.len();
-            self.count_key(expiring.end, -1);
-            self.keys_by_end.remove(&expiring);
+            self.forget(&expiring);
         }
+    }
+
+    /// Updates all other tables after the tree has lost `expiring`.
+    fn forget(&mut self, expiring: &ExpiringKey) {
+        self.digest = self.digest.minus(annex::expiring_digest(expiring.end, &expiring.key));
+        self.keys_bytes -= expiring.key.len();
+        self.count_key(expiring.end, -1);
+        self.keys_by_end.remove(expiring);
     }
 
     fn count_key(&mut self, end: KeyEnd, change: i64) {

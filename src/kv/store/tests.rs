@@ -111,7 +111,7 @@ fn many_commands_at_once_do_what_they_do_one_by_one() {
         let command = |random: &mut Random| command((0..random.below(4)).map(|_| operation(random)).collect());
         let commands: Vec<Command> = (0..random.below(80)).map(|_| command(&mut random)).collect();
         let mut applied = Vec::new();
-        at_once.apply_all(&commands, |what| applied.push(what));
+        at_once.apply_all(&commands.iter().cloned().map(LoggedCommand::from).collect::<Vec<_>>(), Some(&mut applied));
         assert_eq!(applied, commands.iter().map(|command| one_by_one.apply(command)).collect::<Vec<_>>());
         assert_eq!(at_once.view().digest(), one_by_one.view().digest());
     }

@@ -104,7 +104,7 @@ fn the_ranges_of_a_routine_share_one_limit() {
     let run = |then: Vec<Instruction>| {
         let routine = Routine::new(Instruction::If { conditions: vec![], then, otherwise: vec![] });
         match filled(TRANSACTION_KEYS_MAX / 2 + 1, 1).apply(&CommandKind::Routine(routine.into()).into()) {
-            CommandResult::Routine(result) => result.err(),
+            CommandResult::Routine(result) => result.err().map(|error| *error),
             other => panic!("{other:?}"),
         }
     };

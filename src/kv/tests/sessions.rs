@@ -70,3 +70,28 @@ fn the_largest_results_fit_a_snapshot_and_take_bounded_memory() {
     let bytes: usize = items(&reloaded(&store)).iter().map(Vec::len).sum();
     assert!((SESSIONS_BYTES_MAX / 2..SESSIONS_BYTES_MAX).contains(&bytes), "{bytes}");
 }
+
+#[test]
+fn a_routine_in_a_session_runs_once_and_keeps_its_result_or_error_across_a_snapshot() {
+    use raftkv_base::{Instruction, KeyRange, LeaseId, NewEnd, Routine};
+
+    let add = |amount| Instruction::Add { key: "n".into(), amount };
+    let future = Instruction::Scan { scan: Scan::keys(KeyRange::key(b"n")).into(), at: Some(Revision(99)) };
+    let leased = Instruction::Put { key: "k".into(), value: "v".into(), end: NewEnd::Lease(LeaseId(1)) };
+    let mut store = store();
+    let session = open(&mut store);
+    let numbered = |sequence, last| {
+        let routine = Routine::new(Instruction::all(vec![add(1), last]));
+        Command { session, sequence, ..CommandKind::Routine(routine.into()).into() }
+    };
+    let lasts = [Instruction::Get("n".into()), Instruction::Refuse("no".into()), future, leased];
+    let commands: Vec<Command> = (1..).zip(lasts).map(|(sequence, last)| numbered(sequence, last)).collect();
+    let results: Vec<CommandResult> = commands.iter().map(|command| store.apply(command)).collect();
+    assert!(matches!(results[0], CommandResult::Routine(Ok(_))));
+    assert!(results[1..].iter().all(|result| matches!(result, CommandResult::Routine(Err(_)))));
+
+    let mut store = reloaded(&store);
+    assert_eq!(commands.iter().map(|command| store.apply(command)).collect::<Vec<_>>(), results);
+    assert!(matches!(store.apply(&numbered(1, add(2))), CommandResult::Barred { .. }), "another write has the number");
+    assert_eq!(store.view().get(b"n").unwrap().value(), b"1");
+}

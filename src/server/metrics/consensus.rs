@@ -28,11 +28,11 @@ impl ConsensusMeter {
     }
 
     /// Consensus takes a request that the net thread delivered at `handed_on`.
-    pub fn on_request(&self, now: Moment, handed_on: Moment) {
+    pub fn on_request(&self, now: Moment, handed_on: Moment, requests: u32) {
         if let Some(stages) = &self.stages
             && handed_on > Moment::ZERO
         {
-            stages.record(Stage::InboxWait, now, now.since(handed_on), 1);
+            stages.record(Stage::InboxWait, now, now.since(handed_on), requests.into());
         }
     }
 
@@ -137,10 +137,10 @@ mod tests {
     #[test]
     fn a_request_that_net_did_not_mark_is_not_measured() {
         let (meter, stages) = meter();
-        meter.on_request(TURN, Moment::ZERO);
-        meter.on_request(TURN, TURN - Duration::from_millis(2));
+        meter.on_request(TURN, Moment::ZERO, 1);
+        meter.on_request(TURN, TURN - Duration::from_millis(2), 1);
         // The net thread delivered this request during the turn.
-        meter.on_request(TURN, BEHIND);
+        meter.on_request(TURN, BEHIND, 1);
         assert_eq!(said(&stages, Stage::InboxWait), (2, Duration::from_millis(2)));
     }
 

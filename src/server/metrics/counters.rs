@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use raftkv_base::CloseReason;
-use raftkv_base::api::{ErrorCode, Handling, Reply, Request};
+use raftkv_base::api::{Error, ErrorCode, Handling, Outcome, Reply, Request};
 
 use super::histogram::add;
 
@@ -36,15 +36,26 @@ impl NetCounters {
     pub(crate) fn count_request(&self, request: &Request) {
         let description = request.describe();
         if description.is_write() {
-            add(&self.writes, 1);
+            let writes = if let Request::Run(run) = request { run.len() as u64 } else { 1 };
+            add(&self.writes, writes);
         } else if description.handling == Handling::Read || description.demands().is_some() {
             add(&self.reads, 1);
         }
     }
 
-    pub(crate) fn count_reply(&self, reply: &Reply) {
-        if let Err(error) = &reply.result {
-            add(&self.errors[error.code as usize - 1], 1);
+    pub(crate) fn count_reads(&self, reads: usize) {
+        add(&self.reads, reads as u64);
+    }
+
+    /// `reply` answers this many `requests` of its client.
+    pub(crate) fn count_reply(&self, reply: &Reply, requests: u32) {
+        let count = |error: &Error, times| add(&self.errors[error.code as usize - 1], times);
+        match &reply.result {
+            Ok(Outcome::Run(results)) => {
+                results.iter().filter_map(|result| result.as_ref().err()).for_each(|error| count(error, 1));
+            }
+            Ok(_) => {}
+            Err(error) => count(error, requests.into()),
         }
     }
 

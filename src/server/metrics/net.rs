@@ -39,11 +39,11 @@ pub struct NetMeter {
 pub struct Unwritten(Option<(Moment, u32)>);
 
 impl Unwritten {
-    /// Adds an answer. `ready` is zero in a node that does not measure.
-    pub fn add(&mut self, ready: Moment) {
+    /// Adds answers. `ready` is zero in a node that does not measure.
+    pub fn add(&mut self, ready: Moment, answers: u32) {
         if ready > Moment::ZERO {
             let (_, count) = self.0.get_or_insert((ready, 0));
-            *count += 1;
+            *count += answers;
         }
     }
 }
@@ -61,9 +61,9 @@ impl NetMeter {
         self.is_new = true;
     }
 
-    /// The connection delivers a request to consensus. `turn`: the start of this turn. Returns the time of the
+    /// The connection delivers `requests` to consensus. `turn`: the start of this turn. Returns the time of the
     /// delivery, or zero in a node that does not measure.
-    pub fn hand_on(&mut self, turn: Instant) -> Moment {
+    pub fn hand_on(&mut self, turn: Instant, requests: u32) -> Moment {
         let Some(stages) = &self.stages else { return Moment::ZERO };
         if std::mem::take(&mut self.is_new) {
             if self.connections.is_multiple_of(CONNECTIONS_A_LOOK) {
@@ -74,7 +74,7 @@ impl NetMeter {
             }
             self.connections += 1;
         }
-        stages.record(Stage::Decode, self.looked, self.looked.since(self.began), 1);
+        stages.record(Stage::Decode, self.looked, self.looked.since(self.began), requests.into());
         self.looked
     }
 

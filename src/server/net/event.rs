@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use raftkv_base::api::{
-    ActionResult, Change, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult,
+    ActionResult, Change, Error, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult,
 };
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term};
 use raftkv_raft::Message;
@@ -26,6 +26,15 @@ pub struct ConnectionId {
 pub struct Origin {
     pub connection: ConnectionId,
     pub sequence: u64,
+    /// The number of the client's requests that the net thread has joined into this one, or 1.
+    pub requests: u32,
+}
+
+impl Origin {
+    /// The origin of a request as the client has sent it.
+    pub fn single(connection: ConnectionId, sequence: u64) -> Origin {
+        Origin { connection, sequence, requests: 1 }
+    }
 }
 
 /// The members of the cluster according to this node's log.
@@ -236,7 +245,12 @@ impl FromNet {
 
 /// Memory of a waiting reply, in bytes.
 pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
-    let held = match &reply.result {
+    result_cost_bytes(&reply.result)
+}
+
+fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
+    let held = match result {
+        Ok(Outcome::Run(results)) => results.iter().map(result_cost_bytes).sum(),
         Ok(Outcome::Value { found: Some(found), .. }) => found.value.held_bytes(),
         Ok(Outcome::Keys { keys, .. }) => keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum(),
         Ok(Outcome::Scanned { page, .. }) => page_held_bytes(page),

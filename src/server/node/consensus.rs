@@ -290,8 +290,8 @@ impl Consensus {
             && let Some(request) = self.requests.pop_front()
         {
             room = room.saturating_sub(commands_of(&request));
-            if let FromNet::Request { handed_on, .. } = request {
-                self.meter.on_request(now, handed_on);
+            if let FromNet::Request { origin, handed_on, .. } = request {
+                self.meter.on_request(now, handed_on, origin.requests);
             }
             self.replica.on_net(now, request, &mut self.effects);
         }

@@ -311,6 +311,7 @@ impl Replica {
             self.served.publish_stopping();
         }
         self.served.publish_term(self.raft.term_and_leader().0);
+        self.served.publish_level(self.level());
         if until.is_some() || holds(Guard::LeaseGivenUp) {
             self.served.publish(until);
         }

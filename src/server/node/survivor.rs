@@ -13,7 +13,7 @@ use raftkv_clock::unix_ms;
 use raftkv_disk::{Disk, LoadedState, OpenError, ReadSoFar, SnapshotAbout, StoredLog};
 use raftkv_kv::{Frozen, Store};
 
-use super::replica::writes::apply::apply;
+use super::replica::writes::apply::{Results, apply};
 
 /// The way to treat a log with a lost entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,8 @@ fn apply_until(
             return Err(io::Error::other(format!("entry {} can't be read", last.index.next())).into());
         }
         for entry in &entries {
-            let applied = apply(&mut store, entry).map_err(|error| OpenError::Configuration(error.to_string()))?;
+            let applied = apply(&mut store, entry, Results::Unwanted)
+                .map_err(|error| OpenError::Configuration(error.to_string()))?;
             last = entry.id();
             level = applied.level.unwrap_or(0).max(level);
             time_ms = applied.cluster_time_ms.unwrap_or(0).max(time_ms);

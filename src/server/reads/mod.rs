@@ -6,5 +6,5 @@ mod refusals;
 mod served;
 
 pub use answer::{answer, changes};
-pub use refusals::{of_refusal, of_routine};
+pub use refusals::{of_refusal, of_routine, routine_error};
 pub use served::{AppliedState, Served, Unconfirmed};

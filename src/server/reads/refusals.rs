@@ -10,6 +10,10 @@ use raftkv_kv::{RevisionError, RoutineError, TransactionError};
 use raftkv_wire::{Quotes, key_text};
 
 pub fn of_routine(result: Result<RoutineResult, RoutineError>) -> Result<Outcome, Error> {
+    result.map(|result| Outcome::Routine(Box::new(result))).map_err(routine_error)
+}
+
+pub fn routine_error(error: RoutineError) -> Error {
     let beyond = |code, verb, limit: usize| {
         let limit = mebibytes(limit as u64);
         Error::new(
@@ -17,13 +21,13 @@ pub fn of_routine(result: Result<RoutineResult, RoutineError>) -> Result<Outcome
             format!("the command would {verb} more than {limit}, which is the limit; nothing was changed; split it"),
         )
     };
-    result.map(|result| Outcome::Routine(Box::new(result))).map_err(|error| match error {
+    match error {
         RoutineError::Transaction(refusal) => of_refusal(&refusal),
         RoutineError::Revision(error) => revision_error(error),
         RoutineError::Refused(sentence) => Error::new(ErrorCode::BadArguments, String::from_utf8_lossy(&sentence)),
         RoutineError::ReadsTooMuch => beyond(ErrorCode::ResultTooLarge, "read", ROUTINE_ANSWER_BYTES_MAX),
         RoutineError::StoresTooMuch => beyond(ErrorCode::TransactionTooLarge, "store", ROUTINE_STORED_BYTES_MAX),
-    })
+    }
 }
 
 pub fn of_refusal(refusal: &TransactionError) -> Error {

@@ -33,7 +33,7 @@
 //! writer, and its later steps can't move before it. So the clock sample and the second load are never older than the
 //! value.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use raftkv_base::api::{Leader, Reply, Request};
@@ -50,6 +50,8 @@ pub struct Served {
     until: AtomicU64,
     /// The node's current term. Each answer of etcd's gateway names it.
     term: AtomicU64,
+    /// The applied feature level.
+    level: AtomicU32,
     /// The node refuses new requests, because it is about to stop.
     is_stopping: AtomicBool,
 }
@@ -98,6 +100,12 @@ impl Served {
         }
     }
 
+    pub fn publish_level(&self, level: u32) {
+        if self.level() != level {
+            self.level.store(level, Ordering::Relaxed);
+        }
+    }
+
     /// The inbox of a reader orders this store before the answers of the turn.
     pub fn publish_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
@@ -111,6 +119,11 @@ impl Served {
 
     pub fn term(&self) -> Term {
         Term(self.term.load(Ordering::Relaxed))
+    }
+
+    /// All members can read this feature level.
+    pub fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
     }
 
     pub fn store(&self) -> MappedRwLockReadGuard<'_, Store> {
@@ -130,7 +143,8 @@ impl Served {
         self.read(|AppliedState { store, me }| answer::answer(store.view(), request, me.clone()))
     }
 
-    fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> Option<Unconfirmed<T>> {
+    /// Runs `read` under the lock, if a lease is published. Consensus waits meanwhile, so `read` must be short.
+    pub fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> Option<Unconfirmed<T>> {
         let until = self.published()?;
         Some(Unconfirmed { read: read(&self.state.read()), until })
     }

@@ -55,13 +55,8 @@ pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
 fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
     match outcome.view() {
         OutcomeView::Put { .. } | OutcomeView::Deleted { existed: true, .. } => out.put_slice(b"OK\n"),
-        OutcomeView::Deleted { existed: false, .. } | OutcomeView::Value { found: None, .. } => {
-            out.put_slice(b"(nil)\n")
-        }
-        OutcomeView::Value { found: Some(found), .. } => {
-            write_value(&found.value, out);
-            out.put_u8(b'\n');
-        }
+        OutcomeView::Deleted { existed: false, .. } => write_found(None, out),
+        OutcomeView::Value { found, .. } => write_found(found.as_ref().map(|found| &found.value[..]), out),
         OutcomeView::Writes { revision, written } => {
             for outcome in Written::each(written, *revision) {
                 write_outcome(&outcome, out);
@@ -92,8 +87,18 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         | OutcomeView::Storage(_)
         | OutcomeView::Report(_)
         | OutcomeView::Routine(_)
+        | OutcomeView::Run(_)
         | OutcomeView::Members(_) => out.put_slice(b"OK\n"),
     }
+}
+
+/// Appends the answer to `GET`.
+pub fn write_found(value: Option<&[u8]>, out: &mut BytesMut) {
+    match value {
+        Some(value) => write_value(value, out),
+        None => out.extend_from_slice(b"(nil)"),
+    }
+    out.extend_from_slice(b"\n");
 }
 
 fn time_left_text(TimeLeft { time, lease, keys, .. }: TimeLeft) -> String {

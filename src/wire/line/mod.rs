@@ -27,12 +27,13 @@ mod leases;
 mod quote;
 mod ranges;
 mod reader;
+mod simple;
 #[rustfmt::skip]
 mod unicode;
 mod visible;
 mod words;
 
-pub use answers::{LineForm, write_change, write_reply, write_reply_as};
+pub use answers::{LineForm, write_change, write_found, write_reply, write_reply_as};
 pub use commands::{HELP, LineCommand, looks_like_http, parse_line, write_put};
 pub use describe::{describe_lease, describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
@@ -40,4 +41,5 @@ pub use foreign::{Instead, instead_of};
 pub use quote::{Quotes, Word, key_text, sentence, take_word, write_key, write_value};
 pub use ranges::{Selection, prefix_to_delete, range_between};
 pub use reader::LineReader;
+pub use simple::simple_line;
 pub use visible::{Purpose, characters};

@@ -16,9 +16,10 @@ use super::visible::{Purpose, characters, is_seen_whole};
 
 /// Writes a key. A key of several words gets quotes, and so does `END`, because `END` closes a listing.
 pub fn write_key(key: &[u8], out: &mut BytesMut) {
-    match bare(key, Purpose::Name) {
-        Some(text) if !text.contains(' ') && text != "END" => out.put_slice(key),
-        _ => write_quoted(key, Purpose::Name, out),
+    if is_bare(key, Purpose::Name) && !key.contains(&b' ') && key != b"END" {
+        out.put_slice(key);
+    } else {
+        write_quoted(key, Purpose::Name, out);
     }
 }
 
@@ -41,9 +42,10 @@ pub fn key_text(key: &[u8], quotes: Quotes) -> String {
 
 /// Writes a value.
 pub fn write_value(value: &[u8], out: &mut BytesMut) {
-    match bare(value, Purpose::Prose) {
-        Some(_) => out.put_slice(value),
-        None => write_quoted(value, Purpose::Prose, out),
+    if is_bare(value, Purpose::Prose) {
+        out.put_slice(value);
+    } else {
+        write_quoted(value, Purpose::Prose, out);
     }
 }
 
@@ -60,15 +62,10 @@ pub fn sentence(text: &str) -> String {
     String::from_utf8(out.to_vec()).expect("whole characters were written")
 }
 
-/// Returns the text if it needs no quotes.
-fn bare(bytes: &[u8], purpose: Purpose) -> Option<&str> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let taken_for_something_else = text.is_empty()
-        || text.starts_with(' ')
-        || text.ends_with(' ')
-        || ["\"", "(", "ERR"].iter().any(|start| text.starts_with(start))
-        || !is_seen_whole(text, purpose);
-    (!taken_for_something_else).then_some(text)
+/// Whether the text needs no quotes.
+fn is_bare(text: &[u8], purpose: Purpose) -> bool {
+    let taken_for_something_else = matches!(text, [] | [b' ' | b'"' | b'(', ..] | [.., b' '] | [b'E', b'R', b'R', ..]);
+    !taken_for_something_else && is_seen_whole(text, purpose)
 }
 
 /// Writes invisible characters, and bytes that are not UTF-8, as `\xHH`.

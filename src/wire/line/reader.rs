@@ -95,6 +95,11 @@ impl LineReader {
         Some(&open.refusal.get_or_insert((open.lines, bad_arguments("the line was discarded"))).1)
     }
 
+    /// Whether the next line stands alone, and a valid command on it leaves the reader as it is.
+    pub fn is_between_commands(&self) -> bool {
+        self.open.is_none() && !self.follows_unknown
+    }
+
     pub fn is_in_transaction(&self) -> bool {
         self.open.is_some()
     }

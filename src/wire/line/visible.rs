@@ -26,11 +26,12 @@ pub enum Purpose {
     Prose,
 }
 
-/// Whether a reader sees all characters of `text`.
-pub fn is_seen_whole(text: &str, purpose: Purpose) -> bool {
+/// Whether `text` is UTF-8, and a reader sees all its characters.
+pub fn is_seen_whole(text: &[u8], purpose: Purpose) -> bool {
     // Without an early exit, the compiler checks many bytes at once. Most values are printable ASCII.
-    let is_printable = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
-    is_printable || (!text.is_ascii() && characters(text, purpose).all(|(_, seen)| seen))
+    let is_printable = text.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    let is_seen = |text: &str| characters(text, purpose).all(|(_, seen)| seen);
+    is_printable || (!text.is_ascii() && str::from_utf8(text).is_ok_and(is_seen))
 }
 
 /// Returns each character of `text`, and whether a reader sees it.

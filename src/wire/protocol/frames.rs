@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
-use raftkv_base::{CloseReason, NodeId};
+use raftkv_base::{CloseReason, NodeId, SimpleRead, SimpleRequest};
 
 use super::{Length, Next, Open, Protocol, Rest, detection};
 use crate::{ClientRequest, FirstFrame, Style, input};
@@ -78,6 +78,18 @@ impl Protocol for Frames {
             Ok(Some(asked)) => self.on_request(asked),
             Err(error) => bad_frame(self.answering, error.0),
         }
+    }
+
+    fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        if self.is_first { None } else { crate::simple_request(input) }
+    }
+
+    fn open_simple(&mut self, id: u64) {
+        self.open.push(Answer { id, form: Form::Typed });
+    }
+
+    fn answer_simple(&mut self, id: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
+        crate::encode_simple_read(id, read, self.answering, out);
     }
 
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {

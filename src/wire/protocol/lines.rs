@@ -1,10 +1,10 @@
 //! One command a line. [`LineReader`] knows the commands; this file finds the lines, and keeps their open answers.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::CloseReason;
 use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LINE_BYTES_MAX;
+use raftkv_base::{CloseReason, Record, SimpleRead, SimpleRequest};
 
 use super::listing::{PagedAnswer, Unlisted};
 use super::watching::WatchAnswer;
@@ -137,6 +137,22 @@ impl Protocol for Lines {
             return Next::Last { answer: http_answer(), reason: CloseReason::Http };
         }
         self.on_line(line, found.is_some())
+    }
+
+    fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        // The first line may be HTTP.
+        if self.is_first || !self.reader.is_between_commands() { None } else { crate::simple_line(input) }
+    }
+
+    fn open_simple(&mut self, _: u64) {
+        self.scanned = 0;
+        self.end_watch();
+        self.open.push(OpenAnswer::Whole(LineForm::Plain));
+    }
+
+    fn answer_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
+        self.scanned = 0;
+        crate::write_found(read.record.map(Record::value), out);
     }
 
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {

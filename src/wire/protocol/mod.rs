@@ -17,6 +17,9 @@
 //! | [`Lines`] | one command a line, for people and scripts |
 //! | [`Resp`] | the commands of Redis |
 //!
+//! **Simple requests.** [`Protocol::simple`] finds the most frequent requests without an allocation. The connection joins
+//! such writes into runs, and answers such reads straight into its output.
+//!
 //! **Answers in parts.** A listing on a line may be longer than any buffer. Such an answer comes in parts: after each
 //! part, [`Protocol::answer`] returns the request for the next one. The session sends this request only after the
 //! client has taken most of the output. So a connection holds one part at a time.
@@ -29,6 +32,8 @@ mod frames;
 mod lines;
 mod listing;
 mod resp;
+#[cfg(test)]
+mod tests;
 mod watching;
 
 use std::collections::VecDeque;
@@ -38,8 +43,8 @@ use bytes::{Bytes, BytesMut};
 pub use detection::Detection;
 pub use frames::Frames;
 pub use lines::Lines;
-use raftkv_base::CloseReason;
 use raftkv_base::api::{IfNotLeading, Reply, Request};
+use raftkv_base::{CloseReason, SimpleRead, SimpleRequest};
 pub use resp::{Resp, RespHost};
 
 use super::{Hello, input};
@@ -61,6 +66,23 @@ pub trait Protocol: fmt::Debug + Send {
     /// Takes the next request from the front of `input`. `is_whole`: the client has ended its output, and no more bytes
     /// follow. If this function then returns [`Next::Incomplete`], the rest of `input` gets no answer.
     fn next(&mut self, input: &mut BytesMut, is_whole: bool) -> Next;
+
+    /// The request at the front of `input`, if it is complete and simple. It must mean what [`Protocol::next`] would find.
+    /// The session may take its bytes itself, and then calls [`Protocol::open_simple`] or [`Protocol::answer_simple`].
+    fn simple<'a>(&self, _input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        None
+    }
+
+    /// The session has taken the simple write with this `id`. Its answer comes through [`Protocol::answer`].
+    fn open_simple(&mut self, _id: u64) {
+        unreachable!("this protocol finds no simple request")
+    }
+
+    /// Answers the simple read with this `id` while no other answer is open. The session may withdraw the output, and pass the
+    /// same input to [`Protocol::next`].
+    fn answer_simple(&mut self, _id: u64, _read: &SimpleRead<'_>, _out: &mut BytesMut) {
+        unreachable!("this protocol finds no simple request")
+    }
 
     /// Writes the answer, or the next part of it, to the oldest open request.
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest;

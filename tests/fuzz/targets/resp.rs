@@ -34,7 +34,6 @@ fn converse(bytes: &[u8], piece_bytes: usize) -> (BytesMut, u64) {
 fn run(request: Request, store: &mut Store) -> Reply {
     let commands = match request {
         Request::Write(operation) => vec![operation.into()],
-        Request::Writes(operations) => operations.into_iter().map(Command::from).collect(),
         Request::Routine(routine) if routine.demands().writes => vec![CommandKind::Routine(routine).into()],
         Request::Status | Request::Members => Vec::new(),
         read => return reads::answer(store.view(), &read, None),
@@ -43,10 +42,10 @@ fn run(request: Request, store: &mut Store) -> Reply {
     let entry = wire::encode_envelope(&envelope);
     assert!(entry.len() <= 2 + envelope.commands.iter().map(Command::cost_bytes).sum::<usize>());
     let mut result = Ok(Outcome::Writes { revision: store.view().revision(), written: Vec::new() });
-    store.apply_all(&wire::decode_envelope(entry).unwrap().commands, |applied| {
-        if let CommandResult::Routine(done) = applied {
-            result = reads::of_routine(*done);
-        }
-    });
+    let mut results = Vec::new();
+    store.apply_all(&wire::read_envelope(&entry).unwrap().commands, Some(&mut results));
+    if let Some(CommandResult::Routine(done)) = results.pop() {
+        result = done.map(Outcome::Routine).map_err(|error| reads::routine_error(*error));
+    }
     Reply { result, leader: None }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv::api::{Leader, Outcome, Reply, Request, Written};
+use raftkv::base::limits::RUNS_LEVEL;
 use raftkv::base::{CloseReason, NodeId, Operation, Random, Revision};
 use raftkv::net::{Admission, Asked, Conversation, NetLimits, OtherSide};
 use raftkv::wire::Hello;
@@ -37,9 +38,10 @@ struct Heard {
 pub fn session(bytes: &[u8]) -> bool {
     let Some((seed, said)) = bytes.split_first() else { return false };
     let mut random = Random::new(u64::from(*seed));
-    let whole = converse(said, &mut |choice, left| if let Choice::Bytes = choice { left } else { 0 });
+    // The second run joins writes, which must change no answer either.
+    let whole = converse(said, 0, &mut |choice, left| if let Choice::Bytes = choice { left } else { 0 });
     let longest = 1 + random.below(40);
-    let pieces = converse(said, &mut |choice, left| match choice {
+    let pieces = converse(said, RUNS_LEVEL, &mut |choice, left| match choice {
         Choice::Bytes => (1 + random.below(longest) as usize).min(left),
         Choice::Answer => random.below(left as u64) as usize,
     });
@@ -64,8 +66,9 @@ enum Choice {
     Answer,
 }
 
-fn converse(said: &[u8], choose: &mut dyn FnMut(Choice, usize) -> usize) -> Heard {
+fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> usize) -> Heard {
     let mut session = Conversation::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(0, || 0));
+    session.on_level(level);
     let mut admission = Admission::new(REQUESTS_MAX);
     let (mut asked, mut output) = (Vec::new(), Vec::new());
     let (mut unsaid, mut has_ended) = (said, false);
@@ -90,9 +93,9 @@ fn converse(said: &[u8], choose: &mut dyn FnMut(Choice, usize) -> usize) -> Hear
         if session.has_output() {
             take(session.requests().output(), &mut output);
         } else if !asked.is_empty() {
-            let Asked { sequence, request, .. } = asked.remove(choose(Choice::Answer, asked.len()));
+            let Asked { sequence, request, requests, .. } = asked.remove(choose(Choice::Answer, asked.len()));
             assert_eq!(request.check(), Ok(()), "the session lets only valid requests pass");
-            admission.give_back(1);
+            admission.give_back(requests as usize);
             session.on_reply(sequence, answer(&request), &admission);
         } else if session.wants_input() && !unsaid.is_empty() {
             let (now, later) = unsaid.split_at(choose(Choice::Bytes, unsaid.len()));
@@ -114,7 +117,8 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
 
 /// The requests in progress are those that wait in the session, and those that it has passed on.
 fn check_counts(session: &Conversation, admission: &Admission, asked: &[Asked]) {
-    assert_eq!(admission.requests(), session.undispatched() + asked.len(), "requests are counted wrongly");
+    let passed_on: usize = asked.iter().map(|asked| asked.requests as usize).sum();
+    assert_eq!(admission.requests(), session.undispatched() + passed_on, "requests are counted wrongly");
 }
 
 fn check_bounds(session: &Conversation, said: &[u8]) {
@@ -135,6 +139,9 @@ fn answer(request: &Request) -> Reply {
             Outcome::Keys { revision, keys: keys.into_iter().take(most).collect(), more: after.is_none() }
         }
         Request::Writes(operations) => Outcome::Writes { revision, written: vec![Written::Put; operations.len()] },
+        Request::Run(run) => {
+            Outcome::Run(run.commands().into_iter().map(|write| answer(&write.into_request()).result).collect())
+        }
         _ => Outcome::Put { revision },
     };
     Reply { result: Ok(outcome), leader: Some(Leader { id: ANSWERING, address: "here:1".into() }) }

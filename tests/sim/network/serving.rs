@@ -17,7 +17,7 @@ use super::super::checkers::{Verdict, memory};
 use super::super::faults::Fault;
 use super::super::node::Actor;
 use super::super::world::{Event, World};
-use super::thread::ClientConversation;
+use super::thread::{Batch, ClientConversation};
 
 impl World {
     /// A client's connection reaches the node.
@@ -30,7 +30,14 @@ impl World {
         net.generations[slot as usize] += 1;
         let conversation =
             Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_server::net::resp_host(0, || 0));
-        let client = ClientConversation { generation, conversation, conn, reading: 0, held: BytesMut::new() };
+        let client = ClientConversation {
+            generation,
+            conversation,
+            conn,
+            reading: 0,
+            held: BytesMut::new(),
+            batch: Batch::None,
+        };
         net.conversations.insert(slot, client);
         self.conns[conn as usize].server = Some((epoch, ConnectionId { slot, generation }));
     }
@@ -70,7 +77,7 @@ impl World {
 
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
-        net.admission.give_back(1);
+        net.admission.give_back(origin.requests as usize);
         if let Some((conversation, admission)) = net.conversation(origin.connection) {
             conversation.conversation.on_reply(origin.sequence, reply, admission);
             if !net.touched.contains(&origin.connection) {
@@ -83,7 +90,21 @@ impl World {
     pub(super) fn advance(&mut self, at: usize, connection: ConnectionId) -> Verdict {
         let (epoch, stands, mut pending) = (self.nodes[at].epoch, self.plan.read_stands, None);
         let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
+        let served = Arc::clone(&actors.net.served);
         let Some((client, admission)) = actors.net.conversation(connection) else { return Ok(()) };
+        if client.batch == Batch::Unconfirmed {
+            return Ok(());
+        }
+        if std::mem::replace(&mut client.batch, Batch::None) == Batch::None
+            && let Some(unconfirmed) = client.conversation.answer_reads(&served, admission)
+        {
+            client.batch = Batch::Unconfirmed;
+            client.reading += 1;
+            let delay = stands.draw(exits.random);
+            self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Answered(unconfirmed) });
+            return Ok(());
+        }
+        client.conversation.on_level(served.level());
         let mut asked: Vec<Asked> = Vec::new();
         let mut output = BytesMut::new();
         loop {
@@ -135,11 +156,31 @@ impl World {
             return Ok(());
         }
         match stage {
+            Stage::Answered(unconfirmed) => self.confirm_batch(at, connection, unconfirmed),
             Stage::LookedUp(reads) => self.confirm(at, connection, reads),
             Stage::Confirmed(replies) => self.answer(at, connection, replies)?,
         }
         self.arm(at);
         Ok(())
+    }
+
+    fn confirm_batch(&mut self, at: usize, connection: ConnectionId, unconfirmed: Unconfirmed<()>) {
+        let (epoch, stands, now) = (self.nodes[at].epoch, self.plan.read_stands, self.nodes[at].clock.now(self.now));
+        let Some((actors, exits)) = self.turn(at, Actor::Net) else { return };
+        let early = actors.stood_since.filter(|_| !holds(Guard::ClockAfterRequest));
+        let is_confirmed = actors.net.served.confirm(unconfirmed, early.unwrap_or(now)).is_some();
+        let Some((client, _)) = actors.net.conversation(connection) else { return };
+        let delay = stands.draw(exits.random);
+        if is_confirmed {
+            client.batch = Batch::None;
+            let reads = client.conversation.keep_reads();
+            self.tally.add(Fault::LeaseRead, reads as u64);
+        } else {
+            client.batch = Batch::Withdrawn;
+            client.conversation.withdraw_reads();
+            self.tally.count(Fault::LeaseRanOut);
+        }
+        self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Confirmed(Vec::new()) });
     }
 
     /// Reads that can't be answered here go to consensus, together with all requests after them.
@@ -188,14 +229,16 @@ pub struct LookedUp {
 
 impl LookedUp {
     fn into_request(self, connection: ConnectionId) -> ConsensusEvent {
-        let Asked { sequence, request, if_not_leading, .. } = self.asked;
-        let origin = Origin { connection, sequence };
+        let Asked { sequence, request, if_not_leading, requests, .. } = self.asked;
+        let origin = Origin { connection, sequence, requests };
         ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO })
     }
 }
 
 /// The last completed step of reads that the net thread answers itself.
 pub enum Stage {
+    /// A batch of simple reads.
+    Answered(Unconfirmed<()>),
     LookedUp(Vec<LookedUp>),
     Confirmed(Vec<(u64, Reply)>),
 }

@@ -37,6 +37,17 @@ pub struct ClientConversation {
     /// `held`.
     pub reading: usize,
     pub held: BytesMut,
+    pub batch: Batch,
+}
+
+/// The state of a connection's batch of simple reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Batch {
+    None,
+    /// The answers are in the output, and the thread has not checked the clock yet.
+    Unconfirmed,
+    /// The next reads go the general way.
+    Withdrawn,
 }
 
 pub struct Link {

@@ -5,7 +5,7 @@ use prost::Message as _;
 use super::*;
 use crate::api::ReadBy;
 use crate::protobuf::by_prost::{decode_reply, decode_request};
-use crate::protobuf::envelope::encode_by_prost;
+use crate::protobuf::envelope::{LoggedCommand, encode_by_prost, read_usual};
 use crate::protobuf::generated::raft_message::Type;
 use crate::protobuf::{by_prost, convert, decode_envelope, fast, generated as proto};
 use crate::testing::{node, only_frame};
@@ -88,10 +88,10 @@ fn the_fast_decoders_read_what_the_fast_encoders_write() {
             read[1] += 1;
         }
         let envelope = testing::envelope(random);
-        if let Some(data) = encode_envelope(&envelope) {
-            assert_eq!(fast::decode_envelope(&data), Some(envelope), "seed {seed}");
-            read[2] += 1;
-        }
+        let data = crate::protobuf::encode_envelope(&envelope);
+        let commands = read_usual(&data).expect("raftkv has written it").commands;
+        read[2] += u64::from(commands.iter().any(|command| matches!(command, LoggedCommand::Simple(_))));
+        assert!(commands.into_iter().map(LoggedCommand::into_command).eq(envelope.commands), "seed {seed}");
     }
     assert!(read.iter().all(|count| *count > ROUNDS / 10), "{read:?}");
 }
@@ -100,7 +100,7 @@ fn the_fast_decoders_read_what_the_fast_encoders_write() {
 fn a_damaged_message_means_the_same_to_both_decoders() {
     // Counts the damaged messages that the fast path accepts, for each kind of message.
     let mut read = [0; 3];
-    for seed in 0..20 * ROUNDS {
+    for seed in 0..25 * ROUNDS {
         let random = &mut Random::new(seed);
         let (id, request, if_not_leading) = request(random);
         if let Some(frame) = frame_of(|out| encode_request(id, &request, if_not_leading, out)) {
@@ -122,7 +122,7 @@ fn a_damaged_message_means_the_same_to_both_decoders() {
         let bytes = Bytes::from(damaged(random, &written));
         let (short, general) = (decode_envelope(bytes.clone()), by_prost::decode_envelope(bytes.clone()));
         assert_eq!(short.ok(), general.ok(), "seed {seed}: {bytes:?}");
-        read[2] += u64::from(bytes != written && fast::decode_envelope(&bytes).is_some());
+        read[2] += u64::from(bytes != written && read_usual(&bytes).is_some());
     }
     assert!(read.iter().all(|count| *count > ROUNDS / 10), "{read:?}");
 }

@@ -40,6 +40,12 @@ impl Admission {
         self.memory = memory;
     }
 
+    /// Whether any request would be admitted.
+    #[inline]
+    pub fn has_room(&self) -> bool {
+        self.requests < self.requests_max.saturating_add(self.waiting_polls)
+    }
+
     /// Counts one more request. Returns false if the limit is reached.
     #[must_use]
     pub fn try_take(&mut self, request: &Request) -> bool {
@@ -49,7 +55,7 @@ impl Admission {
         free
     }
 
-    /// Counts the request for the next part of an answer, which can't be refused halfway.
+    /// Counts a request after [`Admission::has_room`], or for the next part of an answer, which can't be refused halfway.
     pub fn take(&mut self) {
         self.requests += 1;
     }

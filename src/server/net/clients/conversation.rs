@@ -3,12 +3,15 @@
 //!
 //! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`], which
 //! keeps the order. While all slots are taken, the input stays undecoded, and the caller stops reading
-//! ([`Conversation::wants_input`]).
+//! ([`Conversation::wants_input`]). `simple` takes the most frequent requests in batches.
+
+mod simple;
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::api::{ErrorCode, Reply};
+use raftkv_base::limits::RUNS_LEVEL;
 use raftkv_base::{CloseReason, NodeId};
 use raftkv_wire::protocol::{Detection, Next, Pacing, Protocol, RespHost};
 use raftkv_wire::{Hello, input};
@@ -39,6 +42,10 @@ pub struct Conversation {
     input_ended: bool,
     /// The conversation takes no more input. It closes for this reason after the last answer.
     ending: Option<CloseReason>,
+    /// Every leader knows runs, so consecutive writes become one.
+    joins_writes: bool,
+    /// Reads whose answers are in the output, but must not leave yet.
+    unconfirmed: Option<simple::AnsweredReads>,
 }
 
 impl Conversation {
@@ -51,6 +58,8 @@ impl Conversation {
             requests: RequestQueue::new(Arc::clone(&limits)),
             input_ended: false,
             ending: None,
+            joins_writes: false,
+            unconfirmed: None,
             limits,
         }
     }
@@ -67,6 +76,11 @@ impl Conversation {
     /// is a write.
     pub fn on_end(&mut self) {
         self.input_ended = true;
+    }
+
+    /// All members of the cluster can read this feature level.
+    pub fn on_level(&mut self, level: u32) {
+        self.joins_writes = level >= RUNS_LEVEL;
     }
 
     /// The answer to the `Asked` request with this `sequence`.
@@ -87,6 +101,7 @@ impl Conversation {
     /// Decodes input, encodes answers, and appends requests for the node to `asked`, as far as possible. Call it after
     /// input, and while the queue has work. After `Err`, close the connection at once.
     pub fn advance(&mut self, admission: &mut Admission, asked: &mut Vec<Asked>) -> Result<OtherSide, CloseReason> {
+        assert!(self.unconfirmed.is_none(), "the caller ends its reads first");
         loop {
             if let Some(hello) = self.decode(admission)? {
                 return Ok(OtherSide::Peer(hello));
@@ -117,9 +132,7 @@ impl Conversation {
     }
 
     fn may_decode(&self) -> bool {
-        let is_overfull = self.requests.pacing == Pacing::Strict
-            && self.requests.held_bytes() > self.limits.connection_buffered_bytes_max / 2;
-        !self.requests.is_full() && !self.protocol.is_paused() && !is_overfull
+        self.requests.has_room_for_request() && !self.protocol.is_paused()
     }
 
     /// The number of the request whose first bytes have come, if the client owes the rest.
@@ -200,6 +213,9 @@ impl Conversation {
 
     fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
         while self.ending.is_none() && self.may_decode() {
+            if self.joins_writes && self.join_simple_writes(admission) {
+                continue;
+            }
             match self.protocol.next(&mut self.input, self.input_ended) {
                 Next::Incomplete => {
                     if self.input_ended {
@@ -209,7 +225,9 @@ impl Conversation {
                 }
                 Next::Request { request, if_not_leading, length } => {
                     self.units += 1;
-                    self.requests.push_request(request, if_not_leading, length, admission);
+                    if let Err(request) = self.try_join(request, if_not_leading, admission) {
+                        self.requests.push_request(request, if_not_leading, length, admission);
+                    }
                 }
                 Next::Answer(answer) => {
                     self.units += 1;

@@ -2,10 +2,11 @@
 //!
 //! This file moves bytes between sockets and conversations, within the bounds that all connections share.
 //! `conversation` finds the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
-//! `resp_host` has the state that the connections in Redis's protocol share.
+//! `dispatch` answers reads by lease, and passes the other requests to consensus. `resp_host` has the state that the connections in Redis's protocol share.
 
 pub(in crate::net) mod admission;
 pub(in crate::net) mod conversation;
+mod dispatch;
 pub(in crate::net) mod postponed_pages;
 pub(in crate::net) mod request_queue;
 pub(in crate::net) mod resp_host;
@@ -14,15 +15,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
-use raftkv_base::api::{ErrorCode, Reply, Request};
+use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{
-    COUNTED_AT_ONCE_BYTES, TURN_CLIENT_BYTES_MAX, TURN_HANDSHAKES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX,
-};
+use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, TURN_HANDSHAKES_MAX};
 use raftkv_base::{CloseReason, Moment, Step};
 
 use crate::net::clients::conversation::{Conversation, OtherSide};
-use crate::net::clients::request_queue::Asked;
 use crate::net::event::reply_cost_bytes;
 use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
 use crate::net::event_loop::listener::Accepted;
@@ -154,9 +152,11 @@ impl Net {
     /// consensus. Copied output counts against the budget of the turn. Returns whether an answer may have made room for
     /// more requests.
     fn advance(&mut self, id: ConnectionId) -> bool {
+        self.answer_simple_reads(id);
         let Some(connection) = self.connections.get_mut(id) else { return false };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
         let (before, held_before) = (conversation.requests().output().len(), conversation.requests().held_bytes());
+        conversation.on_level(self.served.level());
         let turn = conversation.advance(&mut self.admission, &mut self.asked);
         // A protocol may filter a large answer, and write little of it.
         let taken_bytes = held_before.saturating_sub(conversation.requests().held_bytes());
@@ -186,54 +186,6 @@ impl Net {
         false
     }
 
-    /// Answers reads by lease, and passes all other requests to consensus. Once one request goes to consensus, the
-    /// later ones follow it, so that none overtakes it. Returns whether a request got its answer here.
-    fn answer_or_deliver(&mut self, id: ConnectionId) -> bool {
-        let Some(connection) = self.connections.get_mut(id) else { return false };
-        let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
-        let (mut answered, mut may_answer) = (false, true);
-        self.stopwatch.begin_connection();
-        for Asked { sequence, request, if_not_leading, at_once } in self.asked.drain(..) {
-            self.counters.count_request(&request);
-            if let Request::Latency = request {
-                // Latencies are no part of the state. This thread answers even if consensus hangs.
-                let reply = self.stopwatch.answer(self.me.id, &self.me.known.members);
-                self.admission.give_back(1);
-                self.spent_bytes += reply_cost_bytes(&reply);
-                conversation.on_reply(sequence, reply, &self.admission);
-                answered = true;
-                continue;
-            }
-            may_answer &= at_once;
-            if may_answer && let Some(value) = self.served.look_up(&request) {
-                let now = if !holds(Guard::ClockAfterRequest) { self.clock_at_turn } else { (self.clock)() };
-                if let Some(reply) = self.served.confirm(value, now) {
-                    self.counters.count_reply(&reply);
-                    self.admission.give_back(1);
-                    self.spent_bytes += match request {
-                        _ if request.describe().scans() => {
-                            reply_cost_bytes(&reply).max(TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX)
-                        }
-                        _ => TURN_READ_COST_BYTES * request.describe().demands().map_or(1, |demands| demands.parts),
-                    };
-                    conversation.on_reply(sequence, reply, &self.admission);
-                    answered = true;
-                    continue;
-                }
-            }
-            may_answer = false;
-            let is_first_poll = matches!(request, Request::Changes(_)) && connection.waiting_poll.is_none();
-            if (is_first_poll || request.describe().wait().is_some())
-                && connection.waiting_poll.replace(sequence).is_none()
-            {
-                self.admission.waiting_polls += 1;
-            }
-            let (origin, handed_on) = (Origin { connection: id, sequence }, self.stopwatch.hand_on(self.now));
-            self.to_consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on });
-        }
-        answered
-    }
-
     fn maybe_end_wait(&mut self, id: ConnectionId) {
         if let Some(OpenConnection { waiting_poll: Some(sequence), role: ConnectionRole::Client(conversation), .. }) =
             self.connections.get(id)
@@ -256,7 +208,7 @@ impl Net {
         if let Some(sequence) = self.connections.get(id).and_then(|connection| connection.waiting_poll) {
             let why = format!("node {} is stopping; ask another one", self.me.id);
             self.on_reply(
-                Origin { connection: id, sequence },
+                Origin::single(id, sequence),
                 Reply::refused(ErrorCode::ShuttingDown, why, None),
                 Moment::ZERO,
             );
@@ -267,8 +219,8 @@ impl Net {
     fn refuse(&mut self, id: ConnectionId, code: ErrorCode, message: &str, reason: CloseReason) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
-        self.admission.give_back(self.asked.len() + conversation.undispatched());
-        self.asked.clear();
+        let asked: usize = self.asked.drain(..).map(|asked| asked.requests as usize).sum();
+        self.admission.give_back(asked + conversation.undispatched());
         let output = conversation.refuse(code, message);
         self.linger(id, output, reason);
     }
@@ -277,9 +229,9 @@ impl Net {
 
     pub(in crate::net) fn on_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
         self.add_certificate_facts(&mut reply);
-        self.counters.count_reply(&reply);
+        self.counters.count_reply(&reply, origin.requests);
         // Consensus has finished the request, even if the connection is closed.
-        self.admission.give_back(1);
+        self.admission.give_back(origin.requests as usize);
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };
         if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
             self.admission.waiting_polls -= 1;
@@ -297,7 +249,7 @@ impl Net {
             conversation.on_node_stopping();
         }
         conversation.on_reply(origin.sequence, reply, &self.admission);
-        connection.unwritten.add(ready);
+        connection.unwritten.add(ready, origin.requests);
         self.touch(origin.connection);
     }
 

@@ -12,9 +12,13 @@
 //!                                        +---- room ---- NextPart
 //! ```
 //!
+//! Consecutive writes share one slot: see `runs`.
+//!
 //! Answers wait as values. The protocol encodes them only while the output holds little. Reads are dispatched only
 //! while their answers fit the connection's bound, if the next answers are as large as the last ones. While memory is
 //! scarce, this bound is small. A wrong guess can end the connection, so [`Pacing::Strict`] guesses nothing.
+
+mod runs;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,6 +44,8 @@ pub struct Asked {
     pub sequence: u64,
     pub request: Request,
     pub if_not_leading: IfNotLeading,
+    /// See [`Origin::requests`](crate::net::Origin::requests).
+    pub requests: u32,
     /// Every earlier read of this connection is answered, or is dispatched in the same turn. So the net thread may
     /// answer this read itself, unless it has passed one of the earlier reads to consensus. That read could show a
     /// later state.
@@ -78,12 +84,22 @@ struct Slot {
     length: Length,
     /// An answer in parts counts as a read in flight from its first dispatch to its last part.
     is_in_flight: bool,
+    /// The number of the client's writes that this queue has joined into a run. 0: the slot has a request as it came.
+    joined: u32,
+}
+
+impl Slot {
+    fn requests(&self) -> u32 {
+        self.joined.max(1)
+    }
 }
 
 #[derive(Debug)]
 pub struct RequestQueue {
     limits: Arc<NetLimits>,
     slots: VecDeque<Slot>,
+    /// The number of the client's requests in `slots`.
+    requests: usize,
     /// The sequence of the oldest slot.
     first_sequence: u64,
     /// All slots before this one are dispatched, or need no dispatch.
@@ -112,6 +128,7 @@ impl RequestQueue {
         RequestQueue {
             limits,
             slots: VecDeque::new(),
+            requests: 0,
             first_sequence: 0,
             cursor: 0,
             reads_in_flight: 0,
@@ -127,9 +144,17 @@ impl RequestQueue {
         }
     }
 
-    /// No slot is free.
-    pub fn is_full(&self) -> bool {
-        self.slots.len() >= self.limits.connection_requests_max
+    /// Whether the connection may have one more open request.
+    #[inline]
+    pub fn has_room_for_request(&self) -> bool {
+        let is_overfull =
+            self.pacing == Pacing::Strict && self.held_bytes > self.limits.connection_buffered_bytes_max / 2;
+        self.requests < self.limits.connection_requests_max && !is_overfull
+    }
+
+    /// Whether every request has its answer in the output, or has left it.
+    pub fn is_answered(&self) -> bool {
+        self.slots.is_empty()
     }
 
     /// Whether no request follows the one with this `sequence`.
@@ -184,7 +209,8 @@ impl RequestQueue {
     }
 
     fn push(&mut self, state: RequestState, length: Length) {
-        self.slots.push_back(Slot { state, length, is_in_flight: false });
+        self.slots.push_back(Slot { state, length, is_in_flight: false, joined: 0 });
+        self.requests += 1;
     }
 
     pub fn push_request(
@@ -258,7 +284,11 @@ impl RequestQueue {
 
     /// Requests that `Admission` counts, but that consensus never got.
     pub fn undispatched(&self) -> usize {
-        self.slots.iter().filter(|slot| matches!(slot.state, RequestState::Waiting { .. })).count()
+        self.slots
+            .iter()
+            .filter(|slot| matches!(slot.state, RequestState::Waiting { .. }))
+            .map(|slot| slot.requests() as usize)
+            .sum()
     }
 
     /// Answers every open request with `refusal`, and returns all remaining output. Consensus must have none of these
@@ -300,7 +330,7 @@ impl RequestQueue {
         while self.output.len() < self.limits.encoded_bytes_target
             && let Some(slot) = self.slots.front_mut()
         {
-            match &slot.state {
+            match &mut slot.state {
                 RequestState::Waiting { .. }
                 | RequestState::Dispatched { .. }
                 | RequestState::NextPart { .. }
@@ -311,7 +341,11 @@ impl RequestQueue {
                 }
                 RequestState::Answered(reply) => {
                     self.held_bytes -= reply_cost_bytes(reply);
-                    match protocol.answer(reply, &mut self.output) {
+                    let rest = match slot.joined {
+                        0 => protocol.answer(reply, &mut self.output),
+                        writes => runs::answer_each(writes, reply, protocol, &mut self.output),
+                    };
+                    match rest {
                         Rest::Nothing => {}
                         Rest::Part { request, if_not_leading } => {
                             assert_eq!(slot.length, Length::Parts, "a protocol announces which answers have parts");
@@ -329,6 +363,7 @@ impl RequestQueue {
                     self.reads_in_flight -= usize::from(slot.is_in_flight);
                 }
             }
+            self.requests -= slot.requests() as usize;
             self.slots.pop_front();
             self.first_sequence += 1;
             self.cursor = self.cursor.saturating_sub(1);
@@ -348,7 +383,7 @@ impl RequestQueue {
         admission.take();
         // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
         // That is allowed, because a listing is not atomic.
-        asked.push(Asked { sequence: self.first_sequence, request, if_not_leading, at_once: true });
+        asked.push(Asked { sequence: self.first_sequence, request, if_not_leading, requests: 1, at_once: true });
     }
 
     /// Dispatches requests as far as the order rule allows.
@@ -378,7 +413,7 @@ impl RequestQueue {
                         limit_part(&mut request, memory);
                     }
                     let sequence = self.first_sequence + self.cursor as u64;
-                    asked.push(Asked { sequence, request, if_not_leading, at_once });
+                    asked.push(Asked { sequence, request, if_not_leading, requests: slot.requests(), at_once });
                 }
                 *(if is_write { &mut self.writes_in_flight } else { &mut self.reads_in_flight }) += 1;
             }

@@ -1,6 +1,8 @@
 //! Tests of client conversations without a socket: the order of answers, pages of listings, the end of a connection,
 //! and refused requests.
 
+mod runs;
+
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -79,6 +81,7 @@ impl Talk {
             Request::Routine(_) => "routine".into(),
             Request::Report => "report".into(),
             Request::ChangeMembers { .. } | Request::Members | Request::Transfer { .. } => "members".into(),
+            Request::Run(run) => format!("run of {}", run.len()),
             other => format!("{other:?}"),
         };
         self.asked.iter().map(name).collect()
@@ -86,7 +89,7 @@ impl Talk {
 
     fn answer(&mut self, place: usize, reply: Reply) {
         let asked = self.asked.remove(place);
-        self.admission.give_back(1);
+        self.admission.give_back(asked.requests as usize);
         self.conversation.on_reply(asked.sequence, reply, &self.admission);
         self.advance();
     }

@@ -33,7 +33,7 @@ fn a_turn_takes_as_many_writes_in_lists_as_single_ones() {
     let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
     let operation = Operation::Delete { key: "k".into() };
     let request = |sequence| {
-        let origin = Origin { connection: CLIENT, sequence };
+        let origin = Origin::single(CLIENT, sequence);
         let request = Request::Writes(vec![operation.clone(); WRITES_MAX]);
         let if_not_leading = IfNotLeading::Forward;
         let handed_on = Moment::ZERO;
@@ -130,7 +130,7 @@ fn a_follower_applies_at_the_next_tick_or_when_enough_entries_wait() {
 fn a_follower_applies_at_once_while_a_read_waits() {
     let (mut consensus, now) = follower();
     assert_eq!(applied_after(&mut consensus, now, Some(committed_put(2, 1))), 1);
-    let origin = Origin { connection: CLIENT, sequence: 0 };
+    let origin = Origin::single(CLIENT, 0);
     let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
     assert_eq!(applied_after(&mut consensus, now, Some(ConsensusEvent::FromNet(read))), 2);
     assert_eq!(applied_after(&mut consensus, now, Some(committed_put(3, 1))), 3);
@@ -142,7 +142,7 @@ fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
     let mut rig = Rig::start(1);
     rig.lead();
     // Unlike `Rig::ask`, this leaves the persist incomplete.
-    let (origin, mut effects) = (Origin { connection: CLIENT, sequence: 0 }, Effects::default());
+    let (origin, mut effects) = (Origin::single(CLIENT, 0), Effects::default());
     let write = FromNet::Request { origin, request: put(), if_not_leading: IfNotLeading::Forward, handed_on: rig.now };
     rig.replica.on_net(rig.now, write, &mut effects);
     rig.replica.end_turn(rig.now, &mut effects);

@@ -81,7 +81,7 @@ impl EmbeddedConnection {
         self.end_wait();
         self.has_poll = request.describe().wait().is_some();
         self.sequence += 1;
-        let origin = Origin { connection: self.id, sequence: self.sequence };
+        let origin = Origin::single(self.id, self.sequence);
         let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
         let nodes = self.routes.nodes.read();
         let is_sent = nodes.get(&self.node).is_some_and(|node| node.put(request));

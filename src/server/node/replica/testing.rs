@@ -157,7 +157,7 @@ impl Rig {
 
     pub fn ask_with(&mut self, request: Request, if_not_leading: IfNotLeading) -> Effects {
         self.sequence += 1;
-        let origin = Origin { connection: CLIENT, sequence: self.sequence };
+        let origin = Origin::single(CLIENT, self.sequence);
         self.on_net(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO })
     }
 

@@ -7,6 +7,7 @@ mod installing;
 mod members;
 mod problems;
 mod routines;
+mod runs;
 mod snapshot_requests;
 mod snapshots;
 mod transactions;
@@ -131,7 +132,7 @@ fn a_list_shares_an_entry_with_other_writes_and_gets_one_answer() {
     rig.lead();
     let mut effects = Effects::default();
     for (sequence, request) in (1..).zip([put(), list(), put()]) {
-        let (origin, if_not_leading) = (Origin { connection: CLIENT, sequence }, IfNotLeading::Forward);
+        let (origin, if_not_leading) = (Origin::single(CLIENT, sequence), IfNotLeading::Forward);
         let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
         rig.replica.on_net(rig.now, request, &mut effects);
     }
@@ -200,7 +201,7 @@ fn following() -> Rig {
 
 /// Sends a read that node 1 must answer even as a follower.
 fn read_here(rig: &mut Rig, sequence: u64) -> Effects {
-    let (origin, if_not_leading) = (Origin { connection: CLIENT, sequence }, IfNotLeading::Read);
+    let (origin, if_not_leading) = (Origin::single(CLIENT, sequence), IfNotLeading::Read);
     let request = FromNet::Request { origin, request: get(), if_not_leading, handed_on: Moment::ZERO };
     rig.on_net(request)
 }
@@ -300,7 +301,7 @@ fn a_forwarded_status_request_is_answered() {
 fn a_refusal_names_the_leader_also_what_the_link_to_it_refused() {
     let mut rig = Rig::start(0);
     rig.follow();
-    let origin = Origin { connection: CLIENT, sequence: 9 };
+    let origin = Origin::single(CLIENT, 9);
     let not_forwarded = rig.on_net(FromNet::Request {
         origin,
         request: get(),
@@ -405,7 +406,7 @@ fn requests_of_a_turn_in_which_the_lead_is_lost_go_to_the_next_leader() {
     rig.on_net(link_up(3));
     let mut effects = Effects::default();
     for (sequence, request) in [(1, put()), (2, get())] {
-        let origin = Origin { connection: CLIENT, sequence };
+        let origin = Origin::single(CLIENT, sequence);
         let request =
             FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, handed_on: Moment::ZERO };
         rig.replica.on_net(rig.now, request, &mut effects);

@@ -2,11 +2,13 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `admitted` | the writes of one request, before they are in the log |
 //! | `commands` | when transactions, sessions and leases may enter the log |
 //! | `budget` | how far the data may grow |
 //! | `copies` | how much the routines in the log may copy |
 //! | `apply` | applies a committed entry to the state |
 
+pub(crate) mod admitted;
 pub(crate) mod apply;
 pub(crate) mod budget;
 pub(crate) mod commands;
@@ -14,12 +16,15 @@ pub(crate) mod copies;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use raftkv_base::{Command, CommandKind, Entry, EntryKind, Envelope, LogIndex, Moment, NodeId, Space, Term};
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, StateDigest};
 
+use self::apply::Results;
+use super::requests::admit::NewEntry;
 use super::requests::in_progress::PendingWrite;
 use super::requests::reply;
 use super::{Effects, Replica};
@@ -52,24 +57,22 @@ impl Replica {
 
     fn propose_admitted(&mut self, now: Moment, effects: &mut Effects) {
         if self.raft.room(now) > Space::Plenty {
-            for waiter in self.admitted.take_growing() {
-                reply::answer(waiter, self.no_space(now), &mut effects.net);
-            }
+            self.admitted.refuse_growing(&self.no_space(now), &mut effects.net);
         }
         let growth = self.refuse_growth(now, effects);
         let mut last = None;
         let stamp_ms = self.stamp_ms(now);
         let deadline = now + self.request_timeout;
-        for (waiters, envelope) in self.admitted.take_entries(stamp_ms) {
-            match self.propose(now, &envelope, &mut effects.raft) {
+        for NewEntry { data, waiters, copied_bytes } in self.admitted.take_entries(stamp_ms) {
+            match self.propose(now, data, &mut effects.raft) {
                 Ok(Proposed { index, term }) => {
-                    self.reserve_copies(index, &envelope.commands);
+                    self.reserve_copies(index, copied_bytes);
                     last = Some(index);
                     let mut place = 0;
                     for (waiter, share) in waiters {
-                        let waiter = Some(waiter);
+                        let (waiter, length) = (Some(waiter), share.length());
                         self.waiting.add_write(PendingWrite { index, term, place, share, waiter, deadline });
-                        place += share.length();
+                        place += length;
                     }
                 }
                 Err(refused) => {
@@ -99,12 +102,11 @@ impl Replica {
         let command = Command::from(kind);
         let envelope =
             Envelope { version: command.version(), cluster_time_ms: self.stamp_ms(now), commands: vec![command] };
-        self.propose(now, &envelope, &mut effects.raft)
+        self.propose(now, raftkv_wire::encode_envelope(&envelope), &mut effects.raft)
     }
 
-    fn propose(&mut self, now: Moment, envelope: &Envelope, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {
+    fn propose(&mut self, now: Moment, data: Bytes, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {
         self.raft.may_propose(now)?;
-        let data = raftkv_wire::encode_envelope(envelope);
         self.raft.step(now, Input::Propose { kind: EntryKind::Commands, data }, out);
         out.proposed.take().expect("a proposal is answered in its own step")
     }
@@ -151,7 +153,8 @@ impl Replica {
     /// Step 7: applies an entry, and answers the requests that waited for it.
     fn apply(&mut self, now: Moment, state: &mut reads::AppliedState, entry: &Entry, effects: &mut Effects) {
         assert_eq!(entry.index, self.applied.next(), "entries are applied in order, each once");
-        match apply::apply(&mut state.store, entry) {
+        let results = if self.waiting.awaits(entry.index) { Results::Wanted } else { Results::Unwanted };
+        match apply::apply(&mut state.store, entry, results) {
             Ok(applied) => {
                 self.applied = entry.index;
                 self.raft.note_applied(StateDigest { index: entry.index, digest: state.store.view().digest() });

@@ -6,6 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `words`, `value` | commands from bytes; answers to bytes |
+//! | `simple` | the most frequent commands, without a plan |
 //! | `table`, `catalog` | all commands; the answers of `COMMAND` |
 //! | `strings`, `keys`, `expiry`, `server` | the plans of the commands |
 //! | `plan` | turns the result of an instruction into an answer |
@@ -25,6 +26,7 @@ mod keys;
 mod multi;
 mod plan;
 mod server;
+mod simple;
 mod strings;
 mod sweep;
 mod table;
@@ -39,8 +41,8 @@ use bytes::{Bytes, BytesMut};
 use multi::Multi;
 use plan::{CommandPlan, Shape};
 use raftkv_base::api::{ErrorCode, Outcome, ReadBy, Reply, Request};
-use raftkv_base::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, RESP_MERGED_SETS_MAX, RESP_REPORT_WORDS_MAX};
-use raftkv_base::{CloseReason, Instruction, NewEnd, Operation};
+use raftkv_base::limits::RESP_REPORT_WORDS_MAX;
+use raftkv_base::{CloseReason, Instruction, NewEnd, Operation, SimpleRead, SimpleRequest};
 use sweep::Sweep;
 use table::{Handler, ReportWriter};
 use value::{RespValue, RespVersion};
@@ -79,7 +81,6 @@ pub struct Resp {
 /// The meaning of an open answer.
 #[derive(Debug)]
 enum Awaited {
-    Sets(usize),
     Shaped(Shape),
     // The following kinds pause the connection.
     Watch(Vec<Bytes>),
@@ -128,7 +129,7 @@ impl Resp {
         match (instruction, shape) {
             (_, Shape::Fixed(answer)) => Ok(self.say(&answer)),
             (Instruction::Put { key, value, end: NewEnd::Never }, Shape::Plain) => {
-                self.ask(Request::Write(Operation::Put { key, value }), Awaited::Sets(1))
+                self.ask(Request::Write(Operation::Put { key, value }), Awaited::Shaped(Shape::Plain))
             }
             (Instruction::Get(key), shape) => self.ask(Request::Get { key, revision: None }, Awaited::Shaped(shape)),
             (Instruction::Delete(key), shape) => {
@@ -159,24 +160,6 @@ impl Resp {
         Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: Length::Whole })
     }
 
-    /// Takes the plain `SET`s at the front of `input`, if there are any.
-    fn take_sets(&mut self, input: &mut BytesMut) -> Option<Reaction> {
-        let (mut puts, mut room_bytes) = (smallvec::SmallVec::<[_; 1]>::new(), BATCH_BYTES_MAX);
-        while puts.len() < RESP_MERGED_SETS_MAX
-            && let Ok(Some([name, key, value])) = self.reader.peek(input)
-            && input[name.clone()].eq_ignore_ascii_case(b"set")
-            && (1..=KEY_BYTES_MAX).contains(&key.len())
-            && value.end <= room_bytes
-        {
-            room_bytes -= value.end;
-            let mut words = self.reader.take(input);
-            puts.push(Operation::Put { value: words.pop()?, key: words.pop()? });
-        }
-        let count = puts.len();
-        let request = if count > 1 { Request::Writes(puts.into_vec()) } else { Request::Write(puts.pop()?) };
-        Some(self.ask(request, Awaited::Sets(count)))
-    }
-
     /// A write with an unknown outcome keeps its error, because a repetition could apply it twice.
     fn is_caused_by_stop(&self, code: ErrorCode) -> bool {
         code == ErrorCode::ShuttingDown
@@ -187,11 +170,6 @@ impl Resp {
     fn react(&mut self, input: &mut BytesMut) -> Reaction {
         if let Some(follow_up) = self.follow_up.take() {
             return self.sweep(follow_up);
-        }
-        if !self.multi.is_open()
-            && let Some(reaction) = self.take_sets(input)
-        {
-            return reaction;
         }
         match self.reader.peek(input) {
             Ok(None) => Ok(Next::Incomplete),
@@ -210,7 +188,6 @@ impl Resp {
 impl Awaited {
     fn held_bytes(&self) -> usize {
         match self {
-            Awaited::Sets(_) => 0,
             Awaited::Shaped(shape) => shape.held_bytes(),
             Awaited::Sweep(sweep) => sweep.held_bytes(),
             Awaited::Watch(words) | Awaited::Report(_, words) => words::held_bytes(words),
@@ -223,6 +200,23 @@ impl Protocol for Resp {
         self.react(input).unwrap_or_else(|error| self.say(&error))
     }
 
+    fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        if self.multi.is_open() || self.follow_up.is_some() { None } else { simple::simple_command(input) }
+    }
+
+    fn open_simple(&mut self, _: u64) {
+        self.reader.restart();
+        self.open.push((Awaited::Shaped(Shape::Plain), self.version));
+    }
+
+    fn answer_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
+        self.reader.restart();
+        match read.record {
+            Some(record) => value::write_bulk(record.value(), out),
+            None => RespValue::Nil.write(self.version, out),
+        }
+    }
+
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
         if reply.result.as_ref().is_err_and(|error| self.is_caused_by_stop(error.code)) {
             return Rest::Close;
@@ -230,9 +224,7 @@ impl Protocol for Resp {
         let (awaited, version) = self.open.take_oldest();
         self.shapes_bytes -= awaited.held_bytes();
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
-        let times = if let Awaited::Sets(count) = awaited { count } else { 1 };
         let answer = match awaited {
-            Awaited::Sets(_) => outcome.map(|_| RespValue::OK),
             Awaited::Shaped(shape) => outcome.map(|outcome| shape.of_outcome(outcome, &*self.host)),
             Awaited::Watch(keys) => self.multi.on_watched(keys, outcome),
             Awaited::Report(report, arguments) => outcome.and_then(|outcome| report(outcome, &arguments)),
@@ -245,7 +237,7 @@ impl Protocol for Resp {
             },
         };
         let (Ok(answer) | Err(answer)) = answer;
-        (0..times).for_each(|_| answer.write(version, out));
+        answer.write(version, out);
         Rest::Nothing
     }
 

@@ -87,6 +87,7 @@ impl Shape {
                 self.answer(&InstructionResult::Value(found.value.clone()), host)
             }
             Outcome::Value { found: None, .. } => self.answer(&InstructionResult::Nothing, host),
+            Outcome::Put { .. } => RespValue::OK,
             Outcome::Deleted { existed, .. } => RespValue::Integer((*existed).into()),
             Outcome::Routine(result) => self.answer(&result.returned, host),
             _ => RespValue::unexpected(),

@@ -74,10 +74,14 @@ impl RespValue {
     pub fn write(&self, version: RespVersion, out: &mut BytesMut) {
         use RespValue::*;
         match (self, version) {
-            (Simple(text), _) => [b"+", text.as_bytes(), b"\r\n"].into_iter().for_each(|part| out.put_slice(part)),
+            (Simple(text), _) => {
+                out.extend_from_slice(b"+");
+                out.extend_from_slice(text.as_bytes());
+                out.extend_from_slice(b"\r\n");
+            }
             // A client's word in the sentence must not end the line.
             (Error(sentence), _) => write_line('-', sentence.replace(['\r', '\n'], " "), out),
-            (Integer(number), _) => write_line(':', number, out),
+            (Integer(number), _) => write_number(b':', *number, out),
             (Bulk(value), _) => write_bulk(value, out),
             (Verbatim(text), RespVersion::Two) => write_bulk(text.as_bytes(), out),
             (Verbatim(text), RespVersion::Three) => {
@@ -127,10 +131,16 @@ fn write_line(mark: char, content: impl Display, out: &mut BytesMut) {
     write!(out, "{mark}{content}\r\n").expect("the buffer grows");
 }
 
+fn write_number(mark: u8, number: impl itoa::Integer, out: &mut BytesMut) {
+    out.extend_from_slice(&[mark]);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    out.extend_from_slice(b"\r\n");
+}
+
 pub fn write_bulk(bytes: &[u8], out: &mut BytesMut) {
     // One step, so that the end of the line does not double the buffer of a large value.
     out.reserve(bytes.len() + 16);
-    write_line('$', bytes.len(), out);
-    out.put_slice(bytes);
-    out.put_slice(b"\r\n");
+    write_number(b'$', bytes.len(), out);
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }

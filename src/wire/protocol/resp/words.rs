@@ -61,6 +61,14 @@ impl WordReader {
         words
     }
 
+    /// The next call of [`WordReader::peek`] begins at the front of its input.
+    #[inline]
+    pub fn restart(&mut self) {
+        if self.count.is_some() {
+            *self = WordReader::default();
+        }
+    }
+
     pub fn held_bytes(&self) -> usize {
         self.places.capacity() * size_of::<Range<usize>>()
     }

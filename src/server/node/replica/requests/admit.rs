@@ -3,64 +3,30 @@
 //! This file also collects the requests of a turn. All writes of a turn then share log entries, and all reads share one
 //! confirmation. Pure; runs on the consensus thread.
 
+use bytes::Bytes;
 use raftkv_base::api::{ErrorCode, IfNotLeading, Leader, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
     TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
 };
+use raftkv_base::protobuf::encode_parts;
 use raftkv_base::views::IfNotLeadingView;
 use raftkv_base::{Command, Envelope, Role, Term};
-use raftkv_kv::record_bytes;
 
 use super::in_progress::{Share, Waiter};
+use super::reply;
+use crate::net::ToNet;
+use crate::node::replica::writes::admitted::Writes;
+use crate::node::replica::writes::copies::copied_bytes;
 
-/// The writes of one request, as commands.
+/// The data of a new log entry, and the requests that wait for its commands, in order.
 #[derive(Debug)]
-pub enum Writes {
-    One(Command),
-    /// One log entry contains the whole list. So a change of the leader can't split the list, and one answer is valid
-    /// for all its commands.
-    List(Vec<Command>),
-}
-
-impl Writes {
-    pub fn commands(&self) -> &[Command] {
-        match self {
-            Writes::One(command) => std::slice::from_ref(command),
-            Writes::List(commands) => commands,
-        }
-    }
-
-    fn share(&self) -> Share {
-        match self {
-            Writes::One(_) => Share::One,
-            Writes::List(commands) => Share::List { length: commands.len() },
-        }
-    }
-
-    fn into_request(self) -> Request {
-        match self {
-            Writes::One(command) => command.into_request(),
-            Writes::List(commands) => {
-                Request::Writes(commands.into_iter().flat_map(|command| command.operations).collect())
-            }
-        }
-    }
-
-    pub fn commands_mut(&mut self) -> &mut [Command] {
-        match self {
-            Writes::One(command) => std::slice::from_mut(command),
-            Writes::List(commands) => commands,
-        }
-    }
-
-    fn append_to(self, commands: &mut Vec<Command>) {
-        match self {
-            Writes::One(command) => commands.push(command),
-            Writes::List(list) => commands.extend(list),
-        }
-    }
+pub struct NewEntry {
+    pub data: Bytes,
+    pub waiters: Vec<(Waiter, Share)>,
+    /// The bytes that its routines may copy.
+    pub copied_bytes: u64,
 }
 
 /// The requests of one turn that wait for the log or for the confirmation of reads.
@@ -75,13 +41,10 @@ pub struct Admitted {
 
 impl Admitted {
     pub fn add(&mut self, term: Term, waiter: Waiter, request: Request) {
-        match request {
-            Request::Writes(operations) => {
-                let commands = operations.into_iter().map(Command::from).collect();
-                self.writes.push((term, waiter, Writes::List(commands)));
-            }
-            write if write.is_write() => self.writes.push((term, waiter, Writes::One(Command::of_write(write)))),
-            read => self.reads.push((waiter, read)),
+        if request.is_write() {
+            self.writes.push((term, waiter, Writes::of(request)));
+        } else {
+            self.reads.push((waiter, request));
         }
     }
 
@@ -97,54 +60,57 @@ impl Admitted {
         stale
     }
 
-    /// Removes the writes that make the data grow.
-    pub fn take_growing(&mut self) -> Vec<Waiter> {
-        self.take_if(|commands| commands.iter().any(Command::may_grow))
+    /// Like [`Admitted::refuse_if`], for the writes that make the data grow.
+    pub fn refuse_growing(&mut self, refusal: &Reply, net: &mut Vec<ToNet>) {
+        self.refuse_if(refusal, net, |commands| commands.iter().any(Command::may_grow));
     }
 
-    /// Calls `is_refused` with the commands of each request, in order, and removes the requests for which it is true.
-    pub fn take_if(&mut self, mut is_refused: impl FnMut(&[Command]) -> bool) -> Vec<Waiter> {
-        let refused = self.writes.extract_if(.., |(.., writes)| is_refused(writes.commands()));
-        refused.map(|(_, waiter, _)| waiter).collect()
+    /// Calls `is_refused` with the commands of each request, in order. The requests for which it is true get `refusal`.
+    pub fn refuse_if(&mut self, refusal: &Reply, net: &mut Vec<ToNet>, mut is_refused: impl FnMut(&[Command]) -> bool) {
+        let error = refusal.result.as_ref().expect_err("a refusal has an error");
+        for (_, waiter, _) in self.writes.extract_if(.., |(.., writes)| writes.refuse_if(error, &mut is_refused)) {
+            reply::answer(waiter, refusal.clone(), net);
+        }
     }
 
-    /// The most memory that the keys and values of all writes except routines may need, in bytes.
-    pub fn bytes_max(&self) -> u64 {
-        self.commands().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes)).sum()
+    /// The commands of all writes. It decodes the runs.
+    pub fn commands(&mut self) -> impl Iterator<Item = &Command> + Clone {
+        self.writes.iter_mut().for_each(|(.., writes)| writes.decode());
+        self.writes.iter().flat_map(|(.., writes)| writes.decoded_commands())
     }
 
-    pub fn commands(&self) -> impl Iterator<Item = &Command> {
-        self.writes.iter().flat_map(|(.., writes)| writes.commands())
+    /// The feature level that the writes need. `None`: there is no write.
+    pub fn level(&self) -> Option<u32> {
+        self.writes.iter().map(|(.., writes)| writes.version()).max().map(Envelope::level_of)
     }
 
-    /// Turns the writes into log entries. Each entry comes with the waiters for its commands, in order. An entry takes
-    /// requests up to `BATCH_BYTES_MAX` and `ENVELOPE_OPERATIONS_MAX`. A larger request gets its own entry. No request is
-    /// split.
-    pub fn take_entries(&mut self, cluster_time_ms: u64) -> Vec<(Vec<(Waiter, Share)>, Envelope)> {
-        let mut entries: Vec<(Vec<(Waiter, Share)>, Envelope)> = Vec::new();
-        let (mut room_bytes, mut room_keys) = (0, 0);
-        for (_, waiter, writes) in self.writes.drain(..) {
-            let commands = writes.commands();
-            let bytes = commands.iter().map(Command::cost_bytes).sum();
-            let count = if holds(Guard::EntryKeysBounded) {
-                commands.iter().map(Command::keys_max).sum()
-            } else {
-                commands.len()
-            };
-            if entries.is_empty() || bytes > room_bytes || count > room_keys {
-                let envelope = Envelope { version: ENVELOPE_VERSION, cluster_time_ms, commands: Vec::new() };
-                entries.push((Vec::new(), envelope));
-                (room_bytes, room_keys) = (BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX);
-            }
-            room_bytes = room_bytes.saturating_sub(bytes);
-            room_keys -= count;
-            let (waiters, envelope) = entries.last_mut().expect("one was pushed if there was none");
-            envelope.version = commands.iter().map(Command::version).fold(envelope.version, u32::max);
-            waiters.push((waiter, writes.share()));
-            writes.append_to(&mut envelope.commands);
+    /// Turns the writes into log entries. An entry takes requests up to `BATCH_BYTES_MAX` and `ENVELOPE_OPERATIONS_MAX`. A
+    /// larger request gets its own entry. No request is split.
+    pub fn take_entries(&mut self, cluster_time_ms: u64) -> Vec<NewEntry> {
+        let (mut entries, mut rest) = (Vec::new(), self.writes.drain(..));
+        while rest.len() > 0 {
+            let count = fitting_into_entry(rest.as_slice());
+            let writes = rest.as_slice()[..count].iter().map(|(.., writes)| writes);
+            let version = writes.clone().map(Writes::version).fold(ENVELOPE_VERSION, u32::max);
+            entries.push(NewEntry {
+                data: encode_parts(version, cluster_time_ms, writes.clone().map(Writes::part)),
+                copied_bytes: writes.map(copied_bytes).sum(),
+                waiters: rest.by_ref().take(count).map(|(_, waiter, writes)| (waiter, writes.into_share())).collect(),
+            });
         }
         entries
     }
+}
+
+/// How many of the first requests share an entry: 1 or more.
+fn fitting_into_entry(requests: &[(Term, Waiter, Writes)]) -> usize {
+    let (mut bytes, mut keys) = (0, 0);
+    let fitting = requests.iter().take_while(|(.., writes)| {
+        bytes += writes.cost_bytes();
+        keys += writes.keys_max();
+        bytes <= BATCH_BYTES_MAX && keys <= ENVELOPE_OPERATIONS_MAX
+    });
+    fitting.count().max(1)
 }
 
 // The largest list and the largest transaction fit into one entry. The header of an envelope has less than 64 bytes.
@@ -188,7 +154,7 @@ mod tests {
     use raftkv_base::api::WriteId;
     use raftkv_base::api::{Action, KeyRange};
     use raftkv_base::{NodeId, Operation};
-    use raftkv_wire::encode_envelope;
+    use raftkv_wire::decode_envelope;
 
     use super::*;
     use crate::net::{ConnectionId, Origin};
@@ -198,12 +164,16 @@ mod tests {
     }
 
     fn client(sequence: u64) -> Waiter {
-        let origin = Origin { connection: ConnectionId { slot: 0, generation: 0 }, sequence };
+        let origin = Origin::single(ConnectionId { slot: 0, generation: 0 }, sequence);
         Waiter::Client(origin, IfNotLeading::Forward)
     }
 
-    fn waiters(entries: &[(Vec<(Waiter, Share)>, Envelope)]) -> Vec<Vec<Waiter>> {
-        entries.iter().map(|(waiters, _)| waiters.iter().map(|(waiter, _)| *waiter).collect()).collect()
+    fn waiters(entries: &[NewEntry]) -> Vec<Vec<Waiter>> {
+        entries.iter().map(|entry| entry.waiters.iter().map(|(waiter, _)| *waiter).collect()).collect()
+    }
+
+    fn commands(entry: &NewEntry) -> Vec<Command> {
+        decode_envelope(entry.data.clone()).unwrap().commands
     }
 
     #[test]
@@ -242,7 +212,7 @@ mod tests {
         let entries = admitted.take_entries(7);
         let expected = [vec![client(0), client(1)], vec![client(2), client(3)], vec![client(4)], vec![client(5)]];
         assert_eq!(waiters(&entries), expected);
-        assert!(entries.iter().all(|(waiters, envelope)| waiters.len() == envelope.commands.len()));
+        assert!(entries.iter().all(|entry| entry.waiters.len() == commands(entry).len()));
         assert!(admitted.writes.is_empty());
     }
 
@@ -263,11 +233,11 @@ mod tests {
         let entries = admitted.take_entries(7);
         let expected = [vec![client(0), client(1)], vec![client(2)], vec![client(3), client(4), client(5), client(6)]];
         assert_eq!(waiters(&entries), expected);
-        let commands = entries.iter().map(|(_, envelope)| envelope.commands.len());
-        assert_eq!(commands.collect::<Vec<_>>(), [4, 1000, 2 * WRITES_MAX + 2]);
-        let is_one = |command: &Command| command.operations.len() == 1;
-        assert!(entries.iter().flat_map(|(_, envelope)| &envelope.commands).all(is_one));
-        assert!(entries.iter().all(|(_, envelope)| encode_envelope(envelope).len() <= ENTRY_DATA_BYTES_MAX));
+        let counts = entries.iter().map(|entry| commands(entry).len());
+        assert_eq!(counts.collect::<Vec<_>>(), [4, 1000, 2 * WRITES_MAX + 2]);
+        let is_one = |command: Command| command.operations.len() == 1;
+        assert!(entries.iter().flat_map(commands).all(is_one));
+        assert!(entries.iter().all(|entry| entry.data.len() <= ENTRY_DATA_BYTES_MAX));
     }
 
     #[test]
@@ -277,7 +247,9 @@ mod tests {
         let mut admitted = Admitted::default();
         admitted.add(Term(1), client(1), Request::Writes(vec![delete.clone(), delete.clone()]));
         admitted.add(Term(1), client(2), Request::Writes(vec![delete, put]));
-        assert_eq!(admitted.take_growing(), [client(2)]);
+        let mut net = Vec::new();
+        admitted.refuse_growing(&Reply::refused(ErrorCode::NoSpace, "full", None), &mut net);
+        assert!(matches!(net[..], [ToNet::Reply { origin, .. }] if origin.sequence == 2), "{net:?}");
         assert_eq!(waiters(&admitted.take_entries(0)), [[client(1)]]);
     }
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raftkv_base::api::{IfNotLeading, Request};
+use raftkv_base::api::{Error, IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 use raftkv_raft::ReadId;
@@ -43,20 +43,26 @@ impl Waiter {
 }
 
 /// How many commands of a log entry belong to one request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Share {
     One,
     /// The consecutive commands of a list. They get one answer.
     List {
         length: usize,
     },
+    /// The consecutive commands of a run. `refusals` is empty, or has an element for each write of the run. A write with an
+    /// error there has no command.
+    Run {
+        length: usize,
+        refusals: Vec<Option<Error>>,
+    },
 }
 
 impl Share {
-    pub fn length(self) -> usize {
+    pub fn length(&self) -> usize {
         match self {
             Share::One => 1,
-            Share::List { length } => length,
+            Share::List { length } | Share::Run { length, .. } => *length,
         }
     }
 }
@@ -148,6 +154,11 @@ impl Waiting {
             assert!((last.index, last.place) < (write.index, write.place), "writes wait in log order");
         }
         self.writes.push_back(write);
+    }
+
+    /// Whether a request may wait for the results of the entry at `index`, which is the next to be applied.
+    pub fn awaits(&self, index: LogIndex) -> bool {
+        self.writes.front().is_some_and(|front| front.index == index) || !self.replaced.is_empty()
     }
 
     /// Removes and returns the waiter for the commands of the applied entry from `place` on, and their number. Returns
@@ -344,7 +355,7 @@ mod tests {
     use crate::net::ConnectionId;
 
     fn client(sequence: u64) -> Waiter {
-        Waiter::Client(Origin { connection: ConnectionId { slot: 1, generation: 1 }, sequence }, IfNotLeading::Forward)
+        Waiter::Client(Origin::single(ConnectionId { slot: 1, generation: 1 }, sequence), IfNotLeading::Forward)
     }
 
     fn write(index: u64, term: u64, place: usize, sequence: u64) -> PendingWrite {
@@ -378,7 +389,7 @@ mod tests {
     fn a_list_is_found_at_its_first_command_and_nowhere_else() {
         let mut waiting = Waiting::default();
         let share = Share::List { length: 3 };
-        waiting.add_write(PendingWrite { share, ..write(5, 1, 0, 50) });
+        waiting.add_write(PendingWrite { share: share.clone(), ..write(5, 1, 0, 50) });
         waiting.add_write(write(5, 1, 3, 51));
         assert_eq!(waiting.take_write(LogIndex(5), Term(1), 0), Some((client(50), share)));
         assert_eq!(waiting.take_write(LogIndex(5), Term(1), 1), None);

@@ -10,7 +10,7 @@ use raftkv_kv::{Barred, CommandResult};
 
 use super::in_progress::{ConfirmedBy, Share, Waiter};
 use crate::net::ToNet;
-use crate::reads::{of_refusal, of_routine};
+use crate::reads::{of_refusal, routine_error};
 
 /// Sends `reply` to the client or node that waits for it.
 pub fn answer(waiter: Waiter, reply: Reply, net: &mut Vec<ToNet>) {
@@ -24,17 +24,31 @@ pub fn answer(waiter: Waiter, reply: Reply, net: &mut Vec<ToNet>) {
 
 /// Builds the answer to a write request from the results of its commands, which it takes off `results`.
 pub fn of_write(share: Share, mut results: impl Iterator<Item = CommandResult>) -> Result<Outcome, Error> {
-    let Share::List { length } = share else { return of_command(results.next().expect("a request has a command")) };
-    let (mut revision, mut written) = (Revision::ZERO, Vec::with_capacity(length));
-    for result in results.take(length) {
+    match share {
+        Share::One => of_command(results.next().expect("a request has a command")),
+        Share::List { length } => Ok(of_list(results.take(length))),
+        Share::Run { length, refusals } if refusals.is_empty() => {
+            Ok(Outcome::Run(results.take(length).map(of_command).collect()))
+        }
+        Share::Run { refusals, .. } => {
+            let mut next = || of_command(results.next().expect("an admitted write has a command"));
+            Ok(Outcome::Run(refusals.into_iter().map(|refusal| refusal.map_or_else(&mut next, Err)).collect()))
+        }
+    }
+}
+
+fn of_list(results: impl Iterator<Item = CommandResult>) -> Outcome {
+    let (mut revision, mut written) = (Revision::ZERO, Vec::with_capacity(results.size_hint().0));
+    for result in results {
         if let CommandResult::Written { revision: last, written: one } = result {
             revision = last;
             written.extend(one);
         }
     }
-    Ok(Outcome::Writes { revision, written })
+    Outcome::Writes { revision, written }
 }
 
+#[inline]
 fn of_command(result: CommandResult) -> Result<Outcome, Error> {
     match result {
         CommandResult::Written { revision, written } => Ok(match written.first().map(|written| written.view()) {
@@ -45,7 +59,7 @@ fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::Transaction(result) => Ok(Outcome::Transaction(result)),
         CommandResult::Session { revision, id } => Ok(Outcome::Session { revision, id }),
         CommandResult::Lease { revision, result } => Ok(Outcome::Lease { revision, result }),
-        CommandResult::Routine(result) => of_routine(*result),
+        CommandResult::Routine(result) => result.map(Outcome::Routine).map_err(|error| routine_error(*error)),
         CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
         CommandResult::Barred { session, number, why } => Err(of_barred(session, number, why)),
     }

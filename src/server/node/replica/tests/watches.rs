@@ -56,11 +56,7 @@ fn a_follower_asks_the_leader_where_now_is() {
 #[test]
 fn a_waiting_poll_gets_the_changes_in_an_installed_state() {
     let (mut polls, mut store, mut answers) = (Polls::default(), Store::new(), Vec::new());
-    polls.add(PendingPoll {
-        origin: Origin { connection: CLIENT, sequence: 1 },
-        poll: waiting_poll(),
-        until: Moment(1),
-    });
+    polls.add(PendingPoll { origin: Origin::single(CLIENT, 1), poll: waiting_poll(), until: Moment(1) });
     polls.serve_due(Moment::ZERO, store.view(), |_, answer| answers.push(answer));
     store.on_level(EXPIRY_LEVEL);
     store.apply(&Operation::Put { key: "k".into(), value: "v".into() }.into());

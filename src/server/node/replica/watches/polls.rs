@@ -56,7 +56,7 @@ impl Polls {
     }
 
     pub fn add(&mut self, pending: PendingPoll) {
-        let Origin { connection, sequence } = pending.origin;
+        let Origin { connection, sequence, .. } = pending.origin;
         self.end_wait(connection);
         self.may_park.insert(connection, sequence);
         self.due.push_back(pending);
@@ -119,7 +119,7 @@ impl Polls {
             let Some(pending) = self.due.pop_front() else { return };
             let result = reads::changes(view, &pending.poll, &mut visits);
             let is_quiet = matches!(&result, Ok(Outcome::Changes { revision, page }) if page.changes.is_empty() && page.next > *revision);
-            let Origin { connection, sequence } = pending.origin;
+            let Origin { connection, sequence, .. } = pending.origin;
             let may_park = self.may_park.get(&connection) == Some(&sequence);
             if is_quiet && may_park && now < pending.until {
                 self.park(pending);

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use raftkv_base::protobuf::LoggedCommand;
 use raftkv_base::routine::Operand;
 use raftkv_base::{Command, CommandKind, Entry, EntryKind, LeaseCommand, LogIndex, Moment, Role};
 
@@ -65,15 +66,18 @@ impl Replica {
             CommandKind::Transaction(transaction) => {
                 transaction.actions().any(|action| action.key().is_none_or(|key| self.polls.is_watched(key)))
             }
-            CommandKind::Routine(routine) => routine.operands().into_iter().any(|operand| match operand {
+            CommandKind::Routine(routine) => routine.has_operand(|operand| match operand {
                 Operand::Key(key) => self.polls.is_watched(key),
                 Operand::Range(range) => range.only_key().is_none_or(|key| self.polls.is_watched(key)),
                 Operand::Value(_) => false,
             }),
             _ => command.operations.iter().any(|operation| self.polls.is_watched(operation.key())),
         };
+        let is_watched = |command: &LoggedCommand<'_>| match command {
+            LoggedCommand::Simple(write) => self.polls.is_watched(write.key()),
+            LoggedCommand::Other(command) => is_watched(command),
+        };
         entry.kind == EntryKind::Commands
-            && raftkv_wire::decode_envelope(entry.data.clone())
-                .is_ok_and(|envelope| envelope.commands.iter().any(is_watched))
+            && raftkv_wire::read_envelope(&entry.data).is_ok_and(|envelope| envelope.commands.iter().any(is_watched))
     }
 }

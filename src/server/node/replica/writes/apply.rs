@@ -12,7 +12,7 @@ use raftkv_kv::{CommandResult, Store};
 /// The results of an applied entry.
 #[derive(Debug, Default)]
 pub struct AppliedEntry {
-    /// One result for each command, in order.
+    /// One result for each command, in order, if they are wanted.
     pub results: Vec<CommandResult>,
     pub members: Option<Arc<Members>>,
     pub cluster_time_ms: Option<u64>,
@@ -28,7 +28,14 @@ pub struct ApplyError {
     pub why: String,
 }
 
-pub fn apply(store: &mut Store, entry: &Entry) -> Result<AppliedEntry, ApplyError> {
+/// Whether a request waits for the results of an entry. On a follower, none does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Results {
+    Wanted,
+    Unwanted,
+}
+
+pub fn apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
     let fail = |why| ApplyError { index: entry.index, why };
     match entry.kind {
         EntryKind::Noop => Ok(AppliedEntry::default()),
@@ -37,13 +44,13 @@ pub fn apply(store: &mut Store, entry: &Entry) -> Result<AppliedEntry, ApplyErro
             Ok(AppliedEntry { members: Some(Arc::new(members)), ..AppliedEntry::default() })
         }
         EntryKind::Commands => {
-            let envelope = raftkv_wire::decode_envelope(entry.data.clone()).map_err(fail)?;
-            let mut results = Vec::with_capacity(envelope.commands.len());
+            let envelope = raftkv_wire::read_envelope(&entry.data).map_err(fail)?;
+            let mut results = (results == Results::Wanted).then(|| Vec::with_capacity(envelope.commands.len()));
             store.on_time(envelope.cluster_time_ms);
-            store.apply_all(&envelope.commands, |result| results.push(result));
+            store.apply_all(&envelope.commands, results.as_mut());
             Step::Applied.pass(format_args!("entry {}", entry.index));
             let cluster_time_ms = Some(envelope.cluster_time_ms);
-            Ok(AppliedEntry { results, cluster_time_ms, ..AppliedEntry::default() })
+            Ok(AppliedEntry { results: results.unwrap_or_default(), cluster_time_ms, ..AppliedEntry::default() })
         }
         EntryKind::Level => {
             let level = known_level(&entry.data).map_err(fail)?;

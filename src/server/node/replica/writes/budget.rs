@@ -28,9 +28,8 @@ use growth::{Growth, Room};
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT};
-use raftkv_base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
+use raftkv_base::{Command, LogIndex, Members, Moment, NodeId, Space, mebibytes};
 
-use crate::node::replica::requests::reply;
 use crate::node::replica::{Effects, Replica};
 
 /// The memory of a process that is near its limit, in bytes.
@@ -135,20 +134,18 @@ impl Replica {
         let Some(limit) = self.budget.near_limit.filter(|_| holds(Guard::DataBounded)) else { return 0 };
         self.budget.reserved.release(self.applied);
         let store = self.served.store();
-        let most = self.admitted.bytes_max() + growth::of_routines(self.admitted.commands(), store.view());
+        let most = growth::bytes_max(self.admitted.commands(), store.view());
         let mut room = Room { limit, data: store.view().bytes(), reserved: self.budget.reserved.bytes };
         let is_exhausted = self.budget.is_exhausted;
         if room.has(most) && !is_exhausted {
             return most;
         }
-        let refused = match is_exhausted {
-            true => self.admitted.take_growing(),
-            false => self.admitted.take_if(|commands| !room.take(&Growth::of(commands, store.view()))),
-        };
-        drop(store);
-        if !refused.is_empty() {
-            let reply = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(now), self.leader());
-            refused.into_iter().for_each(|waiter| reply::answer(waiter, reply.clone(), &mut effects.net));
+        let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(now), self.leader());
+        if is_exhausted {
+            self.admitted.refuse_growing(&refusal, &mut effects.net);
+        } else {
+            let is_refused = |commands: &[Command]| !room.take(&Growth::of(commands, store.view()));
+            self.admitted.refuse_if(&refusal, &mut effects.net, is_refused);
         }
         room.reserved - self.budget.reserved.bytes
     }

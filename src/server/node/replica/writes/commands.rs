@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{EXPIRY_LEVEL, LEADER_AWAITED_MAX, SESSION_BASE_MAX, TRANSACTIONS_LEVEL};
-use raftkv_base::{CommandKind, LeaseCommand, Moment, SessionId, Space};
+use raftkv_base::limits::{EXPIRY_LEVEL, LEADER_AWAITED_MAX, ROUTINES_LEVEL, SESSION_BASE_MAX, TRANSACTIONS_LEVEL};
+use raftkv_base::{Command, CommandKind, LeaseCommand, Moment, SessionId, Space};
 
 use crate::node::replica::requests::reply;
 use crate::node::replica::{Effects, Replica};
@@ -28,7 +28,7 @@ impl Replica {
         let waits_since = self.level_awaited_since.take().unwrap_or(now);
         let begins_history = self.level() < TRANSACTIONS_LEVEL && self.all_know(TRANSACTIONS_LEVEL);
         let least = if begins_history { TRANSACTIONS_LEVEL } else { 0 };
-        let Some(needed @ 1..) = self.admitted.commands().map(|command| command.level().max(least)).max() else {
+        let Some(needed @ 1..) = self.admitted.level().map(|level| level.max(least)) else {
             return ControlFlow::Continue(());
         };
         if self.level() < needed {
@@ -45,6 +45,7 @@ impl Replica {
             let features = match usable {
                 ..TRANSACTIONS_LEVEL => "conditions, transactions, sessions and expiry",
                 TRANSACTIONS_LEVEL => "leases and expiry",
+                ROUTINES_LEVEL.. => "routines in sessions",
                 _ => "most commands of Redis and etcd",
             };
             let message = format!("{features} need this version on all members: {why}");
@@ -55,16 +56,15 @@ impl Replica {
             self.level_awaited_since = Some(waits_since);
             return ControlFlow::Break(());
         };
-        for waiter in self.admitted.take_if(|commands| commands.iter().any(|command| command.level() > usable)) {
-            reply::answer(waiter, refusal.clone(), &mut effects.net);
-        }
+        let is_too_new = |commands: &[Command]| commands.iter().any(|command| command.level() > usable);
+        self.admitted.refuse_if(&refusal, &mut effects.net, is_too_new);
         ControlFlow::Continue(())
     }
 
     /// The ids of sessions and leases begin at a number from the random id of the cluster. A restored cluster, or a new
     /// one at the same address, must not take the session of an old client for one of its own.
     fn complete_commands(&mut self) {
-        for command in self.admitted.writes.iter_mut().flat_map(|(.., writes)| writes.commands_mut()) {
+        for command in self.admitted.writes.iter_mut().flat_map(|(.., writes)| writes.decoded_commands_mut()) {
             match &mut command.kind {
                 CommandKind::OpenSession { after }
                 | CommandKind::Lease { command: LeaseCommand::Grant { .. }, after }

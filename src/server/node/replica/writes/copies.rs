@@ -7,6 +7,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ROUTINE_STORED_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_base::{Command, LogIndex, Term};
 
+use super::admitted::Writes;
 use super::budget::Reserved;
 use crate::node::replica::Replica;
 
@@ -17,8 +18,13 @@ pub(crate) struct UnappliedCopies {
     reserved: Reserved,
 }
 
-fn copied_bytes(commands: &[Command]) -> u64 {
-    commands.iter().filter_map(Command::routine).map(|routine| routine.demands().copied_bytes as u64).sum()
+pub(crate) fn copied_bytes(writes: &Writes) -> u64 {
+    writes
+        .decoded_commands()
+        .iter()
+        .filter_map(Command::routine)
+        .map(|routine| routine.demands().copied_bytes as u64)
+        .sum()
 }
 
 impl Replica {
@@ -32,14 +38,14 @@ impl Replica {
         let bytes_max = self.history_bytes_max().clamp(ROUTINE_STORED_BYTES_MAX as u64, UNAPPLIED_COPIES_BYTES_MAX);
         let mut bytes = self.copies.reserved.bytes;
         let within = self.admitted.writes.iter().take_while(|(.., writes)| {
-            bytes += copied_bytes(writes.commands());
+            bytes += copied_bytes(writes);
             bytes <= bytes_max || !holds(Guard::CopiesBounded)
         });
         within.count()
     }
 
-    pub(crate) fn reserve_copies(&mut self, index: LogIndex, commands: &[Command]) {
-        self.copies.reserved.add(index, copied_bytes(commands));
+    pub(crate) fn reserve_copies(&mut self, index: LogIndex, bytes: u64) {
+        self.copies.reserved.add(index, bytes);
     }
 
     /// Whether this turn has made room for waiting writes.

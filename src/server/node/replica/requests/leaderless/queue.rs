@@ -127,7 +127,7 @@ impl LeaderlessQueue {
     /// The leader has changed, or may have. `writes` are with the old one.
     pub fn on_new_leader(&mut self, now: Moment, writes: impl Iterator<Item = Origin>) {
         self.elsewhere.clear();
-        for Origin { connection, sequence } in writes {
+        for Origin { connection, sequence, .. } in writes {
             self.elsewhere.entry(connection).or_default().insert(sequence);
         }
         self.elsewhere_until = now + OLD_LEADER_WAIT;
@@ -139,7 +139,7 @@ impl LeaderlessQueue {
 
     /// Another node has answered the write from `origin`, or never will. Returns whether that holds for all earlier writes of
     /// the connection, too.
-    pub fn on_answered(&mut self, Origin { connection, sequence }: Origin) -> bool {
+    pub fn on_answered(&mut self, Origin { connection, sequence, .. }: Origin) -> bool {
         let Some(writes) = self.elsewhere.get_mut(&connection) else { return true };
         let is_first = writes.first().is_none_or(|first| *first >= sequence);
         writes.remove(&sequence);
@@ -169,7 +169,7 @@ mod tests {
     const GET: Request = Request::Status;
 
     fn origin(slot: u32, sequence: u64) -> Origin {
-        Origin { connection: ConnectionId { slot, generation: 1 }, sequence }
+        Origin::single(ConnectionId { slot, generation: 1 }, sequence)
     }
 
     fn client(slot: u32, sequence: u64) -> Waiter {

@@ -96,8 +96,14 @@ impl Room {
     }
 }
 
+/// The most memory that `commands` may need, even if they replace nothing.
+pub fn bytes_max<'a>(commands: impl Iterator<Item = &'a Command> + Clone, stored: View) -> u64 {
+    let puts = commands.clone().flat_map(Command::puts).map(|(key, value_bytes)| record_bytes(key.len(), value_bytes));
+    puts.sum::<u64>() + of_routines(commands, stored)
+}
+
 /// The growth by the routines among `commands`. All branches count, and no delete does.
-pub fn of_routines<'a>(commands: impl Iterator<Item = &'a Command>, stored: View) -> u64 {
+fn of_routines<'a>(commands: impl Iterator<Item = &'a Command>, stored: View) -> u64 {
     commands
         .filter_map(Command::routine)
         .flat_map(Routine::instructions)

@@ -1,0 +1,101 @@
+//! Simple requests in frames and in log entries, read and written where their bytes lie. `base::simple` describes them.
+//!
+//! The rules of `fast.rs` hold here too: the same bytes as prost, and `None` for every other form.
+
+use bytes::BytesMut;
+
+use super::super::fields::{Append, Fields, Message, Reader};
+use super::super::frame::FRAME_HEADER_BYTES;
+use super::super::generated::raft_message::Type;
+use super::super::routines::{SimpleRoutine, decode_simple};
+use super::{Done, ReplyMessage, encode_frame, get, if_not_leading};
+use crate::{NodeId, Record, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite};
+
+/// The request in the first frame of `input`, if the frame is complete and the request is simple.
+#[inline]
+pub fn simple_request(input: &[u8]) -> Option<SimpleRequest<'_>> {
+    let (header, rest) = input.split_first_chunk::<FRAME_HEADER_BYTES>()?;
+    let frame = rest.get(..u32::from_be_bytes(*header) as usize)?;
+    let mut message = Reader::new(frame);
+    if message.number(1)? != Type::ClientRequest as u64 {
+        return None;
+    }
+    let mut asked = message.message(14)??;
+    message.end()?;
+    let id = asked.number(2)?;
+    let (action, by_any) = match asked.message(18)? {
+        Some(fields) => {
+            let get = get(fields).filter(|get| get.revision.is_none())?;
+            (SimpleAction::Get(get.key), get.by_any)
+        }
+        None => (SimpleAction::Write(operation(&mut asked, [16, 17])?), false),
+    };
+    let if_not_leading = if_not_leading(asked.flag(21)?, by_any);
+    asked.end()?;
+    Some(SimpleRequest { id, ..SimpleRequest::checked(action, if_not_leading, FRAME_HEADER_BYTES + frame.len())? })
+}
+
+/// Reads the next field of `message`, which must be the field `put` or `delete`.
+#[inline(always)]
+fn operation<'a>(message: &mut Reader<'a>, [put, delete]: [u32; 2]) -> Option<SimpleWrite<'a>> {
+    if let Some(mut fields) = message.message(put)? {
+        let write = SimpleWrite::Put { key: fields.bytes(1)?, value: fields.bytes(2)? };
+        return fields.end().map(|()| write);
+    }
+    let mut fields = message.message(delete)??;
+    let write = SimpleWrite::Delete { key: fields.bytes(1)? };
+    fields.end().map(|()| write)
+}
+
+/// Appends the frame of the answer to a simple read.
+pub fn encode_simple_read(id: u64, read: &SimpleRead<'_>, answering: NodeId, out: &mut BytesMut) {
+    let done = Done::Value(read.record.map(Record::parts));
+    let fits = encode_frame(&ReplyMessage { id, answering, leader: read.leader, revision: read.revision, done }, out);
+    assert!(fits, "a value fits into a frame");
+}
+
+/// The simple write in a `Command`. The caller checks the limits.
+#[inline(always)]
+pub fn command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
+    let write = match message.message(6)? {
+        Some(mut fields) => operation(&mut fields, [1, 2]).filter(|_| fields.end().is_some())?,
+        None => decode_simple(message.present_bytes(14)??)?,
+    };
+    message.end().map(|()| write)
+}
+
+/// Appends `write` as one of the `commands` of an envelope.
+#[inline]
+pub fn append_simple(write: &SimpleWrite<'_>, out: &mut Vec<u8>) {
+    out.reserve(write.cost_bytes());
+    let out = &mut Append(out);
+    match *write {
+        SimpleWrite::Put { key, value } => out.message(3, &Only(6, Only(1, KeyAndValue(key, value)))),
+        SimpleWrite::Delete { key } => out.message(3, &Only(6, Only(2, KeyAndValue(key, &[])))),
+        SimpleWrite::PutExpiring { key, value, ttl_ms } => {
+            out.message(3, &Only(14, SimpleRoutine::PutExpiring { key, value, ttl_ms }));
+        }
+        SimpleWrite::Add { key, amount } => out.message(3, &Only(14, SimpleRoutine::Add { key, amount })),
+    }
+}
+
+/// A message with a single field.
+struct Only<M>(u32, M);
+
+impl<M: Message> Message for Only<M> {
+    #[inline(always)]
+    fn write(&self, out: &mut impl Fields) {
+        out.message(self.0, &self.1);
+    }
+}
+
+/// A `Put`, or with an empty value a `Delete`.
+struct KeyAndValue<'a>(&'a [u8], &'a [u8]);
+
+impl Message for KeyAndValue<'_> {
+    #[inline(always)]
+    fn write(&self, out: &mut impl Fields) {
+        out.bytes(1, self.0);
+        out.bytes(2, self.1);
+    }
+}

@@ -1,0 +1,145 @@
+//! Simple requests: the small reads and writes of one key that make up nearly all traffic.
+//!
+//! These types borrow their keys and values from a connection's input or from a log entry. So a node parses, logs and
+//! applies them without an allocation. Each has the same meaning as its general form, [`SimpleWrite::to_command`].
+
+use bytes::Bytes;
+
+use crate::api::{IfNotLeading, Leader};
+use crate::limits::{
+    COMMAND_OVERHEAD_BYTES, ENVELOPE_VERSION, KEY_BYTES_MAX, ROUTINES_ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
+    TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX,
+};
+use crate::{Command, CommandKind, Instruction, NewEnd, Operation, Record, Revision, Routine};
+
+/// The longest simple request on a connection, and the longest value in the answer to a simple read. Larger values are
+/// shared and not copied, so they take the general way.
+pub const SIMPLE_BYTES_MAX: usize = 4 * 1024;
+
+// Each valid simple write passes the check of a routine.
+const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX + COMMAND_OVERHEAD_BYTES <= TRANSACTION_BYTES_MAX);
+
+/// A simple request at the front of a connection's input. Its keys and values are within their limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SimpleRequest<'a> {
+    pub action: SimpleAction<'a>,
+    pub if_not_leading: IfNotLeading,
+    /// The id that the answer repeats. 0 in a protocol without ids.
+    pub id: u64,
+    /// The length of the request in the input.
+    pub input_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SimpleAction<'a> {
+    /// Reads the current value of this key.
+    Get(&'a [u8]),
+    Write(SimpleWrite<'a>),
+}
+
+/// A write without a session and without conditions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SimpleWrite<'a> {
+    Put {
+        key: &'a [u8],
+        value: &'a [u8],
+    },
+    Delete {
+        key: &'a [u8],
+    },
+    /// A routine with one [`Instruction::Put`].
+    PutExpiring {
+        key: &'a [u8],
+        value: &'a [u8],
+        ttl_ms: u64,
+    },
+    /// A routine with one [`Instruction::Add`].
+    Add {
+        key: &'a [u8],
+        amount: i64,
+    },
+}
+
+/// The answer to a simple read.
+#[derive(Clone, Copy, Debug)]
+pub struct SimpleRead<'a> {
+    /// `None`: the key is absent.
+    pub record: Option<&'a Record>,
+    pub revision: Revision,
+    pub leader: Option<&'a Leader>,
+}
+
+impl<'a> SimpleRequest<'a> {
+    /// `None`: the key or the value is beyond its limits. The general way then finds the error.
+    #[inline(always)]
+    pub fn checked(action: SimpleAction<'a>, if_not_leading: IfNotLeading, input_bytes: usize) -> Option<Self> {
+        let is_valid = match action {
+            SimpleAction::Get(key) => is_key(key),
+            SimpleAction::Write(write) => write.is_valid(),
+        };
+        (is_valid && input_bytes <= SIMPLE_BYTES_MAX).then_some(SimpleRequest {
+            action,
+            if_not_leading,
+            id: 0,
+            input_bytes,
+        })
+    }
+}
+
+#[inline]
+fn is_key(key: &[u8]) -> bool {
+    (1..=KEY_BYTES_MAX).contains(&key.len())
+}
+
+impl<'a> SimpleWrite<'a> {
+    #[inline]
+    pub fn key(&self) -> &'a [u8] {
+        use SimpleWrite::*;
+        let (Put { key, .. } | Delete { key } | PutExpiring { key, .. } | Add { key, .. }) = *self;
+        key
+    }
+
+    #[inline]
+    fn value_bytes(&self) -> usize {
+        match self {
+            SimpleWrite::Put { value, .. } | SimpleWrite::PutExpiring { value, .. } => value.len(),
+            SimpleWrite::Delete { .. } | SimpleWrite::Add { .. } => 0,
+        }
+    }
+
+    /// Whether the key and the value are within their limits.
+    #[inline]
+    pub fn is_valid(&self) -> bool {
+        is_key(self.key()) && self.value_bytes() <= VALUE_BYTES_MAX
+    }
+
+    /// Equals [`Command::version`].
+    #[inline]
+    pub fn version(&self) -> u32 {
+        match self {
+            SimpleWrite::Put { .. } | SimpleWrite::Delete { .. } => ENVELOPE_VERSION,
+            SimpleWrite::PutExpiring { .. } | SimpleWrite::Add { .. } => ROUTINES_ENVELOPE_VERSION,
+        }
+    }
+
+    /// Equals [`Command::cost_bytes`].
+    #[inline]
+    pub fn cost_bytes(&self) -> usize {
+        let kind_bytes = if self.version() == ENVELOPE_VERSION { 0 } else { SESSION_OVERHEAD_BYTES };
+        self.key().len() + self.value_bytes() + COMMAND_OVERHEAD_BYTES + kind_bytes
+    }
+
+    /// The general form. It has the same bytes in the log, and the same effect.
+    pub fn to_command(&self) -> Command {
+        let (key, own) = (Bytes::copy_from_slice(self.key()), Bytes::copy_from_slice);
+        let instruction = match *self {
+            SimpleWrite::Put { value, .. } => return Operation::Put { key, value: own(value) }.into(),
+            SimpleWrite::Delete { .. } => return Operation::Delete { key }.into(),
+            SimpleWrite::PutExpiring { value, ttl_ms, .. } => {
+                Instruction::Put { key, value: own(value), end: NewEnd::AfterMs(ttl_ms) }
+            }
+            SimpleWrite::Add { amount, .. } => Instruction::Add { key, amount },
+        };
+        CommandKind::Routine(Routine::new(instruction).into()).into()
+    }
+}

@@ -1,0 +1,127 @@
+//! Writes of a single key. They can't fail halfway, so they need no draft, and descend the tree once. Pure.
+//!
+//! Each function here has the same effect as the same write on a draft. `tests/single_key.rs` compares the two.
+
+use std::time::Duration;
+
+use raftkv_base::decimal::parse_integer;
+use raftkv_base::limits::KEY_WORK_BYTES;
+use raftkv_base::{
+    InstructionFault, InstructionResult, Lifetime, Record, Revision, RoutineResult, SimpleWrite, Written,
+};
+
+use super::result::{CommandResult, TransactionError};
+use super::size::record_bytes;
+use super::store::Store;
+
+/// The result of a [`SimpleWrite`]. Unlike a [`CommandResult`], it needs no allocation.
+#[derive(Clone, Copy)]
+pub(super) enum SimpleResult {
+    Written(Written),
+    PutExpiring,
+    Sum(Result<i64, InstructionFault>),
+}
+
+impl Store {
+    #[inline]
+    pub(super) fn write_simple(&mut self, write: &SimpleWrite<'_>) -> SimpleResult {
+        match *write {
+            SimpleWrite::Put { key, value } => {
+                self.put(key, value);
+                SimpleResult::Written(Written::Put)
+            }
+            SimpleWrite::Delete { key } => SimpleResult::Written(self.delete(key)),
+            SimpleWrite::PutExpiring { key, value, ttl_ms } => {
+                let put = self.put_expiring(key, value, Lifetime::Ttl(Duration::from_millis(ttl_ms)));
+                put.expect("only a lease can have ended");
+                SimpleResult::PutExpiring
+            }
+            SimpleWrite::Add { key, amount } => SimpleResult::Sum(self.add(key, |value| redis_sum(value, amount))),
+        }
+    }
+
+    /// The general form of the result of the last write, which began at the revision `began`.
+    #[inline]
+    pub(super) fn result_of(&self, result: SimpleResult, began: Revision) -> CommandResult {
+        let revision = self.revision;
+        let returned = match result {
+            SimpleResult::Written(written) => return CommandResult::Written { revision, written: [written].into() },
+            SimpleResult::PutExpiring => InstructionResult::Done,
+            SimpleResult::Sum(sum) => sum.map_or_else(InstructionResult::Fault, InstructionResult::Number),
+        };
+        let oldest = self.view().oldest_revision();
+        CommandResult::Routine(Ok(Box::new(RoutineResult { began, revision, oldest, returned })))
+    }
+
+    /// Puts a permanent value at a new revision.
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.expiries.detach(key);
+        self.change_value(key, |_| Some(value));
+    }
+
+    pub(super) fn put_expiring(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        lifetime: Lifetime,
+    ) -> Result<(), TransactionError> {
+        let end = self.expiries.end_for(lifetime, self.time_ms)?;
+        self.expiries.set_end(key, end);
+        self.change_value(key, |_| Some(value));
+        Ok(())
+    }
+
+    /// Makes a new revision, even if the key is absent.
+    pub(super) fn delete(&mut self, key: &[u8]) -> Written {
+        self.revision = self.revision.next();
+        Written::Deleted { existed: self.set(key, None) }
+    }
+
+    /// Stores the number that `sum` makes of the present value. The key keeps its end.
+    pub(super) fn add<E>(&mut self, key: &[u8], sum: impl FnOnce(&[u8]) -> Result<i64, E>) -> Result<i64, E> {
+        let (mut digits, mut result) = (itoa::Buffer::new(), None);
+        let digits = &mut digits;
+        self.change_value(key, |record| {
+            let sum = result.insert(sum(record.map_or(b"0", Record::value))).as_ref().ok()?;
+            // The closure runs once, so it can give the buffer away.
+            Some({ digits }.format(*sum).as_bytes())
+        });
+        result.expect("the tree calls the closure")
+    }
+
+    /// Gives `key` the value that `new_value` makes of its present record, at a new revision. With `None`, nothing changes.
+    #[inline(always)]
+    fn change_value<'v>(&mut self, key: &[u8], new_value: impl FnOnce(Option<&Record>) -> Option<&'v [u8]>) {
+        let Store { records, revision, digest, maker, bytes, history, time_ms, hidden_work, .. } = self;
+        records.upsert(key, |record| {
+            let value = new_value(record.as_deref())?;
+            *revision = revision.next();
+            *bytes += record_bytes(key.len(), value.len());
+            let Some(record) = record else {
+                let record = maker.create(key, value, *revision);
+                digest.add(record.parts());
+                if let Some(history) = history {
+                    history.add_creation(&record, *time_ms);
+                }
+                return Some(record);
+            };
+            let hash = digest.remove(record.parts());
+            *bytes -= record_bytes(key.len(), record.value().len());
+            *hidden_work += (record.value().len() / KEY_WORK_BYTES) as u64;
+            match history {
+                Some(history) => {
+                    let old = maker.replace(record, value, *revision);
+                    history.add(old, hash, Some(record), *revision, *time_ms);
+                }
+                None => maker.change(record, value, *revision),
+            }
+            digest.add(record.parts());
+            None
+        });
+    }
+}
+
+/// Adds to a value by the rules of routines.
+pub(super) fn redis_sum(value: &[u8], amount: i64) -> Result<i64, InstructionFault> {
+    parse_integer(value).ok_or(InstructionFault::NoInteger)?.checked_add(amount).ok_or(InstructionFault::Overflow)
+}

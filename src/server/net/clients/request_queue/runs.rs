@@ -1,0 +1,107 @@
+//! Joins consecutive writes into a run, which takes one slot, and splits the answer to the run again. Pure.
+//!
+//! A write joins the run in the last slot until that run is dispatched, so no write ever waits for a later one. Each write
+//! still counts against the limits on requests. `base::run` describes runs.
+
+use bytes::BytesMut;
+use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_base::{RUN_WRITES_MAX, Run, SimpleWrite, Step};
+use raftkv_wire::protocol::{Length, Protocol, Rest};
+
+use super::{RequestQueue, RequestState, Slot};
+
+impl RequestQueue {
+    /// The caller has counted the write in `Admission`. `followers` guesses how many such writes come next.
+    #[inline]
+    pub fn join_simple(
+        &mut self,
+        write: &SimpleWrite<'_>,
+        if_not_leading: IfNotLeading,
+        followers: impl Fn() -> usize,
+    ) {
+        let joined = self.try_join(if_not_leading, (), |run, ()| {
+            if run.len() == 1 {
+                run.reserve(write.cost_bytes() * (followers() + 1).min(RUN_WRITES_MAX));
+            }
+            run.push_simple(write).then_some(()).ok_or(())
+        });
+        if joined.is_err() {
+            let mut run = Run::default();
+            assert!(run.push_simple(write), "a simple request fits into an empty run");
+            self.push_run(run, if_not_leading);
+        }
+    }
+
+    /// Like [`RequestQueue::join_simple`]. Returns the request if no run can hold it.
+    pub fn join(&mut self, write: Request, if_not_leading: IfNotLeading) -> Result<(), Request> {
+        self.try_join(if_not_leading, write, Run::push).or_else(|write| {
+            let mut run = Run::default();
+            run.push(write).map(|()| self.push_run(run, if_not_leading))
+        })
+    }
+
+    /// Frees the memory that the last run has reserved in vain.
+    pub fn fit_last_run(&mut self) {
+        if let Some(Slot { state: RequestState::Waiting { request: Request::Run(run), .. }, .. }) =
+            self.slots.back_mut()
+        {
+            run.release_unused();
+        }
+    }
+
+    /// Lets `push` add `write` to the run in the last slot. Returns `write` if there is no such run, or if `push` declines.
+    #[inline(always)]
+    fn try_join<W>(
+        &mut self,
+        if_not_leading: IfNotLeading,
+        write: W,
+        push: impl FnOnce(&mut Run, W) -> Result<(), W>,
+    ) -> Result<(), W> {
+        let Some(Slot { state, joined: joined @ 1.., .. }) = self.slots.back_mut() else { return Err(write) };
+        let RequestState::Waiting { request: Request::Run(run), if_not_leading: of_run } = state else {
+            return Err(write);
+        };
+        if *of_run != if_not_leading {
+            return Err(write);
+        }
+        let bytes_before = run.cost_bytes();
+        push(run, write)?;
+        self.held_bytes += run.cost_bytes() - bytes_before;
+        self.requests += 1;
+        *joined += 1;
+        Ok(())
+    }
+
+    fn push_run(&mut self, run: Run, if_not_leading: IfNotLeading) {
+        Step::Decoded.pass(format_args!("a run that begins with {} bytes", run.cost_bytes()));
+        self.fit_last_run();
+        let request = Request::Run(Box::new(run));
+        self.held_bytes += request.describe().memory_bytes();
+        let state = RequestState::Waiting { request, if_not_leading };
+        self.slots.push_back(Slot { state, length: Length::Whole, is_in_flight: false, joined: 1 });
+        self.requests += 1;
+    }
+}
+
+/// Gives the protocol one answer for each of the `writes` of a run. Takes the results out of `reply`.
+pub(super) fn answer_each(writes: u32, reply: &mut Reply, protocol: &mut dyn Protocol, out: &mut BytesMut) -> Rest {
+    let mut results = Vec::new().into_iter();
+    match &mut reply.result {
+        Ok(Outcome::Run(all)) if all.len() == writes as usize => results = std::mem::take(all).into_iter(),
+        Ok(_) => {
+            let message = "the leader has sent the answer to another request; the write may have been applied";
+            reply.result = Err(Error::new(ErrorCode::OutcomeUnknown, message));
+        }
+        // The error holds for each write.
+        Err(_) => {}
+    }
+    for _ in 0..writes {
+        if let Some(result) = results.next() {
+            reply.result = result;
+        }
+        if let rest @ (Rest::Close | Rest::Part { .. }) = protocol.answer(reply, out) {
+            return rest;
+        }
+    }
+    Rest::Nothing
+}

@@ -1,0 +1,153 @@
+//! Each simple request means what the general way finds in the same bytes, and gets the same answer.
+
+use std::sync::Arc;
+
+use raftkv_base::api::{Leader, Outcome};
+use raftkv_base::testing::{self, node};
+use raftkv_base::{Random, RecordMaker, Revision, SimpleAction};
+
+use super::*;
+
+#[derive(Debug)]
+struct Host;
+
+impl RespHost for Host {
+    fn unix_ms(&self) -> i64 {
+        1 << 41
+    }
+
+    fn random_below(&self, _: usize) -> usize {
+        0
+    }
+
+    fn new_client_id(&self) -> i64 {
+        1
+    }
+
+    fn new_cursor(&self, _: &[u8], _: u64) -> u64 {
+        1
+    }
+
+    fn key_of_cursor(&self, _: u64) -> Option<Bytes> {
+        None
+    }
+}
+
+/// Lets the protocol read and answer a first request.
+fn greeted<P: Protocol>(mut protocol: P, greeting: &[u8]) -> P {
+    if let Next::Request { .. } = protocol.next(&mut greeting.into(), false) {
+        protocol
+            .answer(&Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None }, &mut BytesMut::new());
+    }
+    protocol
+}
+
+fn pick<'a>(random: &mut Random, choices: &[&'a str]) -> &'a str {
+    choices[random.below(choices.len() as u64) as usize]
+}
+
+/// Compares both ways on inputs from `make`, some of them damaged or cut.
+fn compare<P: Protocol>(new: impl Fn() -> P, make: impl Fn(&mut Random) -> Vec<u8>) {
+    let mut simple_requests = 0;
+    for seed in 0..30_000 {
+        let random = &mut Random::new(seed);
+        let mut input = make(random);
+        let at = random.below(input.len() as u64) as usize;
+        match random.below(8) {
+            0 => input[at] = testing::bytes(random, 1)[0],
+            1 => input.truncate(at),
+            _ => input.extend_from_slice(&testing::bytes(random, 0)),
+        }
+        if let Some(simple) = new().simple(&input) {
+            compare_one([new(), new()], simple, &input, random);
+            simple_requests += 1;
+        }
+    }
+    assert!(simple_requests > 300, "{simple_requests}");
+}
+
+fn compare_one<P: Protocol>(
+    [mut quick, mut general]: [P; 2],
+    simple: SimpleRequest<'_>,
+    input: &[u8],
+    random: &mut Random,
+) {
+    let (shown, mut rest) = (input.escape_ascii(), BytesMut::from(input));
+    let Next::Request { request, if_not_leading, .. } = general.next(&mut rest, false) else { panic!("{shown}") };
+    assert_eq!((simple.if_not_leading, simple.input_bytes), (if_not_leading, input.len() - rest.len()), "{shown}");
+    let (revision, leader) = (Revision(9), Some(Leader { id: node(1), address: "h:1".into() }));
+    let [mut quick_output, mut general_output] = [BytesMut::new(), BytesMut::new()];
+    let reply = match simple.action {
+        SimpleAction::Get(key) => {
+            assert_eq!(request, Request::Get { key: key.to_vec().into(), revision: None }, "{shown}");
+            let record = testing::maybe(random, |random| {
+                RecordMaker::default().create(key, &testing::bytes(random, 0), revision)
+            });
+            let read = SimpleRead { record: record.as_ref(), revision, leader: leader.as_ref() };
+            quick.answer_simple(simple.id, &read, &mut quick_output);
+            Reply { result: Ok(Outcome::Value { revision, found: record.map(|record| record.found()) }), leader }
+        }
+        SimpleAction::Write(write) => {
+            assert_eq!(request, write.to_command().into_request(), "{shown}");
+            let reply = Reply { result: Ok(Outcome::Deleted { revision, existed: true }), leader };
+            quick.open_simple(simple.id);
+            quick.answer(&reply, &mut quick_output);
+            reply
+        }
+    };
+    general.answer(&reply, &mut general_output);
+    assert_eq!(quick_output, general_output, "{shown}");
+}
+
+#[test]
+fn a_simple_line_means_what_the_general_way_finds() {
+    let line = |random: &mut Random| {
+        let mut line = pick(random, &["GET", "get", "PUT", "Put", "DELETE", "STAT", "ANY GET"]).to_string();
+        for _ in 0..random.below(4) {
+            line += pick(random, &[" ", " ", " ", "  ", "\t"]);
+            line += pick(random, &["k", "key", "\"k\"", "a\"", "", "\r", "é", "IF", "\u{feff}"]);
+        }
+        (line + pick(random, &["\n", "\r\n", "\r\r\n", " \n"])).into_bytes()
+    };
+    compare(|| greeted(Lines::new(10), b"PING\n"), line);
+}
+
+#[test]
+fn a_simple_command_of_redis_means_what_the_general_way_finds() {
+    const NAMES: [&str; 9] = ["GET", "set", "SeT", "SETEX", "del", "INCR", "decr", "INCRBY", "GETX"];
+    const WORDS: [&str; 11] = ["k", "", "EX", "px", "NX", "1", "0", "-5", "01", "9223372036854775807", "0123456789ab"];
+    let command = |random: &mut Random| {
+        let mut words = vec![pick(random, &NAMES)];
+        words.extend((0..random.below(5)).map(|_| pick(random, &WORDS)));
+        let bulks: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{bulks}", words.len()).into_bytes()
+    };
+    compare(|| Resp::new(Arc::new(Host)), command);
+    compare(|| greeted(Resp::new(Arc::new(Host)), b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n"), command);
+}
+
+#[test]
+fn a_simple_frame_means_what_the_general_way_finds() {
+    let frame = |random: &mut Random, request: &Request| {
+        let mut out = BytesMut::new();
+        crate::encode_request(testing::number(random), request, testing::if_not_leading(random, request), &mut out);
+        out.to_vec()
+    };
+    let greeting = frame(&mut Random::new(0), &Request::Status);
+    compare(
+        || greeted(Frames::new(node(1)), &greeting),
+        |random| {
+            let request = testing::request(random);
+            frame(random, &request)
+        },
+    );
+}
+
+#[test]
+fn no_request_is_simple_as_the_first_line_or_within_a_transaction() {
+    let get = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
+    assert!(Resp::new(Arc::new(Host)).simple(get).is_some());
+    assert_eq!(greeted(Resp::new(Arc::new(Host)), b"*1\r\n$5\r\nMULTI\r\n").simple(get), None);
+    assert_eq!(Lines::new(10).simple(b"PUT / HTTP/1.1\r\n"), None);
+    assert_eq!(greeted(Lines::new(10), b"TXN\n").simple(b"PUT k v\n"), None);
+}
