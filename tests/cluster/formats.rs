@@ -20,8 +20,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
-use raftkv::api::{Outcome, Request};
+use raftkv::api::{ErrorCode, Outcome, Request, WriteId};
 use raftkv::base::limits::RESTORE_REVISION_GAP;
+use raftkv::base::{
+    Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Revision, RoutineCondition, RoutineResult,
+    SessionId,
+};
+use raftkv::client::Client;
 use raftkv::disk::{DataDir, Wal, WalSettings, Wanted};
 use serde_json::Value;
 
@@ -198,6 +203,62 @@ fn directories_of_format_6_open_with_their_routines_and_their_retired_id() {
         check_answers(cluster, questions, answers);
         let refused = run(cluster, &["member", "add", "4=127.0.0.1:4"], "");
         assert!(text(&refused.stderr).contains("never uses an id again"), "{refused:?}");
+    });
+}
+
+/// Sends the numbered routines of one round of format 7 again, and expects their first results. Each would have another
+/// result if it ran again, because the round has afterwards put a number into `wordN`, and has created `laterN`.
+fn repeat_routines(client: &mut Client, round: u64) {
+    let mut repeat = |place: u64, instruction: Instruction| {
+        let id = WriteId { session: SessionId(298_596_489_115_986_697), number: 10 * round + place, confirmed: 0 };
+        client.call(&Request::from(instruction).numbered(Some(id)))
+    };
+    let outcome = |began: u64, revision: u64, returned: InstructionResult| {
+        let result =
+            RoutineResult { began: Revision(began), revision: Revision(revision), oldest: Revision(9), returned };
+        Outcome::Routine(Box::new(result))
+    };
+    // Each round has made 13 revisions.
+    let began = 10 + 13 * (round - 1);
+
+    let add = Instruction::Add { key: "count".into(), amount: 5 };
+    let sum = InstructionResult::Number(5 * round as i64);
+    assert_eq!(repeat(1, add), Ok(outcome(began, began + 1, sum)));
+
+    let append = Instruction::Splice { key: "text".into(), offset: None, bytes: "ab".into() };
+    let append_and_get = Instruction::when(Vec::new(), vec![append, Instruction::Get("text".into())]);
+    let value = "ab".repeat(round as usize);
+    let results = vec![InstructionResult::Number(value.len() as i64), InstructionResult::Value(value.into())];
+    let branch = InstructionResult::Branch { held: true, results };
+    assert_eq!(repeat(2, append_and_get), Ok(outcome(began + 1, began + 2, branch)));
+
+    let add_to_word = Instruction::Add { key: format!("word{round}").into(), amount: 1 };
+    let fault = InstructionResult::Fault(InstructionFault::NoInteger);
+    assert_eq!(repeat(3, add_to_word), Ok(outcome(began + 2, began + 2, fault)));
+
+    let if_early = |then| Instruction::when(vec![RoutineCondition::Absent(format!("later{round}").into())], then);
+    let refuse = if_early(vec![Instruction::Delete("count".into()), Instruction::Refuse("too early".into())]);
+    let error = repeat(4, refuse).expect_err("the routine has refused");
+    assert!(error.is(ErrorCode::BadArguments) && error.to_string().ends_with("too early"), "{error}");
+
+    let put = Instruction::Put { key: "leased".into(), value: "v".into(), end: NewEnd::Lease(LeaseId(7)) };
+    let error = repeat(5, if_early(vec![put])).expect_err("the lease has never existed");
+    assert!(error.is(ErrorCode::LeaseExpired), "{error}");
+}
+
+/// Three rounds have written routines in a session, plain puts, and pipelines with Redis's `SET EX` and `INCR`. A snapshot
+/// follows each of the first two rounds. The answers show that no repeated routine has made a revision.
+#[test]
+fn directories_of_format_7_open_with_their_runs_and_the_results_of_their_numbered_routines() {
+    let nodes = [(1, include_str!("../golden/format-7/node1.txt")), (3, include_str!("../golden/format-7/node3.txt"))];
+    let (questions, answers) =
+        (include_str!("../golden/format-7/questions.txt"), include_str!("../golden/format-7/answers.jsonl"));
+    open_from_either_snapshot(nodes, [23, 34], |cluster| {
+        let mut client = cluster.client();
+        for round in 1..=3 {
+            repeat_routines(&mut client, round);
+        }
+        check_answers(cluster, questions, answers);
     });
 }
 
