@@ -95,14 +95,16 @@
 //! |---|---|---|---|---|
 //! | 1 | read the bytes | `serve_client` | `net/clients/mod.rs` | net |
 //! | | find the requests in the bytes | `Conversation::advance` | `net/clients/conversation.rs` | net |
-//! | 2 | decode and check the request | `Protocol::next` | `wire/protocol/` | net |
+//! | 2 | decode and check the request | `Protocol::simple`, or else `Protocol::next` | `wire/protocol/` | net |
+//! | | join consecutive writes into a run | `RequestQueue::join_simple`, or else `join` | `net/clients/request_queue/runs.rs` | net |
 //! | | keep the order of the connection's requests | `RequestQueue::dispatch` | `net/clients/request_queue.rs` | net |
-//! | | pass the request to consensus | `answer_or_deliver` | `net/clients/mod.rs` | net |
+//! | | pass the request to consensus | `answer_or_deliver` | `net/clients/dispatch.rs` | net |
 //! | | take the events of a turn | `Consensus::turn` | `node/consensus.rs` | consensus |
 //! | 3 | admit it: propose, read, forward, hold or refuse | `Replica::on_net` | `node/replica.rs` | consensus |
-//! | 4 | encode all writes of the turn, once | `propose_writes` | `node/replica/writes.rs` | consensus |
+//! | 4 | propose all writes of the turn | `propose_writes` | `node/replica/writes.rs` | consensus |
 //! | | check the feature level | `prepare_commands` | `node/replica/writes/commands.rs` | consensus |
 //! | | refuse writes that exceed the memory budget | `refuse_growth` | `node/replica/writes/budget.rs` | consensus |
+//! | | encode the writes, once; a run is only copied | `Admitted::take_entries` | `node/replica/requests/admit.rs` | consensus |
 //! | | append them to the log as entries | `on_propose` | `raft/replication.rs` | consensus |
 //! | | pass the entries to the wal and to the peers | `Consensus::pass_on` | `node/consensus.rs` | consensus |
 //! | 5 | write the entries to disk | `WalWork::persist` | `node/wal.rs` | wal |
@@ -111,16 +113,22 @@
 //! | 6 | commit them when any majority has them on disk | `maybe_advance_commit` | `raft/commit.rs` | consensus |
 //! | 7 | apply them, and find the waiting requests | `apply_committed` | `node/replica/writes.rs` | consensus |
 //! | | change the state | `Store::apply_all` | `kv/store.rs` | consensus |
+//! | | apply a simple write from the bytes of the entry | `Store::write_simple` | `kv/single_key.rs` | consensus |
 //! | 8 | build the answer | `of_write` | `node/replica/requests/reply.rs` | consensus |
 //! | | give the answer to its connection | `on_reply` | `net/clients/mod.rs` | net |
+//! | | split the answer to a run | `answer_each` | `net/clients/request_queue/runs.rs` | net |
 //! | 9 | encode the answers in the order of the requests | `Protocol::answer` | `wire/protocol/` | net |
 //! | | write the bytes | `finish_client` | `net/clients/mod.rs` | net |
+//!
+//! A *simple request* (`base/simple.rs`) is a small read or write of one key. A *run* (`base/run.rs`) holds consecutive
+//! writes of one connection, and takes steps 3 to 8 as one request. Nodes make runs from feature level 9 on.
 //!
 //! A GET takes steps 1 and 2, too. Then the node must prove that its state is new enough:
 //!
 //! | node | proof | function | file |
 //! |---|---|---|---|
-//! | leader with a lease | the clock; the net thread reads the value itself | `Served::look_up` | `reads/served.rs` |
+//! | leader with a lease, simple reads | the clock, once for a batch; the net thread reads the values itself | `answer_simple_reads` | `net/clients/dispatch.rs` |
+//! | leader with a lease, other reads | the clock, once for each read | `Served::look_up` | `reads/served.rs` |
 //! | leader without a lease | a majority confirms that this node still leads | `on_read` | `raft/reads.rs` |
 //! | follower | the leader says how far to apply the log | `on_read_here` | `raft/read_index.rs` |
 //!

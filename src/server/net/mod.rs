@@ -6,11 +6,14 @@
 //! thread answers reads itself from the applied state ([`crate::reads`]). Consensus and wal never see a socket. This
 //! thread never sees a disk, a name server or the state of consensus.
 //!
+//! Simple requests travel in batches. Consecutive reads share one lock and one check of the lease. Consecutive writes reach
+//! consensus as one run, but each write counts against the limits on requests.
+//!
 //! | folder or file | content |
 //! |---|---|
 //! | `event` | the events into this thread and out of it: the contract with consensus |
 //! | `event_loop` | the order of a turn, deadlines, sockets and their slots |
-//! | `clients` | reading requests and writing answers. `conversation` and `request_queue` do so without a socket |
+//! | `clients` | reading requests and writing answers. `conversation` and `request_queue` do so without a socket. `dispatch` answers reads by lease, and delivers all other requests |
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
 //! | `local`, `roster` | connections from the HTTP thread; the members for it |
