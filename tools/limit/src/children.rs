@@ -20,7 +20,7 @@ pub fn start(mut command: Command) -> io::Result<(Process, SocketAddr)> {
     Ok((process, address))
 }
 
-/// The leader of a bare relay answers this line with the number of its fdatasyncs.
+/// The leader of a relay answers this line with the number of its fdatasyncs.
 pub const SYNCS: &[u8] = b"SYNCS\n";
 
 pub fn syncs(leader: &str) -> io::Result<f64> {

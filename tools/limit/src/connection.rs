@@ -15,10 +15,15 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(mut stream: TcpStream, registry: &Registry, token: Token) -> io::Result<Connection> {
+    fn new(mut stream: TcpStream, registry: &Registry, token: Token) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         Ok(Connection { stream, incoming: Vec::new(), outgoing: Vec::new(), buffer: vec![0; READ_BYTES] })
+    }
+
+    pub fn from_std(stream: std::net::TcpStream, registry: &Registry, token: Token) -> io::Result<Connection> {
+        stream.set_nonblocking(true)?;
+        Connection::new(TcpStream::from_std(stream), registry, token)
     }
 
     /// Accepts all waiting connections. The token of a connection is its index in `connections`.

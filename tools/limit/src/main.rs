@@ -1,7 +1,7 @@
-//! Measures the best figures that this machine allows, as a yardstick for a store. It measures a bare relay, a bare
-//! echo, the disk alone, and the wake of a thread. The relay replicates requests, but stores no keys.
+//! Measures the best figures that this machine allows, as a yardstick for a store. It measures two relays, a bare
+//! echo, the disk alone, and the wake of a thread. A relay replicates requests, but stores no keys.
 //!
-//! loadgen's loop drives the relay and the echo over the line protocol. Each server runs in its own process.
+//! loadgen's loop drives the relays and the echo over the line protocol. Each server runs in its own process.
 
 use std::io;
 use std::net::SocketAddr;
@@ -38,6 +38,7 @@ use wake::{Means, Where};
     after_help = "\
 Examples:
   limit relay --clients 64            three processes, each write durable on two of them
+  limit threaded-relay --clients 64   the same with raftkv's three threads in each process
   limit echo --clients 16 --depth 32  requests and answers without a disk
   limit sync                          the disk alone: one file, and three at once
   limit wake                          the time to wake a thread, on the same core and on another one
@@ -54,13 +55,15 @@ struct Arguments {
 enum Command {
     /// Three processes: a leader forwards requests to two followers, and answers when two of the three have synced them
     Relay(LoadArguments),
+    /// The relay with raftkv's three threads in each process: net, consensus and fsync
+    ThreadedRelay(LoadArguments),
     /// One process that returns every request
     Echo(LoadArguments),
     /// Small writes with an fdatasync each: to one file, to three files at once, and to a file that grows
     Sync(MeasureArguments),
     /// Two threads that wake each other in turn
     Wake(MeasureArguments),
-    /// Everything; the echo and the relay with 1 and 64 clients, and with 16 clients 32 deep
+    /// Everything; the echo and the relays with 1 and 64 clients, and with 16 clients 32 deep
     All(MeasureArguments),
     /// A server that the other commands start
     #[command(hide = true)]
@@ -79,6 +82,8 @@ enum Role {
     Echo,
     RelayFollower,
     RelayLeader,
+    ThreadedRelayFollower,
+    ThreadedRelayLeader,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -134,7 +139,11 @@ fn run(command: &Command) -> io::Result<()> {
     let measure = match command {
         Command::Serve { role, file, follower } => return serve(*role, file.as_deref(), follower),
         Command::Relay(load) => {
-            figures.add(&name_of("relay", load), measure_relay(load)?);
+            figures.add(&name_of("relay", load), measure_relay("relay", load)?);
+            &load.measure
+        }
+        Command::ThreadedRelay(load) => {
+            figures.add(&name_of("threaded-relay", load), measure_relay("threaded-relay", load)?);
             &load.measure
         }
         Command::Echo(load) => {
@@ -163,7 +172,9 @@ fn measure_all(measure: &MeasureArguments, figures: &mut Figures) -> io::Result<
     for (clients, depth) in [(1, 1), (64, 1), (16, 32)] {
         let load = LoadArguments { clients, depth, rate: None, value_bytes: 128, measure: measure.clone() };
         figures.add(&name_of("echo", &load), measure_echo(&load)?);
-        figures.add(&name_of("relay", &load), measure_relay(&load)?);
+        for relay in ["relay", "threaded-relay"] {
+            figures.add(&name_of(relay, &load), measure_relay(relay, &load)?);
+        }
     }
     Ok(())
 }
@@ -172,21 +183,25 @@ fn serve(role: Role, file: Option<&Path>, followers: &[SocketAddr]) -> io::Resul
     let file = || file.ok_or_else(|| io::Error::other("--file is missing"));
     match role {
         Role::Echo => echo::serve(children::listen()?),
-        Role::RelayFollower => relay::follow(&children::listen()?, file()?),
-        Role::RelayLeader => relay::lead(children::listen()?, followers, file()?),
+        Role::RelayFollower => relay::bare::follow(&children::listen()?, file()?),
+        Role::RelayLeader => relay::bare::lead(children::listen()?, followers, file()?),
+        Role::ThreadedRelayFollower => relay::threaded::follow(&children::listen()?, file()?),
+        Role::ThreadedRelayLeader => relay::threaded::lead(children::listen()?, followers, file()?),
     }
 }
 
 // ---- measuring -------------------------------------------------------------------------------------------------
 
-fn measure_relay(load: &LoadArguments) -> io::Result<Value> {
+/// `relay`: the start of the names of its roles.
+fn measure_relay(relay: &str, load: &LoadArguments) -> io::Result<Value> {
     allow_connections(load.clients.into(), "--clients")?;
     let directory = leftovers::directory_in(&load.measure.directory)?;
     let file = |name: &str| directory.path().join(name);
-    let followers = ["relay-b", "relay-c"].map(|name| Server::start("relay-follower", Some(&file(name)), &[]));
+    let followers =
+        ["relay-b", "relay-c"].map(|name| Server::start(&format!("{relay}-follower"), Some(&file(name)), &[]));
     let followers = followers.into_iter().collect::<io::Result<Vec<_>>>()?;
     let addresses: Vec<SocketAddr> = followers.iter().map(|follower| follower.address).collect();
-    let leader = Server::start("relay-leader", Some(&file("relay-a")), &addresses)?;
+    let leader = Server::start(&format!("{relay}-leader"), Some(&file("relay-a")), &addresses)?;
     drive(leader.address, load)
 }
 
