@@ -208,7 +208,7 @@ fn run(arguments: &Arguments) -> io::Result<()> {
 fn is_wanted(system: System, arguments: &Arguments, programs: &Programs) -> bool {
     let (without, is_there) = match system {
         System::Raftkv => return true,
-        System::Echo | System::Relay => (Without::Limit, true),
+        System::Echo | System::Relay | System::ThreadedRelay => (Without::Limit, true),
         System::Etcd => (Without::Etcd, programs.etcd.is_some()),
         System::Redis => (Without::Redis, programs.redis.is_some()),
     };

@@ -21,6 +21,7 @@ const PERCENTILES: [(f64, &str, &str); 5] = [
 fn color(system: System) -> RGBColor {
     match system {
         System::Echo | System::Relay => RGBColor(130, 130, 130),
+        System::ThreadedRelay => RGBColor(40, 40, 40),
         System::Raftkv => RGBColor(200, 60, 30),
         System::Etcd => RGBColor(40, 110, 180),
         System::Redis => RGBColor(60, 140, 70),

@@ -24,18 +24,21 @@ const LOG_LINES_SHOWN: usize = 5;
 pub enum System {
     Echo,
     Relay,
+    ThreadedRelay,
     Raftkv,
     Etcd,
     Redis,
 }
 
 impl System {
-    pub const ALL: [System; 5] = [System::Echo, System::Relay, System::Raftkv, System::Etcd, System::Redis];
+    pub const ALL: [System; 6] =
+        [System::Echo, System::Relay, System::ThreadedRelay, System::Raftkv, System::Etcd, System::Redis];
 
     pub fn name(self) -> &'static str {
         match self {
             System::Echo => "bare echo",
             System::Relay => "bare relay",
+            System::ThreadedRelay => "threaded relay",
             System::Raftkv => "raftkv",
             System::Etcd => "etcd",
             System::Redis => "Redis",
@@ -67,7 +70,8 @@ impl Running {
         let mut running = Running { system, addresses: Vec::new(), members: Vec::new(), certificates: None };
         match system {
             System::Echo => running.start_echo(programs, &directory)?,
-            System::Relay => running.start_relay(programs, &directory)?,
+            System::Relay => running.start_relay("relay", programs, &directory)?,
+            System::ThreadedRelay => running.start_relay("threaded-relay", programs, &directory)?,
             System::Raftkv => running.start_raftkv(programs, &directory, &vec![Vec::new(); 3])?,
             System::Etcd => running.start_etcd(programs, &directory)?,
             System::Redis => running.start_redis(programs, &directory)?,
@@ -129,7 +133,7 @@ impl Running {
     /// How often the leader has synced its log. `None`: the system does not say.
     pub fn syncs(&self) -> Option<f64> {
         match self.system {
-            System::Relay => limit::children::syncs(&self.addresses[0]).ok(),
+            System::Relay | System::ThreadedRelay => limit::children::syncs(&self.addresses[0]).ok(),
             System::Raftkv => {
                 let mut client = self.client();
                 let leader = client.census().leader()?.address.clone();
@@ -180,13 +184,14 @@ impl Running {
         Ok(())
     }
 
-    fn start_relay(&mut self, programs: &Programs, directory: &Path) -> io::Result<()> {
+    /// `relay`: the start of the names of its roles in `limit serve`.
+    fn start_relay(&mut self, relay: &str, programs: &Programs, directory: &Path) -> io::Result<()> {
         let file = |name: &str| directory.join(name).to_string_lossy().into_owned();
         let mut followers = Vec::new();
         for name in ["b", "c"] {
-            followers.push(self.serve(programs, &["relay-follower", "--file", &file(name)], &[])?);
+            followers.push(self.serve(programs, &[&format!("{relay}-follower"), "--file", &file(name)], &[])?);
         }
-        self.addresses = vec![self.serve(programs, &["relay-leader", "--file", &file("a")], &followers)?];
+        self.addresses = vec![self.serve(programs, &[&format!("{relay}-leader"), "--file", &file("a")], &followers)?];
         Ok(())
     }
 

@@ -40,10 +40,10 @@ impl Workload {
     }
 }
 
-const WRITERS: &[System] = &[System::Relay, System::Raftkv, System::Etcd, System::Redis];
+const WRITERS: &[System] = &[System::Relay, System::ThreadedRelay, System::Raftkv, System::Etcd, System::Redis];
 const READERS: &[System] = &[System::Echo, System::Raftkv, System::Etcd, System::Redis];
 /// etcd's clients multiplex their requests over HTTP/2, and do not pipeline them on a connection.
-const DEEP_WRITERS: &[System] = &[System::Relay, System::Raftkv, System::Redis];
+const DEEP_WRITERS: &[System] = &[System::Relay, System::ThreadedRelay, System::Raftkv, System::Redis];
 const DEEP_READERS: &[System] = &[System::Echo, System::Raftkv, System::Redis];
 
 /// A closed loop on 10,000 keys of 128 bytes.
@@ -85,7 +85,7 @@ pub const WORKLOADS: [Workload; 16] = [
 pub fn run(workload: &Workload, on: &Running, programs: &Programs, duration: Duration) -> io::Result<Value> {
     match on.system {
         System::Etcd => run_etcd(workload, on, programs, duration),
-        System::Echo | System::Relay => drive(workload, on, Protocol::Lines, duration),
+        System::Echo | System::Relay | System::ThreadedRelay => drive(workload, on, Protocol::Lines, duration),
         System::Raftkv => drive(workload, on, Protocol::Frames, duration),
         System::Redis => drive(workload, on, Protocol::Resp, duration),
     }
@@ -162,7 +162,7 @@ fn run_etcd(workload: &Workload, on: &Running, programs: &Programs, duration: Du
 /// Writes every key once, so that reads find values.
 pub fn fill(on: &Running, programs: &Programs) -> io::Result<()> {
     let protocol = match on.system {
-        System::Echo | System::Relay => return Ok(()),
+        System::Echo | System::Relay | System::ThreadedRelay => return Ok(()),
         System::Raftkv => Protocol::Frames,
         System::Redis => Protocol::Resp,
         System::Etcd => {

@@ -11,18 +11,20 @@ use crate::table::{Rounds, Spread, number, part, ratio, spread};
 use crate::workload::{self, WORKLOADS, Workload};
 
 /// Each load's name in `WORKLOADS`, and its name on the page.
-const LOADS: [(&str, &str); 10] = [
+const LOADS: [(&str, &str); 11] = [
     ("write, 1 client", "durable write, 1 client"),
     ("write, 16 clients", "durable write, 16 clients"),
     ("write, 64 clients", "durable write, 64 clients"),
     ("write, 256 clients", "durable write, 256 clients"),
     ("write, 16 clients, 32 deep", "durable write, 16 clients, 32 deep"),
+    (OPEN_LOOP, "durable write, 64 clients, open loop of 4,000/s"),
     ("conditional write, 64 clients", "conditional write, 64 clients"),
     ("transaction of 10, 64 clients", "transaction of 10 puts, 64 clients"),
     ("read, 1 client", "linearizable read, 1 client"),
     ("read, 64 clients", "linearizable read, 64 clients"),
     ("read, 16 clients, 32 deep", "linearizable read, 16 clients, 32 deep"),
 ];
+const OPEN_LOOP: &str = "write, 64 clients, 4000/s (open loop)";
 const HEADLINES: [&str; 2] = ["write, 64 clients", "read, 64 clients"];
 /// Each file, and the load whose latencies it shows. `None`: the rates of writes by clients.
 pub const PLOT_FILES: [(&str, Option<&str>); 3] =
@@ -39,14 +41,17 @@ pub fn measure(setup: &Setup<'_>) -> io::Result<String> {
             }
             return Err(io::Error::other(format!("the load {name:?} gave no figures")));
         };
-        rates.push(format!("{label} | {} | {}", rate.text(), load.ratios(&["per_second"])));
+        // An open loop sets its own rate.
+        if name != OPEN_LOOP {
+            rates.push(format!("{label} | {} | {}", rate.text(), load.ratios(&["per_second"])));
+        }
         latencies.push(format!("{label} | {latency} | {}", load.ratios(&["p50_us", "p99_us"])));
         if HEADLINES.contains(&name) {
             let [etcd, redis] = [System::Etcd, System::Redis].map(|system| load.beside(system, &["per_second"]));
             headlines.push(format!("{label} | {}/s | {latency} | {etcd} | {redis}", number(rate.median)));
         }
     }
-    let others = "beside relay or echo | beside etcd | beside Redis";
+    let others = "beside bare relay or echo | beside threaded relay | beside etcd | beside Redis";
     let text = format!(
         "Rounds of 1 s: {} for the plain writes and reads of 64 clients, {} for the other loads.\n\n{}\n{}\n{}",
         setup.sizes.headline_rounds,
@@ -77,7 +82,14 @@ fn run(setup: &Setup<'_>) -> io::Result<Rounds> {
             0
         }
     };
-    crate::measure(rounds_of, Duration::from_secs(1), &setup.programs, &running)
+    let second = Duration::from_secs(1);
+    let closed_loops = |load: &Workload| if load.name == OPEN_LOOP { 0 } else { rounds_of(load) };
+    let mut rounds = crate::measure(closed_loops, second, &setup.programs, &running)?;
+    // The open loop runs only beside the relays, to keep the page's run short.
+    running.retain(|started| ![System::Etcd, System::Redis].contains(&started.system));
+    let open_loop = |load: &Workload| if load.name == OPEN_LOOP { rounds_of(load) } else { 0 };
+    rounds.extend(crate::measure(open_loop, second, &setup.programs, &running)?);
+    Ok(rounds)
 }
 
 /// Returns the links to the plots.
@@ -126,7 +138,7 @@ impl Load<'_> {
 
     fn ratios(&self, keys: &[&str]) -> String {
         let limit = if WORKLOADS[self.at].read_share > 0.0 { System::Echo } else { System::Relay };
-        [limit, System::Etcd, System::Redis].map(|system| self.beside(system, keys)).join(" | ")
+        [limit, System::ThreadedRelay, System::Etcd, System::Redis].map(|system| self.beside(system, keys)).join(" | ")
     }
 }
 
