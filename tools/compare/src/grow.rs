@@ -94,7 +94,7 @@ pub struct Setup<'a> {
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let common = &arguments.common;
     common.check(&Growth::ALL.map(Growth::name).into_iter().chain([restart::NAME]).collect::<Vec<_>>())?;
-    let programs = Programs::find(common.place.raftkv.clone())?;
+    let programs = common.place.programs()?;
     let directory = common.place.data_directory()?;
     let setup = Setup { arguments, programs: &programs, directory: directory.path() };
     let mut results = Results::default();

@@ -15,7 +15,6 @@ use raftkv_base::Operation;
 use raftkv_base::api::{ErrorCode, IfNotLeading, Request};
 use raftkv_client::{Client, ClientSettings};
 
-use crate::programs::Programs;
 use crate::systems::Running;
 use crate::table::Spread;
 use crate::{Place, facts};
@@ -61,7 +60,7 @@ struct Noticed {
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     arguments.place.check()?;
-    let programs = Programs::find(arguments.place.raftkv.clone())?;
+    let programs = arguments.place.programs()?;
     let directory = arguments.place.data_directory()?;
     let mut cluster = Running::cluster(&programs, directory.path(), NODES, &[])?;
     let ends = Arc::new(AtomicBool::new(false));

@@ -4,7 +4,8 @@
 //!
 //! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `soak` compares the minutes of
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
-//! `watch` measures the delay of events and the cost of watchers. `page` runs a selection and writes bench/README.md.
+//! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `page` runs
+//! a selection and writes bench/README.md.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ mod foreign;
 mod grow;
 mod leader;
 mod machine;
+mod old;
 mod operation;
 mod page;
 mod plot;
@@ -51,6 +53,7 @@ Examples:
   compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
   compare leader --times 100               what clients notice when the leader is killed or hands over
   compare watch --out results              the delay of events, and the cost of idle watchers
+  compare old PROGRAM --seconds 3          small and large writes beside an older raftkv
   compare page                             all figures of bench/README.md, written into that page
 
 Data goes to a new directory in --directory: choose a real disk, never a tmpfs. The table goes to standard output. With
@@ -80,6 +83,8 @@ enum Command {
     Operation(operation::Arguments),
     /// redis-benchmark on raftkv and on Redis; puts through the JSON gateways of raftkv and of etcd
     Foreign(foreign::Arguments),
+    /// Writes of small and large values, beside an older raftkv
+    Old(old::Arguments),
     /// Measures every figure of bench/README.md, and rewrites its tables and plots
     Page(page::Arguments),
     /// Holds idle connections for `grow`
@@ -109,6 +114,9 @@ struct Place {
     /// A further argument of each node of raftkv, such as --raftkv=--spin-us=0
     #[arg(long, value_name = "ARGUMENT", allow_hyphen_values = true)]
     raftkv: Vec<String>,
+    /// Build nothing: take raftkv, limit and, for etcd, compare-etcd from this directory
+    #[arg(long, value_name = "PATH")]
+    programs: Option<PathBuf>,
     /// Directory for the data; it decides which disk is compared
     #[arg(long, value_name = "PATH", default_value = ".")]
     directory: PathBuf,
@@ -146,6 +154,10 @@ impl Place {
         })
     }
 
+    fn programs(&self) -> io::Result<Programs> {
+        Programs::find(self.programs.as_deref(), self.raftkv.clone())
+    }
+
     fn data_directory(&self) -> io::Result<tempfile::TempDir> {
         leftovers::directory_in(&self.directory)
     }
@@ -177,6 +189,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Watch(watch)) => watch::run(watch),
         Some(Command::Operation(operation)) => operation::run(operation),
         Some(Command::Foreign(foreign)) => foreign::run(foreign),
+        Some(Command::Old(old)) => old::run(old),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
         Some(Command::Page(page)) => page::run(page),
     }
@@ -185,7 +198,8 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
 fn run(arguments: &Arguments) -> io::Result<()> {
     let common = &arguments.common;
     common.check(&WORKLOADS.iter().map(|workload| workload.name).collect::<Vec<_>>())?;
-    let programs = Programs::find(common.place.raftkv.clone())?.with_etcd()?;
+    let programs = common.place.programs()?;
+    let programs = if arguments.without.contains(&Without::Etcd) { programs } else { programs.with_etcd()? };
     let directory = common.place.data_directory()?;
     let mut running = Vec::new();
     for system in System::ALL.into_iter().filter(|system| is_wanted(*system, arguments, &programs)) {

@@ -43,7 +43,7 @@ pub struct Arguments {
 pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
     common.check(&["tls", "http"])?;
     allow_connections(*connections, "the idle connections")?;
-    let (programs, directory) = (Programs::find(common.place.raftkv.clone())?, common.place.data_directory()?);
+    let (programs, directory) = (common.place.programs()?, common.place.data_directory()?);
     let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
     let clusters = [

@@ -114,7 +114,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     } else {
         Err(io::Error::other("the benchmark was not built"))
     };
-    let programs = Programs::find(Vec::new())?.with_etcd()?;
+    let programs = Programs::find(None, Vec::new())?.with_etcd()?;
     let origin = Origin::find(&programs, &arguments.directory);
     let setup = Setup { arguments, sizes: if arguments.quick { QUICK } else { FULL }, programs, embedded, root };
     if is_repeat {

@@ -10,6 +10,7 @@ use serde_json::Value;
 /// The programs must land beside this program, so they need its profile.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
 
+#[derive(Clone)]
 pub struct Programs {
     pub raftkv: PathBuf,
     pub limit: PathBuf,
@@ -19,36 +20,53 @@ pub struct Programs {
     pub redis: Option<PathBuf>,
     /// Further arguments for each node of raftkv.
     pub raftkv_arguments: Vec<String>,
+    /// The user has supplied the programs, so nothing is built.
+    pub is_prebuilt: bool,
 }
 
 impl Programs {
-    /// Builds the programs of this repository, and looks for Redis. `with_etcd` adds etcd.
-    pub fn find(raftkv_arguments: Vec<String>) -> io::Result<Programs> {
-        let root = repository();
-        cargo(&root, &["build", "--profile", PROFILE, "--locked", "-p", "raftkv", "-p", "limit"])?;
-        let own = std::env::current_exe()?;
-        let beside = |name: &str| own.with_file_name(name);
+    /// Takes the programs of this repository from the directory `prebuilt`, or builds them. Looks for Redis. `with_etcd`
+    /// adds etcd.
+    pub fn find(prebuilt: Option<&Path>, raftkv_arguments: Vec<String>) -> io::Result<Programs> {
+        let (directory, compare_etcd) = match prebuilt {
+            Some(directory) => (directory.to_path_buf(), directory.join("compare-etcd")),
+            None => {
+                let root = repository();
+                cargo(&root, &["build", "--profile", PROFILE, "--locked", "-p", "raftkv", "-p", "limit"])?;
+                let beside = std::env::current_exe()?.with_file_name("");
+                (beside, root.join("tools/compare-etcd/target/release/compare-etcd"))
+            }
+        };
         Ok(Programs {
-            raftkv: beside("raftkv"),
-            limit: beside("limit"),
-            compare_etcd: root.join("tools/compare-etcd/target/release/compare-etcd"),
+            raftkv: existing(&directory.join("raftkv"))?,
+            limit: existing(&directory.join("limit"))?,
+            compare_etcd,
             etcd: None,
             redis: installed("redis-server"),
             raftkv_arguments,
+            is_prebuilt: prebuilt.is_some(),
         })
     }
 
-    /// Adds etcd if it is installed, and builds `compare-etcd`, which drives it.
+    /// Adds etcd if it is installed, and `compare-etcd`, which drives it.
     pub fn with_etcd(self) -> io::Result<Programs> {
-        let etcd = installed("etcd");
-        if etcd.is_some() {
+        let Some(etcd) = installed("etcd") else { return Ok(self) };
+        if !self.is_prebuilt {
             cargo(
                 &repository().join("tools/compare-etcd"),
                 &["build", "--release", "--locked", "--target-dir", "target"],
             )?;
         }
-        Ok(Programs { etcd, ..self })
+        Ok(Programs { etcd: Some(etcd), compare_etcd: existing(&self.compare_etcd)?, ..self })
     }
+}
+
+/// The absolute path of a program. The error names a missing program before any server starts.
+pub fn existing(program: &Path) -> io::Result<PathBuf> {
+    if !program.is_file() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, format!("{}: no such program", program.display())));
+    }
+    std::path::absolute(program)
 }
 
 pub fn repository() -> PathBuf {

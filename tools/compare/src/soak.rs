@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::programs::Programs;
 use crate::systems::Running;
 use crate::{Place, facts};
 
@@ -64,7 +63,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let place = &arguments.place;
     place.check()?;
-    let programs = Programs::find(place.raftkv.clone())?;
+    let programs = place.programs()?;
     let directory = place.data_directory()?;
     let mut cluster = Running::cluster(&programs, directory.path(), NODES, &[])?;
     let kills = kills::draw(arguments.seed, arguments.minutes, arguments.kill_every, NODES);

@@ -105,7 +105,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     common.check(&["events", "idle"])?;
     let connections_max = arguments.watchers + OTHER_CONNECTIONS;
     allow_connections(connections_max, "--watchers")?;
-    let programs = Programs::find(common.place.raftkv.clone())?;
+    let programs = common.place.programs()?;
     let programs = if common.wants("events") { programs.with_etcd()? } else { programs };
     let directory = common.place.data_directory()?;
     let option = format!("--connections-max={connections_max}");

@@ -133,6 +133,12 @@ fn load_watched(
     Ok((report, elapsed))
 }
 
+/// The requests in loadgen's report that got an error or no answer.
+pub fn failed(report: &Value) -> f64 {
+    let counts = ["errors", "unknown"].into_iter().filter_map(|part| report[part].as_object()).flatten();
+    counts.filter_map(|(_, count)| count.as_f64()).fold(0.0, |sum, count| sum + count)
+}
+
 fn drive(workload: &Workload, on: &Running, protocol: Protocol, duration: Duration) -> io::Result<Value> {
     let mut meter = Meter::new(on);
     let (report, elapsed) = load_watched(workload, on, protocol, duration, |second| meter.on_second(&second))?;

@@ -163,7 +163,7 @@ impl Stage {
         let largest = cluster.resident_bytes().into_iter().reduce(f64::max);
         add("MB resident, largest node", largest.map(|bytes| bytes / 1e6));
         add("bytes of a node for each idle connection", self.idle_bytes.filter(|_| variant.cluster == 1));
-        let failed = [&figures["errors"], &figures["unknown"]].map(total).into_iter().sum();
+        let failed = workload::failed(&figures);
         add("requests failed", (failed > 0.0).then_some(failed));
         let terms = term(cluster).zip(term_before).map(|(after, before)| after.saturating_sub(before) as f64);
         add("terms begun", terms.filter(|terms| *terms > 0.0));
@@ -227,11 +227,6 @@ pub fn fill(cluster: &Running, keys: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// The sum of all counts in an object.
-fn total(counts: &Value) -> f64 {
-    counts.as_object().into_iter().flatten().filter_map(|(_, count)| count.as_f64()).sum()
-}
-
 /// The highest term of all nodes; `None`: no node answers.
 fn term(cluster: &Running) -> Option<u64> {
     let census = Client::new(cluster.addresses.clone(), ClientSettings::default()).census();
@@ -254,7 +249,7 @@ fn beside_big_values(load: &Workload, cluster: &Running, duration: Duration) -> 
         let (big, took) = beside.join().map_err(|_| io::Error::other("the load beside it panicked"))??;
         let big = big.json(Value::Null, took);
         let megabytes = big["writes"]["per_second"].as_f64().unwrap_or(0.0) * BIG_VALUE_BYTES as f64 / 1e6;
-        let failed = total(&big["errors"]) + total(&big["unknown"]);
+        let failed = workload::failed(&big);
         let failed = (failed > 0.0).then_some(failed);
         Ok((report, elapsed, json!({"MB/s of values beside it": megabytes, "requests failed beside it": failed})))
     })
