@@ -303,7 +303,7 @@ pub const RESP_WORDS_MAX: usize = 64 * 1024;
 pub const RESP_SCAN_KEYS_MAX: u64 = 1000;
 /// Memory for the cursors of all unfinished scans of a node. Reached: the oldest cursor becomes invalid.
 pub const RESP_CURSORS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Most pipelined `SET`s that version 0.2.0 has joined into one list of writes. Later versions join them into runs.
+/// This many pipelined writes of a Redis client count as one request of the node.
 pub const RESP_MERGED_SETS_MAX: usize = 64;
 /// Bytes of one connection's writes in flight. Reached: its further writes wait, so a bulk load does not get `busy`.
 pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;

@@ -95,22 +95,27 @@ impl Annex {
             cursor.lease = lease.head.id.0;
         }
         for expiring in self.expiries.keys.iter_from(Bound::Excluded(&cursor.key)) {
-            offer(&expiring_item(expiring.end, &expiring.key))?;
+            with_expiring_item(expiring.end, &expiring.key, &mut offer)?;
             expiring.key[..].clone_into(&mut cursor.key);
         }
         Some(())
     }
 }
 
-/// A few packed numbers, which need no allocation.
-#[derive(Default)]
-struct ShortItem([u8; 32], usize);
+/// An item of at most `BYTES`, which needs no allocation.
+struct ShortItem<const BYTES: usize = 32>([u8; BYTES], usize);
 
 impl ShortItem {
     fn of(tag: u8, numbers: &[u64]) -> ShortItem {
-        let mut item = ShortItem::default();
+        let mut item = ShortItem::empty();
         numbers.iter().copied().fold(item.tag(tag), Pack::number);
         item
+    }
+}
+
+impl<const BYTES: usize> ShortItem<BYTES> {
+    fn empty() -> Self {
+        ShortItem([0; BYTES], 0)
     }
 
     fn bytes(&self) -> &[u8] {
@@ -118,8 +123,9 @@ impl ShortItem {
     }
 }
 
-impl Pack for ShortItem {
-    fn raw(&mut self, bytes: &[u8]) -> &mut ShortItem {
+impl<const BYTES: usize> Pack for ShortItem<BYTES> {
+    #[inline(always)]
+    fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.0[self.1..][..bytes.len()].copy_from_slice(bytes);
         self.1 += bytes.len();
         self
@@ -150,13 +156,21 @@ fn lease_item(head: LeaseHead) -> ShortItem {
     ShortItem::of(LEASE, &[head.id.0, head.ttl_ms, head.deadline_ms])
 }
 
-fn expiring_item(end: KeyEnd, key: &[u8]) -> Vec<u8> {
-    let mut item = Vec::with_capacity(16 + key.len());
-    match end {
-        KeyEnd::DeadlineMs(deadline_ms) => item.tag(KEY_WITH_DEADLINE).number(deadline_ms).sized(key),
-        KeyEnd::Lease(id) => item.tag(KEY_WITH_LEASE).number(id.0).sized(key),
-    };
-    item
+/// Calls `take` with the item. Most keys need no allocation.
+fn with_expiring_item<T>(end: KeyEnd, key: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
+    const KEY_BYTES_ON_STACK: usize = 96;
+    fn pack<P: Pack>(mut item: P, end: KeyEnd, key: &[u8]) -> P {
+        match end {
+            KeyEnd::DeadlineMs(deadline_ms) => item.tag(KEY_WITH_DEADLINE).number(deadline_ms).sized(key),
+            KeyEnd::Lease(id) => item.tag(KEY_WITH_LEASE).number(id.0).sized(key),
+        };
+        item
+    }
+    if key.len() <= KEY_BYTES_ON_STACK {
+        take(pack(ShortItem::<{ 16 + KEY_BYTES_ON_STACK }>::empty(), end, key).bytes())
+    } else {
+        take(&pack(Vec::with_capacity(16 + key.len()), end, key))
+    }
 }
 
 pub(super) fn result_item(session: u64, number: u64, write: u64, result: &CommandResult) -> Vec<u8> {
@@ -179,7 +193,7 @@ pub(super) fn lease_digest(head: LeaseHead) -> Digest {
 }
 
 pub(super) fn expiring_digest(end: KeyEnd, key: &[u8]) -> Digest {
-    item_digest(&expiring_item(end, key))
+    with_expiring_item(end, key, item_digest)
 }
 
 /// For all items except past versions.

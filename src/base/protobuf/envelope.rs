@@ -143,19 +143,30 @@ fn usual_commands<'a>(
     version: u32,
     count_max: usize,
 ) -> Option<Vec<LoggedCommand<'a>>> {
-    let mut commands = Vec::with_capacity(message.count_next(3).filter(|count| *count <= count_max)?);
-    let mut has_checked_counts = false;
+    let count = message.count_next(3).filter(|count| *count <= count_max)?;
+    let mut commands = Vec::with_capacity(count);
+    // The most operations, conditions and actions so far. `None`: the counts of the whole envelope are checked.
+    let mut elements = Some(0);
     while let Some(fields) = message.message(3)? {
         if let Some(write) = fast::simple::command(fields) {
             (write.is_valid() && write.version() <= version).then_some(())?;
             commands.push(LoggedCommand::Simple(write));
             continue;
         }
-        if !std::mem::replace(&mut has_checked_counts, true) {
+        // An element has two bytes or more, and each simple write is one.
+        let elements_max = fields.rest().len() / 2;
+        if elements.take_if(|elements| *elements + elements_max + count > ENVELOPE_OPERATIONS_MAX).is_some() {
             check_element_counts(data).ok()?;
         }
         let by_prost = || command_from_proto(proto::Command::decode(data.slice_ref(fields.rest())).ok()?).ok();
-        let command = fast::command(data, fields).or_else(by_prost)?;
+        let (command, added) = match fast::command(data, fields) {
+            Some(command) => {
+                let parts = command.operations.len() + command.transaction().map_or(0, api::Transaction::parts);
+                (command, parts)
+            }
+            None => (by_prost()?, elements_max),
+        };
+        elements = elements.map(|elements| elements + added);
         check_command(&command, version).ok()?;
         commands.push(command.into());
     }

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::client::{ClientRequest, Style, checked};
-use super::fields::{Append, Fields, Message, Reader, length_of};
+use super::fields::{Fields, Message, Reader, length_of, write_over};
 use super::frame::begin_frame;
 use super::generated::raft_message::Type;
 use crate::api::{ActionResult, Found, IfNotLeading, Leader, Outcome, Reply, Request, Transaction, WriteId};
@@ -22,13 +22,16 @@ use crate::limits::FRAME_BYTES_MAX;
 use crate::{Command, CommandKind, NodeId, Operation, RecordParts, Revision, SessionId};
 
 /// Appends `message` as a frame. Returns false if it is too long for one.
+#[inline(always)]
 fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
     let length = length_of(message);
     if length > FRAME_BYTES_MAX {
         return false;
     }
     begin_frame(length, out);
-    message.write(&mut Append(out));
+    let begin = out.len();
+    out.resize(begin + length, 0);
+    write_over(&mut out[begin..], message);
     true
 }
 
@@ -231,25 +234,49 @@ fn operation(
 
 // ---- answers -----------------------------------------------------------------------------------------------
 
-struct ReplyMessage<'a> {
+/// Each kind of result has its own type `D`. The compiler then measures each inner message only once.
+struct ReplyMessage<'a, D> {
     id: u64,
     answering: NodeId,
     leader: Option<&'a Leader>,
     revision: Revision,
-    done: Done<'a>,
+    done: D,
 }
 
-enum Done<'a> {
-    Put,
-    Deleted {
-        existed: bool,
-    },
-    /// An answer leaves out the key.
-    Value(Option<RecordParts<'a>>),
-    Committed(&'a [ActionResult]),
+/// A result, which is one field of the `outcome` in a `ClientResponse`.
+trait Done: Message {
+    const FIELD: u32;
 }
 
-impl Message for ReplyMessage<'_> {
+struct PutDone;
+
+struct DeleteDone {
+    existed: bool,
+}
+
+/// An answer leaves out the key of the record.
+struct GetDone<'a>(Option<RecordParts<'a>>);
+
+struct Committed<'a>(&'a [ActionResult]);
+
+impl Done for PutDone {
+    const FIELD: u32 = 20;
+}
+
+impl Done for DeleteDone {
+    const FIELD: u32 = 21;
+}
+
+impl Done for GetDone<'_> {
+    const FIELD: u32 = 22;
+}
+
+impl Done for Committed<'_> {
+    const FIELD: u32 = 33;
+}
+
+impl<D: Done> Message for ReplyMessage<'_, D> {
+    #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
         out.number(1, Type::ClientResponse as u64);
         out.number(2, self.answering.get().into());
@@ -257,7 +284,8 @@ impl Message for ReplyMessage<'_> {
     }
 }
 
-impl Message for Inner<'_, ReplyMessage<'_>> {
+impl<D: Done> Message for Inner<'_, ReplyMessage<'_, D>> {
+    #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
         let ReplyMessage { id, leader, revision, done, .. } = self.0;
         out.number(1, 1); // success
@@ -265,24 +293,45 @@ impl Message for Inner<'_, ReplyMessage<'_>> {
         out.number(16, *id);
         out.number(17, revision.0);
         out.bytes(19, leader.map_or(&[], |leader| leader.address.as_bytes()));
-        match done {
-            Done::Put => out.message(20, done),
-            Done::Deleted { .. } => out.message(21, done),
-            Done::Value(_) => out.message(22, done),
-            Done::Committed(_) => out.message(33, done),
+        out.message(D::FIELD, done);
+    }
+}
+
+impl Message for PutDone {
+    fn write(&self, _: &mut impl Fields) {}
+}
+
+impl Message for DeleteDone {
+    fn write(&self, out: &mut impl Fields) {
+        out.number(1, self.existed.into());
+    }
+}
+
+impl Message for GetDone<'_> {
+    #[inline(always)]
+    fn write(&self, out: &mut impl Fields) {
+        if let Some(found) = &self.0 {
+            out.message(1, found);
         }
     }
 }
 
-impl Message for Done<'_> {
+impl Message for Committed<'_> {
     fn write(&self, out: &mut impl Fields) {
-        match self {
-            Done::Put | Done::Value(None) => {}
-            Done::Deleted { existed } => out.number(1, u64::from(*existed)),
-            Done::Value(Some(found)) => out.message(1, found),
-            Done::Committed(results) => results.iter().for_each(|result| out.message(2, result)),
-        }
+        self.0.iter().for_each(|result| out.message(2, result));
     }
+}
+
+#[inline(always)]
+fn encode_done(
+    id: u64,
+    answering: NodeId,
+    leader: Option<&Leader>,
+    revision: Revision,
+    done: impl Done,
+    out: &mut BytesMut,
+) -> bool {
+    encode_frame(&ReplyMessage { id, answering, leader, revision, done }, out)
 }
 
 fn parts_of(found: &Found) -> RecordParts<'_> {
@@ -291,6 +340,7 @@ fn parts_of(found: &Found) -> RecordParts<'_> {
 }
 
 impl Message for RecordParts<'_> {
+    #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
         out.bytes(1, self.value);
         out.number(2, self.create_revision.0);
@@ -302,16 +352,20 @@ impl Message for RecordParts<'_> {
 /// Appends the frame of an answer to a typed request. Returns false if prost must write it.
 #[must_use]
 pub fn encode_reply(id: u64, reply: &Reply, answering: NodeId, out: &mut BytesMut) -> bool {
-    let (revision, done) = match &reply.result {
-        Ok(Outcome::Put { revision }) => (*revision, Done::Put),
-        Ok(Outcome::Deleted { revision, existed }) => (*revision, Done::Deleted { existed: *existed }),
-        Ok(Outcome::Value { revision, found }) => (*revision, Done::Value(found.as_ref().map(parts_of))),
-        Ok(Outcome::Transaction(result)) if transactions::is_frequent_result(result) => {
-            (result.revision, Done::Committed(&result.results))
+    let leader = reply.leader.as_ref();
+    match reply.result {
+        Ok(Outcome::Put { revision }) => encode_done(id, answering, leader, revision, PutDone, out),
+        Ok(Outcome::Deleted { revision, existed }) => {
+            encode_done(id, answering, leader, revision, DeleteDone { existed }, out)
         }
-        _ => return false,
-    };
-    encode_frame(&ReplyMessage { id, answering, leader: reply.leader.as_ref(), revision, done }, out)
+        Ok(Outcome::Value { revision, ref found }) => {
+            encode_done(id, answering, leader, revision, GetDone(found.as_ref().map(parts_of)), out)
+        }
+        Ok(Outcome::Transaction(ref result)) if transactions::is_frequent_result(result) => {
+            encode_done(id, answering, leader, result.revision, Committed(&result.results), out)
+        }
+        _ => false,
+    }
 }
 
 /// Returns the request's id and the answer. `known_leader` is the leader that the last answer named. If this answer

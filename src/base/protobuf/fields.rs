@@ -11,7 +11,6 @@
 //!
 //! As prost does, [`Fields`] leaves out numbers that are 0 and bytes that are empty.
 
-use bytes::BytesMut;
 use prost::encoding::{WireType, encoded_len_varint};
 
 use crate::guard::{Guard, holds};
@@ -25,10 +24,22 @@ pub trait Message {
 
 /// Takes the fields of a message: first to measure them, then to write them.
 pub trait Fields: Sized {
-    fn varint(&mut self, value: u64);
     fn raw(&mut self, bytes: &[u8]);
-    /// The content of an inner message of `length` bytes.
-    fn content(&mut self, length: usize, message: &impl Message);
+
+    #[inline(always)]
+    fn varint(&mut self, mut value: u64) {
+        while value >= 0x80 {
+            self.raw(&[value as u8 | 0x80]);
+            value >>= 7;
+        }
+        self.raw(&[value as u8]);
+    }
+
+    /// The content of an inner message of `_length` bytes.
+    #[inline(always)]
+    fn content(&mut self, _length: usize, message: &impl Message) {
+        message.write(self);
+    }
 
     #[inline(always)]
     fn number(&mut self, field: u32, value: u64) {
@@ -82,6 +93,14 @@ pub fn length_of(message: &impl Message) -> usize {
     length.0
 }
 
+/// Writes `message` over `place`, which has exactly its length.
+#[inline(always)]
+pub fn write_over(place: &mut [u8], message: &impl Message) {
+    let mut place = Place(place);
+    message.write(&mut place);
+    debug_assert!(place.0.is_empty(), "the message was measured");
+}
+
 struct Length(usize);
 
 impl Fields for Length {
@@ -101,46 +120,24 @@ impl Fields for Length {
     }
 }
 
-/// Appends fields to a buffer. The caller reserves room first, so that the buffer does not move.
-pub struct Append<'a, B>(pub &'a mut B);
+/// Writes fields over zeroed bytes. That is the quickest way for small messages.
+struct Place<'a>(&'a mut [u8]);
 
-/// `BufMut` would cost a call and a loop for each byte of a tag.
-pub trait Buffer {
-    fn append(&mut self, bytes: &[u8]);
-}
-
-impl Buffer for Vec<u8> {
-    #[inline(always)]
-    fn append(&mut self, bytes: &[u8]) {
-        self.extend_from_slice(bytes);
-    }
-}
-
-impl Buffer for BytesMut {
-    #[inline(always)]
-    fn append(&mut self, bytes: &[u8]) {
-        self.extend_from_slice(bytes);
-    }
-}
-
-impl<B: Buffer> Fields for Append<'_, B> {
-    #[inline(always)]
-    fn varint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.raw(&[value as u8 | 0x80]);
-            value >>= 7;
-        }
-        self.raw(&[value as u8]);
-    }
-
+impl Fields for Place<'_> {
     #[inline(always)]
     fn raw(&mut self, bytes: &[u8]) {
-        self.0.append(bytes);
+        let place = self.0.split_off_mut(..bytes.len()).expect("the message was measured");
+        place.copy_from_slice(bytes);
     }
+}
 
+/// Appends fields to a buffer, which spares large values the zeroing.
+pub struct Append<'a>(pub &'a mut Vec<u8>);
+
+impl Fields for Append<'_> {
     #[inline(always)]
-    fn content(&mut self, _: usize, message: &impl Message) {
-        message.write(self);
+    fn raw(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
     }
 }
 

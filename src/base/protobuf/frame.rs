@@ -6,7 +6,7 @@
 //! +-------------------------+---------------------------+
 //! ```
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 
 use crate::guard::{Guard, holds};
@@ -101,9 +101,11 @@ pub(super) fn put_frame_of(length: usize, message: &impl Message, out: &mut Byte
 }
 
 /// Appends the header of a frame of `length` bytes, and reserves memory for these bytes.
+#[inline]
 pub(super) fn begin_frame(length: usize, out: &mut BytesMut) {
     out.reserve(FRAME_HEADER_BYTES + length);
-    out.put_u32(u32::try_from(length).expect("callers check FRAME_BYTES_MAX for messages that can be large"));
+    let length = u32::try_from(length).expect("callers check FRAME_BYTES_MAX for messages that can be large");
+    out.extend_from_slice(&length.to_be_bytes());
 }
 
 #[cfg(test)]

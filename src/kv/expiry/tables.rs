@@ -22,6 +22,14 @@ pub enum KeyEnd {
 }
 
 impl KeyEnd {
+    /// A number with the same order.
+    fn rank(self) -> u128 {
+        match self {
+            KeyEnd::DeadlineMs(deadline_ms) => deadline_ms.into(),
+            KeyEnd::Lease(id) => 1 << u64::BITS | u128::from(id.0),
+        }
+    }
+
     pub fn lease(self) -> Option<LeaseId> {
         if let KeyEnd::Lease(id) = self { Some(id) } else { None }
     }
@@ -71,7 +79,8 @@ pub struct ExpiryTrees {
 pub struct Expiries {
     trees: ExpiryTrees,
     leases_by_deadline: BTreeSet<(u64, LeaseId)>,
-    keys_by_end: BTreeSet<Arc<ExpiringKey>>,
+    /// The end is repeated beside each key, so that a search reads only the keys with the same end.
+    keys_by_end: BTreeSet<(u128, Arc<ExpiringKey>)>,
     /// The length of all keys together.
     keys_bytes: usize,
     digest: Digest,
@@ -110,7 +119,7 @@ impl Expiries {
 
     /// The end with the earliest deadline, and that deadline.
     pub fn next_end(&self) -> Option<(u64, KeyEnd)> {
-        let of_key = self.keys_by_end.first().and_then(|first| match first.end {
+        let of_key = self.keys_by_end.first().and_then(|(_, first)| match first.end {
             KeyEnd::DeadlineMs(deadline_ms) => Some((deadline_ms, first.end)),
             KeyEnd::Lease(_) => None,
         });
@@ -124,8 +133,8 @@ impl Expiries {
     }
 
     pub fn keys_with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
-        let start = ExpiringKey { end, key: Box::default() };
-        self.keys_by_end.range(start..).take_while(move |expiring| expiring.end == end)
+        let start = (end.rank(), Arc::new(ExpiringKey { end, key: Box::default() }));
+        self.keys_by_end.range(start..).map(|(_, expiring)| expiring).take_while(move |expiring| expiring.end == end)
     }
 
     /// Adds a lease, or changes its times.
@@ -147,12 +156,12 @@ impl Expiries {
     pub fn set_end(&mut self, key: &[u8], end: KeyEnd) {
         let new = Arc::new(ExpiringKey { end, key: key.into() });
         if let Some(old) = self.trees.keys.insert(&new) {
-            self.forget(&old);
+            self.forget(old);
         }
         self.digest = self.digest.plus(annex::expiring_digest(end, key));
         self.keys_bytes += key.len();
         self.count_key(end, 1);
-        self.keys_by_end.insert(new);
+        self.keys_by_end.insert((end.rank(), new));
     }
 
     /// Makes `key` permanent. Every write calls this.
@@ -161,16 +170,16 @@ impl Expiries {
         if !self.keys_by_end.is_empty()
             && let Some(expiring) = self.trees.keys.remove(key)
         {
-            self.forget(&expiring);
+            self.forget(expiring);
         }
     }
 
     /// Updates all other tables after the tree has lost `expiring`.
-    fn forget(&mut self, expiring: &ExpiringKey) {
+    fn forget(&mut self, expiring: Arc<ExpiringKey>) {
         self.digest = self.digest.minus(annex::expiring_digest(expiring.end, &expiring.key));
         self.keys_bytes -= expiring.key.len();
         self.count_key(expiring.end, -1);
-        self.keys_by_end.remove(expiring);
+        self.keys_by_end.remove(&(expiring.end.rank(), expiring));
     }
 
     fn count_key(&mut self, end: KeyEnd, change: i64) {

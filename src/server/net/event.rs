@@ -26,7 +26,7 @@ pub struct ConnectionId {
 pub struct Origin {
     pub connection: ConnectionId,
     pub sequence: u64,
-    /// The number of the client's requests that the net thread has joined into this one, or 1.
+    /// The number of requests that the node's limit counts for this one: 1, or more for a run that the net thread has made.
     pub requests: u32,
 }
 
@@ -243,6 +243,9 @@ impl FromNet {
     }
 }
 
+/// Memory of a result without its keys and values.
+const RESULT_OVERHEAD_BYTES: usize = 128;
+
 /// Memory of a waiting reply, in bytes.
 pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
     result_cost_bytes(&reply.result)
@@ -250,7 +253,11 @@ pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
 
 fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
     let held = match result {
-        Ok(Outcome::Run(results)) => results.iter().map(result_cost_bytes).sum(),
+        Ok(Outcome::Run(results)) => {
+            // Among the results of a run, only those of transactions can hold values.
+            let transactions = results.iter().filter(|result| matches!(result, Ok(Outcome::Transaction(_))));
+            results.len() * RESULT_OVERHEAD_BYTES + transactions.map(result_cost_bytes).sum::<usize>()
+        }
         Ok(Outcome::Value { found: Some(found), .. }) => found.value.held_bytes(),
         Ok(Outcome::Keys { keys, .. }) => keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum(),
         Ok(Outcome::Scanned { page, .. }) => page_held_bytes(page),
@@ -270,7 +277,7 @@ fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
         Ok(Outcome::Members(list)) => size_of_val(&list.members[..]),
         _ => 0,
     };
-    held + 128
+    held + RESULT_OVERHEAD_BYTES
 }
 
 fn page_held_bytes(page: &ScanPage) -> usize {

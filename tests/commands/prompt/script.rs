@@ -304,3 +304,20 @@ fn every_line_has_one_answer_although_the_leader_is_killed_in_the_middle() {
         }
     }
 }
+
+#[test]
+fn scripts_that_overload_a_node_lose_no_line() {
+    const LINES: usize = 1000;
+    let cluster = crate::common::Processes::start_with(1, &["--requests-max", "2", "--connection-requests-max", "2"]);
+    let sums: String = (1..=LINES).map(|sum| format!("{sum}\n")).collect();
+    std::thread::scope(|scope| {
+        for script in 0..4 {
+            let (cluster, sums) = (&cluster, &sums);
+            scope.spawn(move || {
+                let lines = format!("ADD counter{script} 1\n").repeat(LINES);
+                let output = crate::common::commands::run(cluster, &["client", "--timeout-ms", "60000"], &lines);
+                assert_eq!(crate::common::commands::text(&output.stdout), sums, "{output:?}");
+            });
+        }
+    });
+}

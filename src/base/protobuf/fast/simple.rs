@@ -4,11 +4,11 @@
 
 use bytes::BytesMut;
 
-use super::super::fields::{Append, Fields, Message, Reader};
+use super::super::fields::{Fields, Message, Reader, length_of, write_over};
 use super::super::frame::FRAME_HEADER_BYTES;
 use super::super::generated::raft_message::Type;
 use super::super::routines::{SimpleRoutine, decode_simple};
-use super::{Done, ReplyMessage, encode_frame, get, if_not_leading};
+use super::{GetDone, encode_done, get, if_not_leading};
 use crate::{NodeId, Record, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite};
 
 /// The request in the first frame of `input`, if the frame is complete and the request is simple.
@@ -49,8 +49,7 @@ fn operation<'a>(message: &mut Reader<'a>, [put, delete]: [u32; 2]) -> Option<Si
 
 /// Appends the frame of the answer to a simple read.
 pub fn encode_simple_read(id: u64, read: &SimpleRead<'_>, answering: NodeId, out: &mut BytesMut) {
-    let done = Done::Value(read.record.map(Record::parts));
-    let fits = encode_frame(&ReplyMessage { id, answering, leader: read.leader, revision: read.revision, done }, out);
+    let fits = encode_done(id, answering, read.leader, read.revision, GetDone(read.record.map(Record::parts)), out);
     assert!(fits, "a value fits into a frame");
 }
 
@@ -67,25 +66,30 @@ pub fn command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
 /// Appends `write` as one of the `commands` of an envelope.
 #[inline]
 pub fn append_simple(write: &SimpleWrite<'_>, out: &mut Vec<u8>) {
-    out.reserve(write.cost_bytes());
-    let out = &mut Append(out);
     match *write {
-        SimpleWrite::Put { key, value } => out.message(3, &Only(6, Only(1, KeyAndValue(key, value)))),
-        SimpleWrite::Delete { key } => out.message(3, &Only(6, Only(2, KeyAndValue(key, &[])))),
+        SimpleWrite::Put { key, value } => append(Only::<6, _>(Only::<1, _>(KeyAndValue(key, value))), out),
+        SimpleWrite::Delete { key } => append(Only::<6, _>(Only::<2, _>(KeyAndValue(key, &[]))), out),
         SimpleWrite::PutExpiring { key, value, ttl_ms } => {
-            out.message(3, &Only(14, SimpleRoutine::PutExpiring { key, value, ttl_ms }));
+            append(Only::<14, _>(SimpleRoutine::PutExpiring { key, value, ttl_ms }), out)
         }
-        SimpleWrite::Add { key, amount } => out.message(3, &Only(14, SimpleRoutine::Add { key, amount })),
+        SimpleWrite::Add { key, amount } => append(Only::<14, _>(SimpleRoutine::Add { key, amount }), out),
     }
 }
 
-/// A message with a single field.
-struct Only<M>(u32, M);
+#[inline(always)]
+fn append(command: impl Message, out: &mut Vec<u8>) {
+    let (field, begin) = (Only::<3, _>(command), out.len());
+    out.resize(begin + length_of(&field), 0);
+    write_over(&mut out[begin..], &field);
+}
 
-impl<M: Message> Message for Only<M> {
+/// A message with a single field.
+struct Only<const FIELD: u32, M>(M);
+
+impl<const FIELD: u32, M: Message> Message for Only<FIELD, M> {
     #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
-        out.message(self.0, &self.1);
+        out.message(FIELD, &self.0);
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::super::fields::{Fields, Message, Reader};
-use super::{Done, operation};
+use super::{DeleteDone, PutDone, operation};
 use crate::Revision;
 use crate::api::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult};
 
@@ -88,8 +88,8 @@ impl Message for KeyChange<'_> {
 impl Message for ActionResult {
     fn write(&self, out: &mut impl Fields) {
         match self {
-            ActionResult::Put => out.message(1, &Done::Put),
-            ActionResult::Deleted { existed } => out.message(2, &Done::Deleted { existed: *existed }),
+            ActionResult::Put => out.message(1, &PutDone),
+            ActionResult::Deleted { existed } => out.message(2, &DeleteDone { existed: *existed }),
             ActionResult::Number(number) => out.present_number(3, zigzag(*number)),
             _ => unreachable!("prost writes the results of reads and ranges"),
         }

@@ -66,7 +66,10 @@ enum RequestState {
         promised_bytes: usize,
         copied_bytes: usize,
     },
-    Answered(Reply),
+    Answered {
+        reply: Reply,
+        cost_bytes: usize,
+    },
     /// The protocol has answered without consensus.
     Written(Bytes),
     /// The protocol ends the connection in place of this answer. The slot stays the oldest one.
@@ -86,12 +89,8 @@ struct Slot {
     is_in_flight: bool,
     /// The number of the client's writes that this queue has joined into a run. 0: the slot has a request as it came.
     joined: u32,
-}
-
-impl Slot {
-    fn requests(&self) -> u32 {
-        self.joined.max(1)
-    }
+    /// The number of requests that `Admission` counts for this slot.
+    admitted: u32,
 }
 
 #[derive(Debug)]
@@ -209,7 +208,7 @@ impl RequestQueue {
     }
 
     fn push(&mut self, state: RequestState, length: Length) {
-        self.slots.push_back(Slot { state, length, is_in_flight: false, joined: 0 });
+        self.slots.push_back(Slot { state, length, is_in_flight: false, joined: 0, admitted: 1 });
         self.requests += 1;
     }
 
@@ -228,8 +227,9 @@ impl RequestQueue {
         let requests = admission.requests_max();
         let message = format!("this node has {requests} unanswered requests, which is the limit; try again");
         let refusal = Reply::refused(ErrorCode::Busy, message, None);
-        self.held_bytes += reply_cost_bytes(&refusal);
-        self.push(RequestState::Answered(refusal), length);
+        let cost_bytes = reply_cost_bytes(&refusal);
+        self.held_bytes += cost_bytes;
+        self.push(RequestState::Answered { reply: refusal, cost_bytes }, length);
     }
 
     /// The answer to the `Asked` request with this `sequence`.
@@ -257,7 +257,7 @@ impl RequestQueue {
             reply_bytes = reply_cost_bytes(&reply);
         }
         self.held_bytes = others_bytes + reply_bytes;
-        slot.state = RequestState::Answered(reply);
+        slot.state = RequestState::Answered { reply, cost_bytes: reply_bytes };
         // An answer in parts stays in flight until its last part, so that no write comes between its parts.
         if is_write {
             self.writes_in_flight -= 1;
@@ -270,7 +270,10 @@ impl RequestQueue {
     /// Whether an answer can be encoded or a request dispatched now, because the socket has taken output.
     pub fn has_work(&self, admission: &Admission) -> bool {
         let ready = |slot: &Slot| {
-            matches!(slot.state, RequestState::Answered(_) | RequestState::Written(_) | RequestState::NextPart { .. })
+            matches!(
+                slot.state,
+                RequestState::Answered { .. } | RequestState::Written(_) | RequestState::NextPart { .. }
+            )
         };
         let answers = self.output.len() < self.limits.encoded_bytes_target && self.slots.front().is_some_and(ready);
         let may_go = |slot: &Slot| match &slot.state {
@@ -287,7 +290,7 @@ impl RequestQueue {
         self.slots
             .iter()
             .filter(|slot| matches!(slot.state, RequestState::Waiting { .. }))
-            .map(|slot| slot.requests() as usize)
+            .map(|slot| slot.admitted as usize)
             .sum()
     }
 
@@ -299,8 +302,9 @@ impl RequestQueue {
                 slot.state,
                 RequestState::Waiting { .. } | RequestState::Dispatched { .. } | RequestState::NextPart { .. }
             ) {
-                self.held_bytes += reply_cost_bytes(refusal);
-                slot.state = RequestState::Answered(refusal.clone());
+                let cost_bytes = reply_cost_bytes(refusal);
+                self.held_bytes += cost_bytes;
+                slot.state = RequestState::Answered { reply: refusal.clone(), cost_bytes };
             }
         }
         let mut written = self.output.split();
@@ -339,8 +343,8 @@ impl RequestQueue {
                     self.held_bytes -= answer.len();
                     self.output.extend_from_slice(answer);
                 }
-                RequestState::Answered(reply) => {
-                    self.held_bytes -= reply_cost_bytes(reply);
+                RequestState::Answered { reply, cost_bytes } => {
+                    self.held_bytes -= *cost_bytes;
                     let rest = match slot.joined {
                         0 => protocol.answer(reply, &mut self.output),
                         writes => runs::answer_each(writes, reply, protocol, &mut self.output),
@@ -363,7 +367,7 @@ impl RequestQueue {
                     self.reads_in_flight -= usize::from(slot.is_in_flight);
                 }
             }
-            self.requests -= slot.requests() as usize;
+            self.requests -= slot.joined.max(1) as usize;
             self.slots.pop_front();
             self.first_sequence += 1;
             self.cursor = self.cursor.saturating_sub(1);
@@ -413,7 +417,7 @@ impl RequestQueue {
                         limit_part(&mut request, memory);
                     }
                     let sequence = self.first_sequence + self.cursor as u64;
-                    asked.push(Asked { sequence, request, if_not_leading, requests: slot.requests(), at_once });
+                    asked.push(Asked { sequence, request, if_not_leading, requests: slot.admitted, at_once });
                 }
                 *(if is_write { &mut self.writes_in_flight } else { &mut self.reads_in_flight }) += 1;
             }

@@ -85,9 +85,8 @@ impl Conversation {
                 self.protocol.simple(rest)
         {
             rest = &rest[input_bytes..];
-            admission.take();
             self.protocol.open_simple(id);
-            self.requests.join_simple(&write, if_not_leading, || rest.len() / input_bytes);
+            self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
             self.units += 1;
         }
         let taken_bytes = self.input.len() - rest.len();
@@ -109,6 +108,6 @@ impl Conversation {
         if !self.joins_writes || !is_small_write || !admission.has_room() {
             return Err(request);
         }
-        self.requests.join(request, if_not_leading).map(|()| admission.take())
+        self.requests.join(request, if_not_leading, admission)
     }
 }

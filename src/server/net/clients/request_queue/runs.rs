@@ -1,25 +1,31 @@
 //! Joins consecutive writes into a run, which takes one slot, and splits the answer to the run again. Pure.
 //!
 //! A write joins the run in the last slot until that run is dispatched, so no write ever waits for a later one. Each write
-//! still counts against the limits on requests. `base::run` describes runs.
+//! still counts against the limit of its connection. `base::run` describes runs.
+//!
+//! Each write also counts against the limit of the node, except under [`Pacing::Strict`]. Those clients retry nothing, so a
+//! bulk load must not get `busy`.
 
 use bytes::BytesMut;
 use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_base::limits::RESP_MERGED_SETS_MAX;
 use raftkv_base::{RUN_WRITES_MAX, Run, SimpleWrite, Step};
-use raftkv_wire::protocol::{Length, Protocol, Rest};
+use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
 
 use super::{RequestQueue, RequestState, Slot};
+use crate::net::clients::admission::Admission;
 
 impl RequestQueue {
-    /// The caller has counted the write in `Admission`. `followers` guesses how many such writes come next.
+    /// `admission` must have room. `followers` guesses how many such writes come next.
     #[inline]
     pub fn join_simple(
         &mut self,
         write: &SimpleWrite<'_>,
         if_not_leading: IfNotLeading,
+        admission: &mut Admission,
         followers: impl Fn() -> usize,
     ) {
-        let joined = self.try_join(if_not_leading, (), |run, ()| {
+        let joined = self.try_join(if_not_leading, admission, (), |run, ()| {
             if run.len() == 1 {
                 run.reserve(write.cost_bytes() * (followers() + 1).min(RUN_WRITES_MAX));
             }
@@ -28,15 +34,20 @@ impl RequestQueue {
         if joined.is_err() {
             let mut run = Run::default();
             assert!(run.push_simple(write), "a simple request fits into an empty run");
-            self.push_run(run, if_not_leading);
+            self.push_run(run, if_not_leading, admission);
         }
     }
 
     /// Like [`RequestQueue::join_simple`]. Returns the request if no run can hold it.
-    pub fn join(&mut self, write: Request, if_not_leading: IfNotLeading) -> Result<(), Request> {
-        self.try_join(if_not_leading, write, Run::push).or_else(|write| {
+    pub fn join(
+        &mut self,
+        write: Request,
+        if_not_leading: IfNotLeading,
+        admission: &mut Admission,
+    ) -> Result<(), Request> {
+        self.try_join(if_not_leading, admission, write, Run::push).or_else(|write| {
             let mut run = Run::default();
-            run.push(write).map(|()| self.push_run(run, if_not_leading))
+            run.push(write).map(|()| self.push_run(run, if_not_leading, admission))
         })
     }
 
@@ -54,10 +65,11 @@ impl RequestQueue {
     fn try_join<W>(
         &mut self,
         if_not_leading: IfNotLeading,
+        admission: &mut Admission,
         write: W,
         push: impl FnOnce(&mut Run, W) -> Result<(), W>,
     ) -> Result<(), W> {
-        let Some(Slot { state, joined: joined @ 1.., .. }) = self.slots.back_mut() else { return Err(write) };
+        let Some(Slot { state, joined: joined @ 1.., admitted, .. }) = self.slots.back_mut() else { return Err(write) };
         let RequestState::Waiting { request: Request::Run(run), if_not_leading: of_run } = state else {
             return Err(write);
         };
@@ -68,17 +80,22 @@ impl RequestQueue {
         push(run, write)?;
         self.held_bytes += run.cost_bytes() - bytes_before;
         self.requests += 1;
+        if self.pacing == Pacing::Eager || (*joined as usize).is_multiple_of(RESP_MERGED_SETS_MAX) {
+            admission.take();
+            *admitted += 1;
+        }
         *joined += 1;
         Ok(())
     }
 
-    fn push_run(&mut self, run: Run, if_not_leading: IfNotLeading) {
+    fn push_run(&mut self, run: Run, if_not_leading: IfNotLeading, admission: &mut Admission) {
+        admission.take();
         Step::Decoded.pass(format_args!("a run that begins with {} bytes", run.cost_bytes()));
         self.fit_last_run();
         let request = Request::Run(Box::new(run));
         self.held_bytes += request.describe().memory_bytes();
         let state = RequestState::Waiting { request, if_not_leading };
-        self.slots.push_back(Slot { state, length: Length::Whole, is_in_flight: false, joined: 1 });
+        self.slots.push_back(Slot { state, length: Length::Whole, is_in_flight: false, joined: 1, admitted: 1 });
         self.requests += 1;
     }
 }

@@ -74,6 +74,16 @@ fn each_write_of_a_run_counts_against_the_limits_on_requests() {
 }
 
 #[test]
+fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
+    let mut talk = talk_within(NetLimits { requests_max: 4, ..NetLimits::default() });
+    talk.conversation.on_level(RUNS_LEVEL);
+    talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
+    assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
+    talk.answer(0, puts_done(129));
+    assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
+}
+
+#[test]
 fn a_waiting_run_is_given_back_when_its_connection_closes() {
     let mut talk = joining(NetLimits::default());
     talk.says("GET a\nPUT a 1\nPUT b 1\n").says("PUT c 1\n");

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_base::Moment;
 use raftkv_base::api::{Error, ErrorCode, Outcome, Reply, Request, StoredData};
-use raftkv_kv::Store;
 
 use super::in_progress::Waiter;
 use super::reply;
@@ -59,7 +58,7 @@ impl Replica {
             let reply = reply::busy("the memory of this node is nearly full, so it begins no image", self.leader());
             return reply::answer(waiter, reply, &mut effects.net);
         }
-        if let Some(state) = self.freeze_with(Store::freeze_for_backup) {
+        if let Some(state) = self.freeze_for_image() {
             let start = ImageStart { prefix, state, data_bytes: self.data_bytes() };
             return self.ask_background(now, waiter, NodeRequest::Image(Box::new(start)), effects);
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_base::limits::{ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Revision};
 use raftkv_disk::{LoadedState, SnapshotAbout};
 use raftkv_kv::{Frozen, Store};
@@ -20,7 +20,14 @@ impl Replica {
         self.freeze_with(if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_for_backup })
     }
 
-    pub(crate) fn freeze_with(&self, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
+    /// The state for a client's image. An image has no sessions, so the versions before routines in sessions can restore it.
+    pub(crate) fn freeze_for_image(&self) -> Option<FrozenState> {
+        let mut state = self.freeze_with(Store::freeze_for_backup)?;
+        state.about.level = state.about.level.min(ROUTINES_LEVEL);
+        Some(state)
+    }
+
+    fn freeze_with(&self, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
         if self.level() < SNAPSHOTS_LEVEL || self.raft.diverged().is_some() || self.raft.lacks_state() {
             return None;
         }

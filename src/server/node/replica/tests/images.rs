@@ -132,3 +132,10 @@ fn requests_about_a_node_itself_are_not_answered_for_another_one() {
         assert_eq!(code(reply), Some(ErrorCode::BadArguments));
     }
 }
+
+/// Version 0.2.0 refuses to restore a backup of a higher level.
+#[test]
+fn an_image_names_no_level_above_that_of_routines() {
+    let rig = super::leader_at(raftkv_base::limits::PEER_PROTOCOL_LEVEL);
+    assert_eq!(rig.replica.freeze_for_image().unwrap().about.level, 8);
+}
