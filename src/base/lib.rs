@@ -101,7 +101,7 @@ pub use self::{
     routine::{
         Attribute, Instruction, InstructionFault, InstructionResult, NewEnd, Routine, RoutineCondition, RoutineResult,
     },
-    run::{RUN_WRITES_MAX, Run, RunAdmission},
+    run::{RUN_WRITES_MAX, RunAdmission, WriteRun},
     simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite},
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},

@@ -8,7 +8,7 @@
 //! | the net thread, from pipelined writes | each write by itself | the client must not notice the run |
 //! | `raftkv client`, from the lines of a script | all or none | a refused line could not be repeated after a later one |
 //!
-//! A run holds only writes with small answers and little hidden work: see [`Run::accepts`].
+//! A run holds only writes with small answers and little hidden work: see [`WriteRun::accepts`].
 
 use bytes::Bytes;
 
@@ -36,7 +36,7 @@ pub enum RunAdmission {
 
 /// All writes of a run have passed [`Request::check`], because only this file adds them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Run {
+pub struct WriteRun {
     pub admission: RunAdmission,
     /// The field `commands` of an envelope.
     encoded: Vec<u8>,
@@ -49,17 +49,17 @@ pub struct Run {
     grants_lease: bool,
 }
 
-impl Run {
-    pub fn new(admission: RunAdmission) -> Run {
-        Run { admission, ..Run::default() }
+impl WriteRun {
+    pub fn new(admission: RunAdmission) -> WriteRun {
+        WriteRun { admission, ..WriteRun::default() }
     }
 
     /// Checks and copies the bytes of another process. `None`: they are no run.
-    pub fn decode(encoded: &Bytes, admission: RunAdmission) -> Option<Run> {
+    pub fn decode(encoded: &Bytes, admission: RunAdmission) -> Option<WriteRun> {
         if encoded.len() > BATCH_BYTES_MAX {
             return None;
         }
-        let mut run = Run::new(admission);
+        let mut run = WriteRun::new(admission);
         run.reserve(encoded.len());
         for command in read_commands(encoded, RUN_WRITES_MAX)? {
             match command {
@@ -99,7 +99,7 @@ impl Run {
 
     /// Adds a valid request. Returns the request if the run is full, or does not accept it.
     pub fn push(&mut self, request: Request) -> Result<(), Request> {
-        if !Run::accepts(&request) {
+        if !WriteRun::accepts(&request) {
             return Err(request);
         }
         let command = Command::of_write(request);
@@ -131,7 +131,7 @@ impl Run {
         self.encoded.reserve_exact(bytes.min(BATCH_BYTES_MAX));
     }
 
-    /// Frees the reserved memory that [`Run::cost_bytes`] would not nearly cover.
+    /// Frees the reserved memory that [`WriteRun::cost_bytes`] would not nearly cover.
     pub fn release_unused(&mut self) {
         if self.encoded.capacity() > 2 * self.cost_bytes {
             self.encoded = self.encoded.to_vec();
@@ -203,10 +203,10 @@ mod tests {
     use crate::limits::KEY_BYTES_MAX;
     use crate::{Instruction, Operation, Random, Revision, SessionId, testing};
 
-    fn decoded(commands: &[Command]) -> Option<Run> {
+    fn decoded(commands: &[Command]) -> Option<WriteRun> {
         let mut encoded = Vec::new();
         commands.iter().for_each(|command| append_command(command, &mut encoded));
-        Run::decode(&encoded.into(), RunAdmission::EachWrite)
+        WriteRun::decode(&encoded.into(), RunAdmission::EachWrite)
     }
 
     fn delete(key: impl Into<Bytes>) -> Command {
@@ -219,7 +219,7 @@ mod tests {
             let random = &mut Random::new(seed);
             let (key, value) = (testing::bytes(random, 1), testing::bytes(random, 0));
             let write = testing::simple_write(random, &key, &value);
-            let (mut simple, mut general) = (Run::default(), Run::default());
+            let (mut simple, mut general) = (WriteRun::default(), WriteRun::default());
             assert!(simple.push_simple(&write));
             general.push(write.to_command().into_request()).unwrap();
             assert_eq!(simple, general, "seed {seed}");
@@ -262,7 +262,7 @@ mod tests {
     fn a_full_run_returns_the_request() {
         let put = Request::Write(Operation::Put { key: "k".into(), value: vec![0; BATCH_BYTES_MAX / 2].into() });
         let put = put.numbered(Some(WriteId { session: SessionId(1), number: 2, confirmed: 1 }));
-        let mut run = Run::default();
+        let mut run = WriteRun::default();
         assert_eq!(run.push(put.clone()), Ok(()));
         assert_eq!(run.push(put.clone()), Err(put));
         assert!(run.len() == 1 && run.is_numbered());

@@ -173,7 +173,7 @@ impl Client {
     }
 }
 
-fn formed_cluster(status: &Status) -> Option<String> {
+pub(super) fn formed_cluster(status: &Status) -> Option<String> {
     let (_, id) = status.cluster_name_and_id();
     id.is_some().then(|| status.cluster.clone())
 }

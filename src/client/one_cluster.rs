@@ -8,10 +8,11 @@
 
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{self, ErrorCode, Outcome, Request, Status};
+use raftkv_base::api::{self, ErrorCode, Outcome, PeerStatus, Request, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Role, is_same_address};
 
+use super::connecting::formed_cluster;
 use super::retry::Failure;
 use super::{Client, Error, Patience, Tried};
 
@@ -34,7 +35,7 @@ impl Client {
         let answers = self.ask_unexplained(address, status, failed, patience);
         let is_rival = |(_, other): &(String, Status)| other.cluster != status.cluster && !gives_way(other, status);
         let Some((other_address, other)) = answers.into_iter().find(is_rival) else {
-            self.checked_cluster = has_id(status).then(|| status.cluster.clone());
+            self.checked_cluster = formed_cluster(status);
             return Ok(());
         };
         if gives_way(status, &other) {
@@ -78,14 +79,14 @@ impl Client {
 /// Whether `given` belongs to the node at `address`, or to one of its peers. A peer that refuses the node's link may have become
 /// a node of another cluster.
 fn is_explained(given: &str, address: &str, status: &Status) -> bool {
-    let mut peers = status.peers.iter().filter(|peer| !peer.down_because.starts_with("it refuses"));
+    let mut peers = status.peers.iter().filter(|peer| !peer.down_because.starts_with(PeerStatus::REFUSES));
     is_same_address(given, address) || peers.any(|peer| is_same_address(given, &peer.address))
 }
 
 /// Whether `node` certainly has no data that the caller could mean instead of those of `other`.
 fn gives_way(node: &Status, other: &Status) -> bool {
     let is_wrong_cluster = node.role == Role::Uncounted && node.peers.is_empty();
-    if !has_id(node) {
+    if formed_cluster(node).is_none() {
         true
     } else if is_wrong_cluster {
         !node.revision.follows_restore()
@@ -96,8 +97,4 @@ fn gives_way(node: &Status, other: &Status) -> bool {
             && other.revision.follows_restore()
             && other.revision > node.revision
     }
-}
-
-fn has_id(status: &Status) -> bool {
-    status.cluster_name_and_id().1.is_some()
 }

@@ -5,7 +5,7 @@
 
 use raftkv_base::api::{ErrorCode, Outcome, Request};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
-use raftkv_base::{RUN_WRITES_MAX, Run, RunAdmission};
+use raftkv_base::{RUN_WRITES_MAX, RunAdmission, WriteRun};
 
 use super::session::{OwnSession, is_result};
 use super::{Client, Error};
@@ -53,8 +53,8 @@ impl WriteWindow {
 impl Client {
     /// A run of the first `writes`, with new numbers. `None`: no session is open, or the first write must go alone. A write with
     /// the caller's own number goes alone too.
-    fn numbered_run(&mut self, writes: &[Request]) -> Option<Run> {
-        let mut run = Run::new(RunAdmission::AllOrNone);
+    fn numbered_run(&mut self, writes: &[Request]) -> Option<WriteRun> {
+        let mut run = WriteRun::new(RunAdmission::AllOrNone);
         for (write, id) in writes.iter().zip(self.session.next_ids()) {
             let fits = write.describe().fits_session() && write.check().is_ok();
             if !fits || run.push(write.clone().numbered(Some(id))).is_err() {
@@ -68,7 +68,7 @@ impl Client {
     }
 
     /// Returns one answer for each write. An error: no write has taken effect.
-    fn call_run(&mut self, run: Run) -> Result<Vec<Result<Outcome, Error>>, Error> {
+    fn call_run(&mut self, run: WriteRun) -> Result<Vec<Result<Outcome, Error>>, Error> {
         let (count, request) = (run.len(), Request::Run(Box::new(run)));
         let error = match self.call(&request) {
             Ok(Outcome::Run(results)) if results.len() == count => {

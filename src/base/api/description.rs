@@ -14,7 +14,7 @@ use crate::limits::{
     VALUE_BYTES_MAX,
 };
 use crate::routine::Demands;
-use crate::{Instruction, Operation, Revision, Routine, Run};
+use crate::{Instruction, Operation, Revision, Routine, WriteRun};
 
 /// The memory of a waiting request without its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
@@ -77,7 +77,7 @@ pub enum Subject<'a> {
     Operations(&'a [Operation]),
     Transaction(&'a Transaction),
     Routine(&'a Routine),
-    Run(&'a Run),
+    Run(&'a WriteRun),
 }
 
 impl Request {
@@ -263,7 +263,7 @@ impl<'a> Description<'a> {
             Subject::Routine(routine) => {
                 routine.demands().cost_bytes + routine.demands().parts * size_of::<Instruction>()
             }
-            Subject::Run(run) => run.cost_bytes() + size_of::<Run>(),
+            Subject::Run(run) => run.cost_bytes() + size_of::<WriteRun>(),
         };
         held + self.overhead_bytes
     }

@@ -11,8 +11,8 @@ use super::{
     MemberChange, MemberList, Report, Scan, ScanPage, StoredData, TimeLeft, Transaction, TransactionResult, WatchPoll,
 };
 use crate::{
-    Instruction, LeaseId, LogIndex, NodeId, Operation, Revision, Role, Routine, RoutineResult, Run, SessionId, Term,
-    Written,
+    Instruction, LeaseId, LogIndex, NodeId, Operation, Revision, Role, Routine, RoutineResult, SessionId, Term,
+    WriteRun, Written,
 };
 
 /// A client's request to the cluster.
@@ -92,7 +92,7 @@ pub enum Request {
     Routine(Arc<Routine>),
     /// Several writes that share one log entry. The answer is [`Outcome::Run`].
     #[doc(hidden)]
-    Run(Box<Run>),
+    Run(Box<WriteRun>),
 }
 
 impl From<Instruction> for Request {
@@ -385,4 +385,10 @@ pub struct PeerStatus {
     pub matched: Option<LogIndex>,
     /// Whether the peer counts in a majority. `false` if its data directory is not the one that the cluster knows.
     pub counted: bool,
+}
+
+impl PeerStatus {
+    /// [`PeerStatus::down_because`] begins with these words if the peer has refused the link.
+    #[doc(hidden)]
+    pub const REFUSES: &str = "it refuses";
 }

@@ -15,7 +15,7 @@ use crate::limits::{
     COMMAND_OPERATIONS_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, ENVELOPE_VERSION_MAX, KEY_BYTES_MAX,
     SESSION_BASE_MAX, VALUE_BYTES_MAX,
 };
-use crate::{Command, CommandKind, Envelope, Operation, Revision, Run, SessionId, SimpleWrite, api};
+use crate::{Command, CommandKind, Envelope, Operation, Revision, SessionId, SimpleWrite, WriteRun, api};
 
 /// A command of an entry, as a node applies it.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct LoggedEnvelope<'a> {
 #[derive(Clone, Copy, Debug)]
 pub enum EnvelopePart<'a> {
     Commands(&'a [Command]),
-    Run(&'a Run),
+    Run(&'a WriteRun),
 }
 
 impl LoggedCommand<'_> {

@@ -8,17 +8,17 @@ use super::frame::BadFrame;
 use super::{convert, generated as proto};
 use crate::api::{Error, Outcome};
 use crate::run::ROUTINE_RESULT_BYTES_MAX;
-use crate::{Run, RunAdmission};
+use crate::{RunAdmission, WriteRun};
 
-pub fn run_to_proto(run: &Run) -> proto::Run {
+pub fn run_to_proto(run: &WriteRun) -> proto::Run {
     proto::Run {
         commands: Bytes::copy_from_slice(run.encoded()),
         all_or_none: run.admission == RunAdmission::AllOrNone,
     }
 }
 
-pub fn run_from_proto(run: &proto::Run) -> Option<Run> {
-    Run::decode(&run.commands, if run.all_or_none { RunAdmission::AllOrNone } else { RunAdmission::EachWrite })
+pub fn run_from_proto(run: &proto::Run) -> Option<WriteRun> {
+    WriteRun::decode(&run.commands, if run.all_or_none { RunAdmission::AllOrNone } else { RunAdmission::EachWrite })
 }
 
 pub fn results_to_proto(results: &[Result<Outcome, Error>]) -> proto::RunDone {

@@ -14,8 +14,8 @@ use crate::api::{
     Transaction, TransactionResult, Unmet, WriteId, Written,
 };
 use crate::{
-    Command, CommandKind, Envelope, InstanceId, LeaseId, LogIndex, NodeId, Operation, Random, Revision, Role, Run,
-    RunAdmission, SessionId, SimpleWrite, Stage, Term,
+    Command, CommandKind, Envelope, InstanceId, LeaseId, LogIndex, NodeId, Operation, Random, Revision, Role,
+    RunAdmission, SessionId, SimpleWrite, Stage, Term, WriteRun,
 };
 
 pub const fn node(id: u32) -> NodeId {
@@ -97,8 +97,8 @@ pub fn simple_write<'a>(random: &mut Random, key: &'a [u8], value: &'a [u8]) -> 
     }
 }
 
-fn run(random: &mut Random) -> Run {
-    let mut run = Run::new(if flag(random) { RunAdmission::EachWrite } else { RunAdmission::AllOrNone });
+fn run(random: &mut Random) -> WriteRun {
+    let mut run = WriteRun::new(if flag(random) { RunAdmission::EachWrite } else { RunAdmission::AllOrNone });
     let (key, value) = (bytes(random, 1), bytes(random, 0));
     assert!(run.push_simple(&simple_write(random, &key, &value)));
     for request in several(random, request) {

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use raftkv_base::api::PeerStatus;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, is_same_address};
@@ -202,7 +203,7 @@ impl Me {
     /// The node that connects to `peer` checks the answer.
     pub fn check_reply(&self, reply: &HelloReply, peer: NodeId) -> Result<(), String> {
         if let Some(why) = reason(reply) {
-            return Err(format!("it refuses: {why}"));
+            return Err(format!("{}: {why}", PeerStatus::REFUSES));
         }
         if reply.from.id != peer {
             return Err(format!("node {} answers there instead of node {peer}: one address is wrong", reply.from.id));

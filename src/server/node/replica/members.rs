@@ -224,13 +224,11 @@ impl Replica {
                 return Some(promoted(&members, joining.id));
             }
         }
-        let reached = self.peers.iter().filter(|(id, peer)| {
-            let has_moved = peer.is_announced && !is_same_address(&peer.address, peer.listed());
-            has_moved && peer.is_steady(now, MOVED_AFTER) && !self.is_down(**id)
-        });
-        let own = Some((self.id, &self.own_address)).filter(|(id, address)| {
-            is_dialable(address) && members.get(*id).is_some_and(|own| !is_same_address(&own.address, address))
-        });
+        let reached = self
+            .peers
+            .iter()
+            .filter(|(id, peer)| peer.has_moved() && peer.is_steady(now, MOVED_AFTER) && !self.is_down(**id));
+        let own = self.has_moved(&members).then_some((self.id, &self.own_address));
         let mut addresses = reached.map(|(id, peer)| (*id, &peer.address)).chain(own);
         addresses.find_map(|(id, address)| moved(&members, id, address, &self.vacated(now)).ok().flatten())
     }
@@ -238,20 +236,17 @@ impl Replica {
     /// The members that don't answer at their address in the log, so that another node may have it. Otherwise two nodes could
     /// never swap their addresses, and no node could take the place of a dead one.
     fn vacated(&self, now: Moment) -> Vec<NodeId> {
-        let has_left = |id: NodeId, peer: &PeerLink| {
-            let has_moved = peer.is_announced && !is_same_address(&peer.address, peer.listed());
-            has_moved || self.is_down(id) || self.silence_of(id, now).is_some()
-        };
-        let mut vacated: Vec<NodeId> =
-            self.peers.iter().filter(|(id, peer)| has_left(**id, peer)).map(|(id, _)| *id).collect();
-        let members = self.raft.view().members;
-        if members
-            .get(self.id)
-            .is_some_and(|own| is_dialable(&self.own_address) && !is_same_address(&own.address, &self.own_address))
-        {
-            vacated.push(self.id);
-        }
-        vacated
+        let has_left =
+            |id: NodeId, peer: &PeerLink| peer.has_moved() || self.is_down(id) || self.silence_of(id, now).is_some();
+        let peers = self.peers.iter().filter(|(id, peer)| has_left(**id, peer)).map(|(id, _)| *id);
+        peers.chain(self.has_moved(&self.raft.view().members).then_some(self.id)).collect()
+    }
+
+    /// Whether this node runs at another address than `members` list for it.
+    fn has_moved(&self, members: &Members) -> bool {
+        let is_listed_elsewhere =
+            members.get(self.id).is_some_and(|own| !is_same_address(&own.address, &self.own_address));
+        is_listed_elsewhere && is_dialable(&self.own_address)
     }
 
     /// Why a learner that keeps up gets no vote yet. While a voter is missing, another one makes the cluster weaker: more nodes

@@ -9,7 +9,7 @@
 use bytes::BytesMut;
 use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::limits::RESP_MERGED_SETS_MAX;
-use raftkv_base::{RUN_WRITES_MAX, Run, SimpleWrite, Step};
+use raftkv_base::{RUN_WRITES_MAX, SimpleWrite, Step, WriteRun};
 use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
 
 use super::{RequestQueue, RequestState, Slot};
@@ -32,7 +32,7 @@ impl RequestQueue {
             run.push_simple(write).then_some(()).ok_or(())
         });
         if joined.is_err() {
-            let mut run = Run::default();
+            let mut run = WriteRun::default();
             assert!(run.push_simple(write), "a simple request fits into an empty run");
             self.push_run(run, if_not_leading, admission);
         }
@@ -45,8 +45,8 @@ impl RequestQueue {
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
     ) -> Result<(), Request> {
-        self.try_join(if_not_leading, admission, write, Run::push).or_else(|write| {
-            let mut run = Run::default();
+        self.try_join(if_not_leading, admission, write, WriteRun::push).or_else(|write| {
+            let mut run = WriteRun::default();
             run.push(write).map(|()| self.push_run(run, if_not_leading, admission))
         })
     }
@@ -67,7 +67,7 @@ impl RequestQueue {
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
         write: W,
-        push: impl FnOnce(&mut Run, W) -> Result<(), W>,
+        push: impl FnOnce(&mut WriteRun, W) -> Result<(), W>,
     ) -> Result<(), W> {
         let Some(Slot { state, joined: joined @ 1.., admitted, .. }) = self.slots.back_mut() else { return Err(write) };
         let RequestState::Waiting { request: Request::Run(run), if_not_leading: of_run } = state else {
@@ -88,7 +88,7 @@ impl RequestQueue {
         Ok(())
     }
 
-    fn push_run(&mut self, run: Run, if_not_leading: IfNotLeading, admission: &mut Admission) {
+    fn push_run(&mut self, run: WriteRun, if_not_leading: IfNotLeading, admission: &mut Admission) {
         admission.take();
         Step::Decoded.pass(format_args!("a run that begins with {} bytes", run.cost_bytes()));
         self.fit_last_run();

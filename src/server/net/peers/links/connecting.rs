@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::api::PeerStatus;
 use raftkv_base::limits::HELLO_BYTES_MAX;
 use raftkv_base::{CloseReason, LogIndex, Member, NodeId, is_same_address};
 use raftkv_tls::TlsMode;
@@ -259,7 +260,7 @@ impl Net {
             None => self.lose_link(peer, CloseReason::HelloRefused, &why),
             Some(fact) => {
                 self.warn_of_rival(peer, &reason);
-                self.lose_link(peer, CloseReason::HelloRefused, &format!("it refuses: {fact}"));
+                self.lose_link(peer, CloseReason::HelloRefused, &format!("{}: {fact}", PeerStatus::REFUSES));
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftkv_base::api::Leader;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::SILENCE_REPORT_AFTER;
-use raftkv_base::{InstanceId, LogIndex, Member, Members, Moment, NodeId, Role};
+use raftkv_base::{InstanceId, LogIndex, Member, Members, Moment, NodeId, Role, is_same_address};
 use raftkv_raft::Input;
 
 use crate::node::replica::{Effects, Replica};
@@ -19,7 +19,7 @@ pub(crate) struct PeerLink {
     /// The address at which the peer answers.
     pub address: Arc<str>,
     /// The peer itself says that it runs at `address`.
-    pub is_announced: bool,
+    is_announced: bool,
     /// The address in the log.
     listed: Arc<str>,
     /// The reason why this node's link to the peer is down. Empty while the link is up.
@@ -72,9 +72,9 @@ impl PeerLink {
         !self.missing_because().is_empty()
     }
 
-    /// The address in the log.
-    pub fn listed(&self) -> &str {
-        &self.listed
+    /// Whether the peer says that it runs at another address than the log lists.
+    pub fn has_moved(&self) -> bool {
+        self.is_announced && !is_same_address(&self.address, &self.listed)
     }
 
     /// Whether the link has been up for this long.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use raftkv_base::api::{LeaseCommand, LeaseResult};
 use raftkv_base::limits::RUNS_LEVEL;
-use raftkv_base::{Run, RunAdmission};
+use raftkv_base::{RunAdmission, WriteRun};
 
 use super::*;
 
 fn run(admission: RunAdmission, writes: impl IntoIterator<Item = Request>) -> Request {
-    let mut run = Run::new(admission);
+    let mut run = WriteRun::new(admission);
     writes.into_iter().for_each(|write| run.push(write).unwrap());
     Request::Run(Box::new(run))
 }

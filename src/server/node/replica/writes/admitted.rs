@@ -7,7 +7,7 @@ use raftkv_base::api::{Error, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::ENVELOPE_VERSION;
 use raftkv_base::protobuf::EnvelopePart;
-use raftkv_base::{Command, Run, RunAdmission};
+use raftkv_base::{Command, RunAdmission, WriteRun};
 
 use crate::node::replica::requests::in_progress::Share;
 
@@ -17,13 +17,13 @@ pub enum Writes {
     /// One log entry contains the whole list. So a change of the leader can't split the list, and one answer is valid
     /// for all its commands.
     List(Vec<Command>),
-    Run(Box<Run>),
+    Run(Box<WriteRun>),
     DecodedRun(Box<DecodedRun>),
 }
 
 #[derive(Debug)]
 pub struct DecodedRun {
-    run: Run,
+    run: WriteRun,
     /// The writes that are not refused.
     commands: Vec<Command>,
     /// One element for each write of `run`.
@@ -40,7 +40,7 @@ impl Writes {
         }
     }
 
-    fn decoded(run: Run) -> Writes {
+    fn decoded(run: WriteRun) -> Writes {
         Writes::DecodedRun(Box::new(DecodedRun { commands: run.commands(), refusals: vec![None; run.len()], run }))
     }
 
