@@ -114,7 +114,7 @@ fn envelopes(criterion: &mut Criterion) {
         });
         let data = wire::encode_envelope(&envelope);
         group.bench_function(format!("decode, {commands} commands"), |bencher| {
-            bencher.iter(|| wire::decode_envelope(black_box(data.clone())).expect("it is an envelope"));
+            bencher.iter(|| wire::read_envelope(black_box(&data)).expect("it is an envelope"));
         });
     }
 }

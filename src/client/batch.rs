@@ -5,7 +5,7 @@
 //! | [`Client::write_all`] | a list of writes, as one request | the error holds for the whole list |
 //! | [`Client::read_each`] | many reads, without waiting for answers | the caller repeats the reads without an answer |
 //!
-//! A busy node can refuse one single write and accept the next. `write_window` sends such writes, and keeps their order.
+//! `script_writer` sends writes of other kinds as one run, which the leader accepts or refuses as a whole.
 
 use std::ops::ControlFlow;
 use std::time::Instant;

@@ -56,11 +56,11 @@ mod patience;
 mod pipeline;
 mod race;
 mod retry;
+mod script_writer;
 mod session;
 mod snapshot;
 mod transactions;
 mod watcher;
-mod write_window;
 
 pub use call::{Client, ClientSettings};
 pub use census::{Census, Leading, Seen};
@@ -76,11 +76,11 @@ pub use lock::{Candidate, Lock};
 pub use pages::{Page, Pages};
 pub use patience::Patience;
 pub use pipeline::Pipeline;
+#[doc(hidden)]
+pub use script_writer::ScriptWriter;
 pub use snapshot::TakenSnapshot;
 pub use transactions::ScanPages;
 pub use watcher::Watcher;
-#[doc(hidden)]
-pub use write_window::WriteWindow;
 
 #[cfg(test)]
 mod tests;

@@ -113,6 +113,12 @@ impl Client {
                 attempts.unknown.get_or_insert_with(|| error.clone());
                 Err(Failure::Again(error))
             }
+            // The caller tries a shorter run at once.
+            Err(Failure::Again(error))
+                if matches!(write, Request::Run(_)) && error.is(ErrorCode::NoSpace) && attempts.unknown.is_none() =>
+            {
+                Err(Failure::Final(error))
+            }
             // A cluster with sessions may be too old for this write. Another session would not help.
             Err(failure)
                 if write.describe().level() > TRANSACTIONS_LEVEL && !failure.error().is(ErrorCode::SessionExpired) =>
@@ -155,7 +161,7 @@ impl Client {
 }
 
 /// Whether the error is the result that the session keeps for the write. It then holds for all attempts.
-pub(super) fn is_result(error: &Error) -> bool {
+fn is_result(error: &Error) -> bool {
     use ErrorCode::{
         LeaseExpired, NotANumber, Overflow, ResultTooLarge, TooManyKeys, TooManyLeases, TransactionTooLarge,
     };

@@ -16,9 +16,9 @@ use super::*;
 
 mod images;
 mod places;
+mod script_writer;
 mod sessions;
 mod turned_away;
-mod write_window;
 
 fn id(id: u32) -> NodeId {
     NodeId::new(id).unwrap()

@@ -37,7 +37,7 @@ pub struct Description<'a> {
 pub enum Handling {
     /// The leader appends it to the log as a command. [`Request::Once`] can carry it.
     Write,
-    /// The leader appends it to the log. The client library gives it no number in a session.
+    /// The leader appends it to the log. The client library adds no session number; the request may already have one.
     UnnumberedWrite,
     /// The leader changes the members, or hands over the lead.
     ChangeMembers,

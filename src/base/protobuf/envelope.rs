@@ -145,28 +145,27 @@ fn usual_commands<'a>(
 ) -> Option<Vec<LoggedCommand<'a>>> {
     let count = message.count_next(3).filter(|count| *count <= count_max)?;
     let mut commands = Vec::with_capacity(count);
-    // The most operations, conditions and actions so far. `None`: the counts of the whole envelope are checked.
-    let mut elements = Some(0);
+    // Counting the elements of the whole envelope is slow. So it is done only if an upper estimate passes their limit.
+    let (mut elements_max, mut are_counts_checked) = (count, false);
     while let Some(fields) = message.message(3)? {
         if let Some(write) = fast::simple::command(fields) {
             (write.is_valid() && write.version() <= version).then_some(())?;
             commands.push(LoggedCommand::Simple(write));
             continue;
         }
-        // An element has two bytes or more, and each simple write is one.
-        let elements_max = fields.rest().len() / 2;
-        if elements.take_if(|elements| *elements + elements_max + count > ENVELOPE_OPERATIONS_MAX).is_some() {
+        // An element has two bytes or more.
+        let own_elements_max = fields.rest().len() / 2;
+        if !are_counts_checked && elements_max + own_elements_max > ENVELOPE_OPERATIONS_MAX {
             check_element_counts(data).ok()?;
+            are_counts_checked = true;
         }
-        let by_prost = || command_from_proto(proto::Command::decode(data.slice_ref(fields.rest())).ok()?).ok();
-        let (command, added) = match fast::command(data, fields) {
-            Some(command) => {
-                let parts = command.operations.len() + command.transaction().map_or(0, api::Transaction::parts);
-                (command, parts)
-            }
-            None => (by_prost()?, elements_max),
+        let command = if let Some(command) = fast::command(data, fields) {
+            elements_max += command.operations.len() + command.transaction().map_or(0, api::Transaction::parts);
+            command
+        } else {
+            elements_max += own_elements_max;
+            command_from_proto(proto::Command::decode(data.slice_ref(fields.rest())).ok()?).ok()?
         };
-        elements = elements.map(|elements| elements + added);
         check_command(&command, version).ok()?;
         commands.push(command.into());
     }

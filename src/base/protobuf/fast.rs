@@ -157,13 +157,7 @@ pub fn encode_request(id: u64, request: &Request, if_not_leading: IfNotLeading, 
 
 /// Copies the key and the value, so that the buffer behind `frame` can be reused.
 pub fn decode_request(frame: &[u8]) -> Option<ClientRequest> {
-    let mut message = Reader::new(frame);
-    if message.number(1)? != Type::ClientRequest as u64 {
-        return None;
-    }
-    let mut asked = message.message(14)??;
-    message.end()?;
-    let id = asked.number(2)?;
+    let (id, mut asked) = client_request(frame)?;
     let (request, by_any) = if let Some(write) = write(&mut asked, WRITE_FIELDS)? {
         (write, false)
     } else if let Some(fields) = asked.message(18)? {
@@ -175,6 +169,18 @@ pub fn decode_request(frame: &[u8]) -> Option<ClientRequest> {
     let if_not_leading = if_not_leading(asked.flag(21)?, by_any);
     asked.end()?;
     Some(ClientRequest { id, style: Style::Typed, if_not_leading, request: checked(request) })
+}
+
+/// The id of the `ClientRequest` in `frame`, and its later fields.
+#[inline(always)]
+fn client_request(frame: &[u8]) -> Option<(u64, Reader<'_>)> {
+    let mut message = Reader::new(frame);
+    if message.number(1)? != Type::ClientRequest as u64 {
+        return None;
+    }
+    let mut asked = message.message(14)??;
+    message.end()?;
+    Some((asked.number(2)?, asked))
 }
 
 #[inline(always)]

@@ -6,7 +6,7 @@
 //! | consecutive lines | are sent as | if a node refuses |
 //! |---|---|---|
 //! | `PUT`, `DELETE` | one list of writes, which takes effect as a whole or not at all | the list is sent again |
-//! | writes of other kinds, and a few `PUT` or `DELETE` among them | one run of writes, which a node accepts as a whole or not at all | the run is sent again: see [`WriteWindow`] |
+//! | writes of other kinds, and a few `PUT` or `DELETE` among them | one run of writes, which a node accepts as a whole or not at all | the run is sent again: see [`ScriptWriter`] |
 //! | reads | single reads, without waiting | the refused read and all later ones are sent again |
 //! | all others | single requests | as at the prompt |
 //!
@@ -20,7 +20,7 @@ use bytes::Bytes;
 use raftkv_base::api::{Handling, Outcome, PagedScan, ReadBy, Request};
 use raftkv_base::limits::{PAGE_KEYS_DEFAULT, WRITES_MAX};
 use raftkv_base::{Operation, api};
-use raftkv_client::{Error, WriteWindow};
+use raftkv_client::{Error, ScriptWriter};
 use raftkv_wire::{LineCommand, LineForm};
 
 use super::interpreter::{Command, Flow, Interpreter, Listing, Printer};
@@ -52,7 +52,7 @@ pub fn run(interpreter: &mut Interpreter, mut lines: Lines, out: &mut dyn Write,
         out,
         group: Group::new(on_error),
         writes: Writes::new(),
-        window: WriteWindow::default(),
+        writer: ScriptWriter::default(),
         reads_max: READS_MAX,
         refusal: None,
     };
@@ -93,7 +93,7 @@ struct Script<'a> {
     out: &'a mut dyn Write,
     group: Group,
     writes: Writes,
-    window: WriteWindow,
+    writer: ScriptWriter,
     /// Most reads in progress. A node answers the reads after a refused or incomplete one in vain, so their number adapts.
     reads_max: usize,
     /// The message about the faulty line of the open transaction, and its masked form.
@@ -242,7 +242,7 @@ impl Script<'_> {
             }
             let is_list = |run: &[Request]| run.iter().all(|write| operation_of(write).is_some());
             let before_list = rest.windows(LIST_WRITES_MIN).position(is_list).unwrap_or(rest.len());
-            let answers = self.window.send(client, &rest[..before_list]);
+            let answers = self.writer.send(client, &rest[..before_list]);
             rest = &rest[answers.len()..];
             answers.into_iter().try_for_each(|answer| self.group.answer(answer, printer, self.out))?;
         }

@@ -103,6 +103,10 @@ fn what_is_stored_shares_no_memory_with_what_was_given() {
 fn many_commands_at_once_do_what_they_do_one_by_one() {
     let mut random = Random::new(3);
     let (mut one_by_one, mut at_once) = (Store::new(), Store::new());
+    for key in 0..PREFETCHED_FROM_KEYS {
+        one_by_one.put(&key.to_be_bytes(), b"");
+        at_once.put(&key.to_be_bytes(), b"");
+    }
     for _ in 0..50 {
         let operation = |random: &mut Random| match random.below(4) {
             0 => delete(&format!("k{}", random.below(3000))),

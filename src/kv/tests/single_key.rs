@@ -40,9 +40,11 @@ fn a_simple_write_does_what_its_command_does() {
             2 => SimpleWrite::PutExpiring { key, value, ttl_ms: [0, 3, 40, u64::MAX][random.below(4) as usize] },
             _ => SimpleWrite::Add { key, amount: random.below(5) as i64 - 2 },
         };
-        let mut results = Vec::new();
-        quick.apply_all(&[LoggedCommand::Simple(write)], Some(&mut results));
-        assert_eq!(results, [drafted.apply(&write.to_command())], "{write:?}");
+        // A follower wants no results.
+        let mut results = (random.below(2) == 0).then(Vec::new);
+        quick.apply_all(&[LoggedCommand::Simple(write)], results.as_mut());
+        let expected = drafted.apply(&write.to_command());
+        assert!(results.is_none_or(|results| results == [expected]), "{write:?}");
     });
 }
 

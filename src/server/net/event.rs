@@ -26,14 +26,16 @@ pub struct ConnectionId {
 pub struct Origin {
     pub connection: ConnectionId,
     pub sequence: u64,
-    /// The number of requests that the node's limit counts for this one: 1, or more for a run that the net thread has made.
+    /// The number of the client's requests that the net thread has joined into this one, or 1.
     pub requests: u32,
+    /// The number of requests that the node's limit counts for them.
+    pub admitted: u32,
 }
 
 impl Origin {
     /// The origin of a request as the client has sent it.
     pub fn single(connection: ConnectionId, sequence: u64) -> Origin {
-        Origin { connection, sequence, requests: 1 }
+        Origin { connection, sequence, requests: 1, admitted: 1 }
     }
 }
 
@@ -254,9 +256,11 @@ pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
 fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
     let held = match result {
         Ok(Outcome::Run(results)) => {
-            // Among the results of a run, only those of transactions can hold values.
-            let transactions = results.iter().filter(|result| matches!(result, Ok(Outcome::Transaction(_))));
-            results.len() * RESULT_OVERHEAD_BYTES + transactions.map(result_cost_bytes).sum::<usize>()
+            let large = results.iter().filter(|result| matches!(result, Ok(Outcome::Transaction(_)) | Err(_)));
+            let held = |result: &Result<_, Error>| {
+                result.as_ref().map_or_else(|error| error.message.len(), |_| result_cost_bytes(result))
+            };
+            results.len() * RESULT_OVERHEAD_BYTES + large.map(held).sum::<usize>()
         }
         Ok(Outcome::Value { found: Some(found), .. }) => found.value.held_bytes(),
         Ok(Outcome::Keys { keys, .. }) => keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum(),

@@ -93,9 +93,9 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
         if session.has_output() {
             take(session.requests().output(), &mut output);
         } else if !asked.is_empty() {
-            let Asked { sequence, request, requests, .. } = asked.remove(choose(Choice::Answer, asked.len()));
+            let Asked { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
             assert_eq!(request.check(), Ok(()), "the session lets only valid requests pass");
-            admission.give_back(requests as usize);
+            admission.give_back(admitted as usize);
             session.on_reply(sequence, answer(&request), &admission);
         } else if session.wants_input() && !unsaid.is_empty() {
             let (now, later) = unsaid.split_at(choose(Choice::Bytes, unsaid.len()));
@@ -117,7 +117,7 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
 
 /// The requests in progress are those that wait in the session, and those that it has passed on.
 fn check_counts(session: &Conversation, admission: &Admission, asked: &[Asked]) {
-    let passed_on: usize = asked.iter().map(|asked| asked.requests as usize).sum();
+    let passed_on: usize = asked.iter().map(|asked| asked.admitted as usize).sum();
     assert_eq!(admission.requests(), session.undispatched() + passed_on, "requests are counted wrongly");
 }
 

@@ -77,7 +77,7 @@ impl World {
 
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
-        net.admission.give_back(origin.requests as usize);
+        net.admission.give_back(origin.admitted as usize);
         if let Some((conversation, admission)) = net.conversation(origin.connection) {
             conversation.conversation.on_reply(origin.sequence, reply, admission);
             if !net.touched.contains(&origin.connection) {
@@ -229,8 +229,8 @@ pub struct LookedUp {
 
 impl LookedUp {
     fn into_request(self, connection: ConnectionId) -> ConsensusEvent {
-        let Asked { sequence, request, if_not_leading, requests, .. } = self.asked;
-        let origin = Origin { connection, sequence, requests };
+        let Asked { sequence, request, if_not_leading, requests, admitted, .. } = self.asked;
+        let origin = Origin { connection, sequence, requests, admitted };
         ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO })
     }
 }

@@ -6,9 +6,8 @@ use bytes::BytesMut;
 
 use super::super::fields::{Fields, Message, Reader, length_of, write_over};
 use super::super::frame::FRAME_HEADER_BYTES;
-use super::super::generated::raft_message::Type;
 use super::super::routines::{SimpleRoutine, decode_simple};
-use super::{GetDone, encode_done, get, if_not_leading};
+use super::{GetDone, client_request, encode_done, get, if_not_leading};
 use crate::{NodeId, Record, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite};
 
 /// The request in the first frame of `input`, if the frame is complete and the request is simple.
@@ -16,13 +15,7 @@ use crate::{NodeId, Record, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite
 pub fn simple_request(input: &[u8]) -> Option<SimpleRequest<'_>> {
     let (header, rest) = input.split_first_chunk::<FRAME_HEADER_BYTES>()?;
     let frame = rest.get(..u32::from_be_bytes(*header) as usize)?;
-    let mut message = Reader::new(frame);
-    if message.number(1)? != Type::ClientRequest as u64 {
-        return None;
-    }
-    let mut asked = message.message(14)??;
-    message.end()?;
-    let id = asked.number(2)?;
+    let (id, mut asked) = client_request(frame)?;
     let (action, by_any) = match asked.message(18)? {
         Some(fields) => {
             let get = get(fields).filter(|get| get.revision.is_none())?;

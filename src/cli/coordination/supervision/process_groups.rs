@@ -49,7 +49,7 @@ fn all_processes() -> Option<impl Iterator<Item = ProcessIds>> {
     Some(process_folders()?.filter_map(|entry| ids_of(&entry.path())))
 }
 
-/// The processes that existed at the last look. Listing them is much quicker than reading their ids.
+/// The folders of `/proc` at the last listing. Listing them is much quicker than reading each process's session.
 pub struct KnownProcesses {
     /// The name and inode of each folder. The inode tells a new process from an old one with the same id.
     folders: BTreeSet<(OsString, u64)>,

@@ -40,7 +40,7 @@ impl Admission {
         self.memory = memory;
     }
 
-    /// Whether any request would be admitted.
+    /// Whether the node can admit one more request.
     #[inline]
     pub fn has_room(&self) -> bool {
         self.requests < self.requests_max.saturating_add(self.waiting_polls)

@@ -43,7 +43,7 @@ impl Net {
         let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
         let (mut answered, mut may_answer) = (false, true);
         self.stopwatch.begin_connection();
-        for Asked { sequence, request, if_not_leading, requests, at_once } in self.asked.drain(..) {
+        for Asked { sequence, request, if_not_leading, requests, admitted, at_once } in self.asked.drain(..) {
             self.counters.count_request(&request);
             if let Request::Latency = request {
                 // Latencies are no part of the state. This thread answers even if consensus hangs.
@@ -78,7 +78,7 @@ impl Net {
             {
                 self.admission.waiting_polls += 1;
             }
-            let origin = Origin { connection: id, sequence, requests };
+            let origin = Origin { connection: id, sequence, requests, admitted };
             let handed_on = self.stopwatch.hand_on(self.now, requests);
             self.to_consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on });
         }

@@ -219,7 +219,7 @@ impl Net {
     fn refuse(&mut self, id: ConnectionId, code: ErrorCode, message: &str, reason: CloseReason) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
-        let asked: usize = self.asked.drain(..).map(|asked| asked.requests as usize).sum();
+        let asked: usize = self.asked.drain(..).map(|asked| asked.admitted as usize).sum();
         self.admission.give_back(asked + conversation.undispatched());
         let output = conversation.refuse(code, message);
         self.linger(id, output, reason);
@@ -231,7 +231,7 @@ impl Net {
         self.add_certificate_facts(&mut reply);
         self.counters.count_reply(&reply, origin.requests);
         // Consensus has finished the request, even if the connection is closed.
-        self.admission.give_back(origin.requests as usize);
+        self.admission.give_back(origin.admitted as usize);
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };
         if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
             self.admission.waiting_polls -= 1;

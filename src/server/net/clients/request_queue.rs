@@ -46,6 +46,8 @@ pub struct Asked {
     pub if_not_leading: IfNotLeading,
     /// See [`Origin::requests`](crate::net::Origin::requests).
     pub requests: u32,
+    /// See [`Origin::admitted`](crate::net::Origin::admitted).
+    pub admitted: u32,
     /// Every earlier read of this connection is answered, or is dispatched in the same turn. So the net thread may
     /// answer this read itself, unless it has passed one of the earlier reads to consensus. That read could show a
     /// later state.
@@ -115,6 +117,8 @@ pub struct RequestQueue {
     /// The sum of [`Request::answer_bytes_max`] over the requests in flight.
     promised_bytes: usize,
     pub pacing: Pacing,
+    /// How many further puts outside of runs count as one request with the last one.
+    covered_puts: usize,
     /// Memory of the requests and answers in slots.
     held_bytes: usize,
     /// The expected size of the next answer. A large answer raises it at once; small answers lower it slowly.
@@ -137,6 +141,7 @@ impl RequestQueue {
             copying_bytes: 0,
             promised_bytes: 0,
             pacing: Pacing::Eager,
+            covered_puts: 0,
             held_bytes: 0,
             answer_bytes: VALUE_BYTES_MAX,
             output: BytesMut::new(),
@@ -151,8 +156,8 @@ impl RequestQueue {
         self.requests < self.limits.connection_requests_max && !is_overfull
     }
 
-    /// Whether every request has its answer in the output, or has left it.
-    pub fn is_answered(&self) -> bool {
+    /// Whether no request is open. The output may still hold answers.
+    pub fn is_idle(&self) -> bool {
         self.slots.is_empty()
     }
 
@@ -204,11 +209,11 @@ impl RequestQueue {
     /// An answer that the protocol has written without consensus.
     pub fn push_written(&mut self, answer: Bytes) {
         self.held_bytes += answer.len();
-        self.push(RequestState::Written(answer), Length::Whole);
+        self.push(RequestState::Written(answer), Length::Whole, 0);
     }
 
-    fn push(&mut self, state: RequestState, length: Length) {
-        self.slots.push_back(Slot { state, length, is_in_flight: false, joined: 0, admitted: 1 });
+    fn push(&mut self, state: RequestState, length: Length, admitted: u32) {
+        self.slots.push_back(Slot { state, length, is_in_flight: false, joined: 0, admitted });
         self.requests += 1;
     }
 
@@ -219,17 +224,18 @@ impl RequestQueue {
         length: Length,
         admission: &mut Admission,
     ) {
-        if admission.try_take(&request) {
+        let is_covered = self.take_covered_put(&request);
+        if is_covered || admission.try_take(&request) {
             Step::Decoded.pass(format_args!("{} bytes", request.describe().memory_bytes()));
             self.held_bytes += request.describe().memory_bytes();
-            return self.push(RequestState::Waiting { request, if_not_leading }, length);
+            return self.push(RequestState::Waiting { request, if_not_leading }, length, u32::from(!is_covered));
         }
         let requests = admission.requests_max();
         let message = format!("this node has {requests} unanswered requests, which is the limit; try again");
         let refusal = Reply::refused(ErrorCode::Busy, message, None);
         let cost_bytes = reply_cost_bytes(&refusal);
         self.held_bytes += cost_bytes;
-        self.push(RequestState::Answered { reply: refusal, cost_bytes }, length);
+        self.push(RequestState::Answered { reply: refusal, cost_bytes }, length, 0);
     }
 
     /// The answer to the `Asked` request with this `sequence`.
@@ -387,7 +393,14 @@ impl RequestQueue {
         admission.take();
         // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
         // That is allowed, because a listing is not atomic.
-        asked.push(Asked { sequence: self.first_sequence, request, if_not_leading, requests: 1, at_once: true });
+        asked.push(Asked {
+            sequence: self.first_sequence,
+            request,
+            if_not_leading,
+            requests: 1,
+            admitted: 1,
+            at_once: true,
+        });
     }
 
     /// Dispatches requests as far as the order rule allows.
@@ -417,7 +430,8 @@ impl RequestQueue {
                         limit_part(&mut request, memory);
                     }
                     let sequence = self.first_sequence + self.cursor as u64;
-                    asked.push(Asked { sequence, request, if_not_leading, requests: slot.admitted, at_once });
+                    let (requests, admitted) = (slot.joined.max(1), slot.admitted);
+                    asked.push(Asked { sequence, request, if_not_leading, requests, admitted, at_once });
                 }
                 *(if is_write { &mut self.writes_in_flight } else { &mut self.reads_in_flight }) += 1;
             }

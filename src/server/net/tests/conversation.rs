@@ -89,7 +89,7 @@ impl Talk {
 
     fn answer(&mut self, place: usize, reply: Reply) {
         let asked = self.asked.remove(place);
-        self.admission.give_back(asked.requests as usize);
+        self.admission.give_back(asked.admitted as usize);
         self.conversation.on_reply(asked.sequence, reply, &self.admission);
         self.advance();
     }

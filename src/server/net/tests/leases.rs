@@ -91,25 +91,11 @@ static CLOCK: AtomicU64 = AtomicU64::new(0);
 fn the_clock_is_sampled_anew_for_each_read_or_batch_of_reads() {
     let (node, _) = with_lease(|| Moment(CLOCK.fetch_add(60, Ordering::Relaxed)));
     // A batch has 64 reads at most, and no `STAT`.
-    for (in_time, late) in [
-        (
-            1, "STAT k
-",
-        ),
-        (
-            64, "GET k
-",
-        ),
-    ] {
+    for (in_time, late) in [(1, "STAT k\n"), (64, "GET k\n")] {
         let mut client = node.connect();
         assert_eq!(client.ask("PING"), "PONG");
         CLOCK.store(60, Ordering::Relaxed);
-        client.write(
-            "GET k
-"
-            .repeat(in_time)
-                + late,
-        );
+        client.write("GET k\n".repeat(in_time) + late);
         (0..in_time).for_each(|_| assert_eq!(client.line(), "old"));
         assert!(matches!(node.request(), (_, Request::Get { .. })), "the last read came after the end of the lease");
     }
@@ -120,11 +106,7 @@ fn a_batch_of_reads_that_the_lease_has_not_covered_gets_its_answers_from_consens
     let (node, _) = with_lease(|| Moment(100));
     let mut client = node.connect();
     assert_eq!(client.ask("PING"), "PONG");
-    client.write(
-        "GET k
-GET k
-",
-    );
+    client.write("GET k\nGET k\n");
     for _ in 0..2 {
         let (origin, _) = node.request();
         node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: super::value(&"new".into()) });

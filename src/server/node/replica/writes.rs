@@ -2,17 +2,17 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `admitted` | the writes of one request, before they are in the log |
+//! | `request_writes` | the writes of one request, before they are in the log |
 //! | `commands` | when transactions, sessions and leases may enter the log |
 //! | `budget` | how far the data may grow |
 //! | `copies` | how much the routines in the log may copy |
 //! | `apply` | applies a committed entry to the state |
 
-pub(crate) mod admitted;
 pub(crate) mod apply;
 pub(crate) mod budget;
 pub(crate) mod commands;
 pub(crate) mod copies;
+pub(crate) mod request_writes;
 
 use std::sync::Arc;
 

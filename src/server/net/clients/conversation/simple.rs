@@ -32,7 +32,7 @@ impl Conversation {
     /// Answers the simple reads at the front of the input, if this node has published a lease. After `Some`, the caller must
     /// keep or withdraw the reads before it uses the conversation again.
     pub fn answer_reads(&mut self, served: &Served, admission: &Admission) -> Option<Unconfirmed<()>> {
-        let is_next = self.ending.is_none() && self.requests.is_answered();
+        let is_next = self.ending.is_none() && self.requests.is_idle();
         if !is_next || !admission.has_room() || admission.memory() != Memory::Free {
             return None;
         }

@@ -9,25 +9,25 @@
 use bytes::BytesMut;
 use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::limits::RESP_MERGED_SETS_MAX;
-use raftkv_base::{RUN_WRITES_MAX, SimpleWrite, Step, WriteRun};
+use raftkv_base::{Operation, RUN_WRITES_MAX, SimpleWrite, Step, WriteRun};
 use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
 
 use super::{RequestQueue, RequestState, Slot};
 use crate::net::clients::admission::Admission;
 
 impl RequestQueue {
-    /// `admission` must have room. `followers` guesses how many such writes come next.
+    /// `admission` must have room. `writes_ahead` guesses how many such writes come next.
     #[inline]
     pub fn join_simple(
         &mut self,
         write: &SimpleWrite<'_>,
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
-        followers: impl Fn() -> usize,
+        writes_ahead: impl Fn() -> usize,
     ) {
         let joined = self.try_join(if_not_leading, admission, (), |run, ()| {
             if run.len() == 1 {
-                run.reserve(write.cost_bytes() * (followers() + 1).min(RUN_WRITES_MAX));
+                run.reserve(write.cost_bytes() * (writes_ahead() + 1).min(RUN_WRITES_MAX));
             }
             run.push_simple(write).then_some(()).ok_or(())
         });
@@ -49,6 +49,20 @@ impl RequestQueue {
             let mut run = WriteRun::default();
             run.push(write).map(|()| self.push_run(run, if_not_leading, admission))
         })
+    }
+
+    /// Whether `request` is a put that counts as one request with the put before it. So large puts, and all puts while the
+    /// cluster has an older member, count as they would in a run.
+    pub(super) fn take_covered_put(&mut self, request: &Request) -> bool {
+        let is_put = |request: &Request| matches!(request, Request::Write(Operation::Put { .. }));
+        if self.pacing == Pacing::Eager || !is_put(request) {
+            return false;
+        }
+        let last = self.slots.back().map(|slot| &slot.state);
+        let is_covered =
+            self.covered_puts > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
+        self.covered_puts = if is_covered { self.covered_puts } else { RESP_MERGED_SETS_MAX } - 1;
+        is_covered
     }
 
     /// Frees the memory that the last run has reserved in vain.

@@ -79,7 +79,17 @@ fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
     talk.conversation.on_level(RUNS_LEVEL);
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
+    assert_eq!(talk.asked[0].requests, 129, "the metrics count each write");
     talk.answer(0, puts_done(129));
+    assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
+}
+
+#[test]
+fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_older_member() {
+    let mut talk = talk_within(NetLimits { requests_max: 4, ..NetLimits::default() });
+    talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
+    assert_eq!((talk.asks().len(), talk.admission.requests()), (129, 3));
+    (0..129).for_each(|_| talk.answer(0, put_done()));
     assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
 }
 

@@ -17,8 +17,8 @@ use raftkv_base::{Command, Envelope, Role, Term};
 use super::in_progress::{Share, Waiter};
 use super::reply;
 use crate::net::ToNet;
-use crate::node::replica::writes::admitted::Writes;
 use crate::node::replica::writes::copies::copied_bytes;
+use crate::node::replica::writes::request_writes::Writes;
 
 /// The data of a new log entry, and the requests that wait for its commands, in order.
 #[derive(Debug)]

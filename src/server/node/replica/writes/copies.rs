@@ -7,8 +7,8 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ROUTINE_STORED_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_base::{Command, LogIndex, Term};
 
-use super::admitted::Writes;
 use super::budget::Reserved;
+use super::request_writes::Writes;
 use crate::node::replica::Replica;
 
 #[derive(Debug, Default)]

@@ -7,46 +7,55 @@ use raftkv_base::api::{ErrorCode, Outcome, Request};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
 use raftkv_base::{RUN_WRITES_MAX, RunAdmission, WriteRun};
 
-use super::session::{OwnSession, is_result};
+use super::session::OwnSession;
 use super::{Client, Error};
 
 // The session must keep all results until the client has them.
 const _: () = assert!(RUN_WRITES_MAX <= SESSION_RESULTS_MAX);
 
-/// How the next writes are sent.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug)]
 #[doc(hidden)]
-pub enum WriteWindow {
-    /// One write goes alone. It opens the session, or shows whether the cluster accepts writes again.
-    #[default]
-    Single,
-    Runs,
-    /// The cluster has an older member, so each write goes alone.
-    AlwaysSingle,
+pub struct ScriptWriter {
+    /// Most writes of the next run. It is halved when a full cluster refuses a run, because the first writes may still fit.
+    writes_max: usize,
+    /// An older node has refused a run, so each write goes alone.
+    has_old_node: bool,
 }
 
-impl WriteWindow {
+impl Default for ScriptWriter {
+    fn default() -> ScriptWriter {
+        ScriptWriter { writes_max: RUN_WRITES_MAX, has_old_node: false }
+    }
+}
+
+impl ScriptWriter {
     /// Does the first of `writes`, and as many further ones as possible. Returns their answers. The others have no effect.
     pub fn send(&mut self, client: &mut Client, writes: &[Request]) -> Vec<Result<Outcome, Error>> {
         let Some(first) = writes.first() else { return Vec::new() };
-        if *self == WriteWindow::Runs
-            && let Some(run) = client.numbered_run(writes)
-        {
+        let answers = self.send_run(client, writes).unwrap_or_else(|| vec![client.call(first)]);
+        if answers.iter().any(Result::is_ok) {
+            self.writes_max = (self.writes_max * 2).min(RUN_WRITES_MAX);
+        }
+        answers
+    }
+
+    /// `None`: nothing was done, and the first write must go alone. Such a write also opens the session.
+    fn send_run(&mut self, client: &mut Client, writes: &[Request]) -> Option<Vec<Result<Outcome, Error>>> {
+        while !self.has_old_node {
+            let run = client.numbered_run(&writes[..writes.len().min(self.writes_max)])?;
+            let count = run.len();
             match client.call_run(run) {
-                Ok(answers) => return answers,
+                Ok(answers) => return Some(answers),
+                Err(error) if error.is(ErrorCode::NoSpace) => self.writes_max = count / 2,
+                Err(error) if error.is(ErrorCode::SessionExpired) => client.session = OwnSession::Closed,
                 Err(error) if error.is(ErrorCode::BadFrame) || error.is(ErrorCode::UpgradeNeeded) => {
-                    *self = WriteWindow::AlwaysSingle;
+                    self.has_old_node = true
                 }
-                // A full cluster may still accept the first write. It is judged alone.
-                Err(_) => *self = WriteWindow::Single,
+                // The first write has used up its time. The others get their own.
+                Err(error) => return Some(vec![Err(error)]),
             }
         }
-        let answer = client.call(first);
-        if *self != WriteWindow::AlwaysSingle {
-            let has_run = answer.as_ref().err().is_none_or(is_result);
-            *self = if has_run { WriteWindow::Runs } else { WriteWindow::Single };
-        }
-        vec![answer]
+        None
     }
 }
 
@@ -77,9 +86,6 @@ impl Client {
             Ok(other) => self.unexpected(&request, &other),
             Err(error) => error,
         };
-        if error.is(ErrorCode::SessionExpired) {
-            self.session = OwnSession::Closed;
-        }
         if let Error::OutcomeUnknown { .. } = error { Ok(vec![Err(error); count]) } else { Err(error) }
     }
 }

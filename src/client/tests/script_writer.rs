@@ -14,8 +14,9 @@ enum Fault {
     ForgetSession,
     /// The session expires after the run, whose answer is lost.
     RunAndForgetSession,
-    /// The node refuses all runs.
-    OldVersion,
+    RefuseAll(ErrorCode),
+    /// The node has no space for a run with this write.
+    NoSpaceWith(u8),
 }
 
 /// Sends 15 writes to a node with sessions. Returns the code of each answer, the writes that have run in their order, and the
@@ -37,13 +38,15 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
         };
         assert!(run.is_numbered() && run.admission == raftkv_base::RunAdmission::AllOrNone);
         let answer = |results| Act::Answer(Ok(Outcome::Run(results)));
-        let fault = if let Some(Fault::OldVersion) = fault { fault } else { fault.take() };
+        let fault = if let Some(Fault::RefuseAll(_) | Fault::NoSpaceWith(_)) = fault { fault } else { fault.take() };
         if std::mem::take(&mut forgets) || matches!(fault, Some(Fault::ForgetSession)) {
             return answer(vec![Err(raftkv_base::api::Error::new(ErrorCode::SessionExpired, "unknown")); run.len()]);
         }
         match fault {
-            Some(Fault::Refuse(code)) => return refused(code),
-            Some(Fault::OldVersion) => return refused(ErrorCode::BadFrame),
+            Some(Fault::Refuse(code) | Fault::RefuseAll(code)) => return refused(code),
+            Some(Fault::NoSpaceWith(key)) if run.commands().iter().any(|write| write.operations[0].key() == [key]) => {
+                return refused(ErrorCode::NoSpace);
+            }
             _ => forgets = matches!(fault, Some(Fault::RunAndForgetSession)),
         }
         let results = run.commands().into_iter().map(apply).collect();
@@ -56,9 +59,9 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
     server.state.lock().unwrap().sessions = Some(0);
     let put = |key| Request::Write(Operation::Put { key: vec![key].into(), value: Bytes::new() });
     let writes: Vec<Request> = (0..15).map(put).collect();
-    let (mut client, mut window, mut answers) = (client(&[&server.address], 60_000), WriteWindow::default(), vec![]);
+    let (mut client, mut writer, mut answers) = (client(&[&server.address], 60_000), ScriptWriter::default(), vec![]);
     while answers.len() < writes.len() {
-        answers.extend(window.send(&mut client, &writes[answers.len()..]));
+        answers.extend(writer.send(&mut client, &writes[answers.len()..]));
     }
     let codes = answers.iter().map(|answer| answer.as_ref().map_or_else(Error::code, |_| "ok"));
     (codes.collect(), ran.try_iter().collect(), requests.try_iter().count())
@@ -71,10 +74,11 @@ fn all_writes_run_once_and_in_order_after_a_refusal_or_a_lost_answer() {
         (Some(Fault::Refuse(ErrorCode::Busy)), 3),
         (Some(Fault::Refuse(ErrorCode::NoLeader)), 3),
         (Some(Fault::Refuse(ErrorCode::OutcomeUnknown)), 3),
+        (Some(Fault::Refuse(ErrorCode::UpgradeNeeded)), 16),
         (Some(Fault::LoseAnswer), 3),
         (Some(Fault::RunAndClose), 3),
         (Some(Fault::ForgetSession), 4),
-        (Some(Fault::OldVersion), 16),
+        (Some(Fault::RefuseAll(ErrorCode::BadFrame)), 16),
     ] {
         assert_eq!(run(fault), (vec!["ok"; 15], (0..15).collect(), requests), "{fault:?}");
     }
@@ -85,4 +89,12 @@ fn a_run_whose_session_expires_after_a_lost_answer_has_an_unknown_outcome() {
     let (codes, ran, _) = run(Some(Fault::RunAndForgetSession));
     assert_eq!((codes[0], &codes[1..]), ("ok", &["outcome_unknown"; 14][..]));
     assert_eq!(ran, (0..15).collect::<Vec<u8>>());
+}
+
+/// A repeated run would hold up each line before the one without space for the whole timeout.
+#[test]
+fn a_run_without_space_is_halved_and_not_repeated() {
+    let (codes, ran, requests) = run(Some(Fault::NoSpaceWith(14)));
+    assert_eq!((codes, ran), (vec!["ok"; 15], (0..15).collect()));
+    assert!(requests < 15, "{requests}");
 }
