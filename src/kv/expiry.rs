@@ -11,6 +11,7 @@
 //!
 //! A *piece* is a bounded number of keys that one revision deletes. A lease that fits into one piece is never split.
 
+mod by_end;
 pub(crate) mod tables;
 
 use std::sync::Arc;

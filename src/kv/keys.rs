@@ -290,6 +290,12 @@ impl<'a, K: Keyed> Sought<'a, '_, K> {
         self.keys.slots[self.alike.clone()].iter().for_each(|slot| slot.keyed.prefetch());
     }
 
+    /// The position of the item if the node has it. `None`: no item or several items have the same head.
+    #[inline]
+    pub fn only_place(&self) -> Option<usize> {
+        (self.alike.len() == 1).then_some(self.alike.start)
+    }
+
     pub fn found(self) -> Option<&'a K> {
         self.keys.find(self.alike, self.key).ok().and_then(|at| self.keys.get(at))
     }

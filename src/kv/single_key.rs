@@ -92,8 +92,8 @@ impl Store {
     /// Gives `key` the value that `new_value` makes of its present record, at a new revision. With `None`, nothing changes.
     #[inline(always)]
     fn change_value<'v>(&mut self, key: &[u8], new_value: impl FnOnce(Option<&Record>) -> Option<&'v [u8]>) {
-        let Store { records, revision, digest, maker, bytes, history, time_ms, hidden_work, .. } = self;
-        records.upsert(key, |record| {
+        let Store { records, revision, digest, maker, bytes, history, time_ms, hidden_work, next_path, .. } = self;
+        records.upsert_at(std::mem::take(next_path), key, |record| {
             let value = new_value(record.as_deref())?;
             *revision = revision.next();
             *bytes += record_bytes(key.len(), value.len());

@@ -20,11 +20,8 @@ use super::history::History;
 use super::result::CommandResult;
 use super::sessions::Sessions;
 use super::size::record_bytes;
-use super::tree::{PREFETCHED_MAX, Tree};
+use super::tree::{PREFETCHED_MAX, Path, Tree};
 use super::view::View;
-
-/// Smaller stores mostly stay in the processor's cache.
-const PREFETCHED_FROM_KEYS: usize = 32 * 1024;
 
 /// The current state. Starts empty, at revision 0.
 #[derive(Debug, Default)]
@@ -46,6 +43,8 @@ pub struct Store {
     pub(super) time_ms: u64,
     /// See [`Store::hidden_work`].
     pub(super) hidden_work: u64,
+    /// The probable path in `records` to the key of the next put. It is no part of the state.
+    pub(super) next_path: Path,
     /// Each frozen copy of this state has a clone.
     copies: Arc<()>,
 }
@@ -88,10 +87,19 @@ impl Store {
     }
 
     /// Applies the commands of an entry in order. Appends their results to `results`, if somebody waits for them.
+    ///
+    /// The memory for several commands is prefetched together. In a store of 1,000,000 keys, 64 puts take half the time that
+    /// way. A busy node gains with few keys too, because the history and the other threads empty the processor's cache. Doing
+    /// the same for the reads that a client has pipelined gained nothing.
     pub fn apply_all(&mut self, commands: &[LoggedCommand<'_>], mut results: Option<&mut Vec<CommandResult>>) {
         for chunk in commands.chunks(PREFETCHED_MAX) {
-            self.prefetch(chunk.iter().filter_map(first_key));
-            for command in chunk {
+            let paths = if chunk.len() > 1 && prefetch::IS_KNOWN {
+                self.records.prefetch(chunk.iter().map(|command| first_key(command).unwrap_or_default()))
+            } else {
+                Default::default()
+            };
+            for (command, path) in chunk.iter().zip(paths) {
+                self.next_path = path;
                 match (command, &mut results) {
                     (LoggedCommand::Simple(write), results) => {
                         let began = self.revision;
@@ -107,15 +115,6 @@ impl Store {
         }
     }
 
-    /// Prefetches the memory for several keys together, at the price of a second descent. In a store of 1,000,000 keys, 64
-    /// puts then take half the time. With 10,000 keys, which fit the processor's cache, they would take 1.4 times as long.
-    /// Doing the same for the reads that a client has pipelined gained nothing.
-    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) {
-        if prefetch::IS_KNOWN && self.records.len() >= PREFETCHED_FROM_KEYS && keys.clone().nth(1).is_some() {
-            self.records.prefetch(keys);
-        }
-    }
-
     fn run(&mut self, command: &Command) -> CommandResult {
         match &command.kind {
             CommandKind::Plain => {
@@ -128,8 +127,10 @@ impl Store {
             CommandKind::List => {
                 let mut written = Vec::with_capacity(command.operations.len());
                 for chunk in command.operations.chunks(PREFETCHED_MAX) {
-                    self.prefetch(chunk.iter().map(Operation::key));
-                    written.extend(chunk.iter().map(|operation| self.write(operation)));
+                    for (operation, path) in chunk.iter().zip(self.records.prefetch(chunk.iter().map(Operation::key))) {
+                        self.next_path = path;
+                        written.push(self.write(operation));
+                    }
                 }
                 CommandResult::List { revision: self.revision, written }
             }

@@ -66,7 +66,7 @@ impl Store {
 
     fn run_actions(&mut self, actions: &[Action], conditions: usize) -> Result<Vec<ActionResult>, TransactionError> {
         let keys = || actions.iter().filter_map(Action::key).map(|key| &key[..]);
-        self.prefetch(keys());
+        self.records.prefetch(keys());
         let named_keys = conditions + keys().count();
         self.drafted(|draft| {
             draft.named_keys = named_keys;

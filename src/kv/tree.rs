@@ -27,11 +27,13 @@ use std::sync::Arc;
 use raftkv_base::prefetch::prefetch;
 
 pub use self::build::TreeBuilder;
+pub use self::path::Path;
 pub use self::remains::Remains;
 use super::keys::{self, KEYS_MAX, Keyed, Keys, Separator, Sought, shared_bytes};
 use super::lists;
 
 mod build;
+mod path;
 mod remains;
 
 /// Most keys that are prefetched together. With more, the data for the last key could evict the data for the first from
@@ -100,27 +102,34 @@ impl<R: Keyed> Tree<R> {
 
     /// Prefetches the memory that searches for `keys` will read, for at most [`PREFETCHED_MAX`] keys. The searches go
     /// down the tree together, level by level, so that their memory arrives at the same time. A single search would
-    /// wait for memory at every level.
-    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+    /// wait for memory at every level. Returns the path of each search, so that a write need not search again.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> [Path; PREFETCHED_MAX] {
         let mut ways = [(&b""[..], &*self.root); PREFETCHED_MAX];
         let count = ways.iter_mut().zip(keys).map(|(way, key)| way.0 = key).count();
-        let ways = &mut ways[..count];
-        loop {
+        let (ways, mut paths) = (&mut ways[..count], [Path::default(); PREFETCHED_MAX]);
+        for level in 0.. {
             let at_leaves = ways.first().is_none_or(|(_, first)| matches!(first, Node::Leaf(_)));
-            for (key, node) in &mut *ways {
+            for ((key, node), path) in ways.iter_mut().zip(&mut paths) {
                 match node {
-                    Node::Leaf(leaf) => leaf.seek(key).prefetch(),
+                    Node::Leaf(leaf) => {
+                        let sought = leaf.seek(key);
+                        sought.prefetch();
+                        *path = sought.only_place().map_or_else(Path::default, |at| path.with(level, at));
+                    }
                     Node::Inner(inner) => {
-                        *node = &inner.children[inner.child_of(key)];
+                        let at = inner.child_of(key);
+                        *path = path.with(level, at);
+                        *node = &inner.children[at];
                         prefetch(*node, size_of::<Node<R>>());
                     }
                 }
             }
             if at_leaves {
-                return;
+                break;
             }
             ways.iter().for_each(|(_, node)| node.prefetch_keys());
         }
+        paths
     }
 
     /// The items with keys less than `end`, in descending order. `None`: all items.
@@ -187,6 +196,26 @@ impl<R: Keyed + Clone> Tree<R> {
             self.root = Arc::new(Node::Inner(Inner { separators: Keys::of(separator), children }));
         }
         self.len += usize::from(is_new);
+    }
+
+    /// Like [`Tree::upsert`], but needs no search if `path` still leads to `key`. Any path gives the right result.
+    #[inline(always)]
+    pub fn upsert_at(&mut self, path: Path, key: &[u8], write: impl FnOnce(Option<&mut R>) -> Option<R>) {
+        match self.follow(path).filter(|item| item.key() == key) {
+            Some(item) => drop(write(Some(item))),
+            None => self.upsert(key, write),
+        }
+    }
+
+    fn follow(&mut self, mut path: Path) -> Option<&mut R> {
+        let mut node = &mut self.root;
+        loop {
+            let at = path.take_step()?;
+            match Node::unshared(node) {
+                Node::Inner(inner) => node = inner.children.get_mut(at)?,
+                Node::Leaf(leaf) => return leaf.get_mut(at),
+            }
+        }
     }
 
     /// Stores a clone of `item`. Returns the item that had its key.

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::fields::{Append, Bound, Fields, Reader, check_counts, length_of};
+use super::fields::{Append, Bound, Fields, Message as _, Reader, check_counts};
 use super::generated::command::Kind;
 use super::{convert, fast, generated as proto, leases, routines, transactions};
 use crate::guard::{Guard, holds};
@@ -87,7 +87,7 @@ pub fn encode_parts<'a>(
 
 fn encoded_bytes_max(command: &Command) -> usize {
     const TAG_AND_LENGTH_BYTES_MAX: usize = 5;
-    if fast::is_frequent(command) { length_of(command) + TAG_AND_LENGTH_BYTES_MAX } else { command.cost_bytes() }
+    if fast::is_frequent(command) { command.length() + TAG_AND_LENGTH_BYTES_MAX } else { command.cost_bytes() }
 }
 
 /// Appends `command` as one of the `commands` of an envelope.

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::client::{ClientRequest, Style, checked};
-use super::fields::{Fields, Message, Reader, length_of, write_over};
+use super::fields::{Fields, Measured, Message, Reader, write_over};
 use super::frame::begin_frame;
 use super::generated::raft_message::Type;
 use crate::api::{ActionResult, Found, IfNotLeading, Leader, Outcome, Reply, Request, Transaction, WriteId};
@@ -24,7 +24,7 @@ use crate::{Command, CommandKind, NodeId, Operation, RecordParts, Revision, Sess
 /// Appends `message` as a frame. Returns false if it is too long for one.
 #[inline(always)]
 fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
-    let length = length_of(message);
+    let length = message.length();
     if length > FRAME_BYTES_MAX {
         return false;
     }
@@ -35,7 +35,7 @@ fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
     true
 }
 
-/// The client's request or the node's answer inside a `RaftMessage`.
+/// The client's request inside a `RaftMessage`.
 struct Inner<'a, T>(&'a T);
 
 // ---- requests ----------------------------------------------------------------------------------------------
@@ -240,13 +240,17 @@ fn operation(
 
 // ---- answers -----------------------------------------------------------------------------------------------
 
-/// Each kind of result has its own type `D`. The compiler then measures each inner message only once.
-struct ReplyMessage<'a, D> {
-    id: u64,
+struct ReplyMessage<R> {
     answering: NodeId,
+    response: R,
+}
+
+/// Each kind of result has its own type `D`, so that the code for one answer has no branches for the others.
+struct Response<'a, D> {
+    id: u64,
     leader: Option<&'a Leader>,
     revision: Revision,
-    done: D,
+    done: Measured<D>,
 }
 
 /// A result, which is one field of the `outcome` in a `ClientResponse`.
@@ -261,7 +265,7 @@ struct DeleteDone {
 }
 
 /// An answer leaves out the key of the record.
-struct GetDone<'a>(Option<RecordParts<'a>>);
+struct GetDone<'a>(Option<Measured<RecordParts<'a>>>);
 
 struct Committed<'a>(&'a [ActionResult]);
 
@@ -281,19 +285,19 @@ impl Done for Committed<'_> {
     const FIELD: u32 = 33;
 }
 
-impl<D: Done> Message for ReplyMessage<'_, D> {
+impl<R: Message> Message for ReplyMessage<R> {
     #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
         out.number(1, Type::ClientResponse as u64);
         out.number(2, self.answering.get().into());
-        out.message(15, &Inner(self));
+        out.message(15, &self.response);
     }
 }
 
-impl<D: Done> Message for Inner<'_, ReplyMessage<'_, D>> {
+impl<D: Done> Message for Response<'_, D> {
     #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
-        let ReplyMessage { id, leader, revision, done, .. } = self.0;
+        let Response { id, leader, revision, done } = self;
         out.number(1, 1); // success
         out.number(4, leader.map_or(0, |leader| leader.id.get().into()));
         out.number(16, *id);
@@ -337,7 +341,8 @@ fn encode_done(
     done: impl Done,
     out: &mut BytesMut,
 ) -> bool {
-    encode_frame(&ReplyMessage { id, answering, leader, revision, done }, out)
+    let response = Measured::new(Response { id, leader, revision, done: Measured::new(done) });
+    encode_frame(&ReplyMessage { answering, response }, out)
 }
 
 fn parts_of(found: &Found) -> RecordParts<'_> {
@@ -365,7 +370,7 @@ pub fn encode_reply(id: u64, reply: &Reply, answering: NodeId, out: &mut BytesMu
             encode_done(id, answering, leader, revision, DeleteDone { existed }, out)
         }
         Ok(Outcome::Value { revision, ref found }) => {
-            encode_done(id, answering, leader, revision, GetDone(found.as_ref().map(parts_of)), out)
+            encode_done(id, answering, leader, revision, GetDone(found.as_ref().map(parts_of).map(Measured::new)), out)
         }
         Ok(Outcome::Transaction(ref result)) if transactions::is_frequent_result(result) => {
             encode_done(id, answering, leader, result.revision, Committed(&result.results), out)

@@ -20,6 +20,36 @@ use crate::guard::{Guard, holds};
 /// A value that can write its fields, in the order of their numbers.
 pub trait Message {
     fn write(&self, out: &mut impl Fields);
+
+    /// The number of bytes that the message takes.
+    #[inline(always)]
+    fn length(&self) -> usize {
+        let mut length = Length(0);
+        self.write(&mut length);
+        length.0
+    }
+}
+
+/// A message with its length. Otherwise each outer message would measure it again.
+pub struct Measured<M>(usize, M);
+
+impl<M: Message> Measured<M> {
+    #[inline(always)]
+    pub fn new(message: M) -> Measured<M> {
+        Measured(message.length(), message)
+    }
+}
+
+impl<M: Message> Message for Measured<M> {
+    #[inline(always)]
+    fn write(&self, out: &mut impl Fields) {
+        self.1.write(out);
+    }
+
+    #[inline(always)]
+    fn length(&self) -> usize {
+        self.0
+    }
 }
 
 /// Takes the fields of a message: first to measure them, then to write them.
@@ -73,7 +103,7 @@ pub trait Fields: Sized {
     /// Writes an empty message, too.
     #[inline(always)]
     fn message(&mut self, field: u32, message: &impl Message) {
-        let length = length_of(message);
+        let length = message.length();
         self.varint(tag(field, WireType::LengthDelimited));
         self.varint(length as u64);
         self.content(length, message);
@@ -83,14 +113,6 @@ pub trait Fields: Sized {
 #[inline(always)]
 fn tag(field: u32, form: WireType) -> u64 {
     u64::from(field << 3 | form as u32)
-}
-
-/// The number of bytes that `message` takes.
-#[inline(always)]
-pub fn length_of(message: &impl Message) -> usize {
-    let mut length = Length(0);
-    message.write(&mut length);
-    length.0
 }
 
 /// Writes `message` over `place`, which has exactly its length.
@@ -106,7 +128,8 @@ struct Length(usize);
 impl Fields for Length {
     #[inline(always)]
     fn varint(&mut self, value: u64) {
-        self.0 += encoded_len_varint(value);
+        // Most lengths and ids have one byte.
+        self.0 += if value < 0x80 { 1 } else { encoded_len_varint(value) };
     }
 
     #[inline(always)]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use raftkv_base::LeaseId;
 use raftkv_base::limits::EXPIRY_OVERHEAD_BYTES;
 
+use super::by_end::KeysByEnd;
 use crate::annex;
 use crate::digest::Digest;
 use crate::keys::Keyed;
@@ -22,20 +23,12 @@ pub enum KeyEnd {
 }
 
 impl KeyEnd {
-    /// A number with the same order.
-    fn rank(self) -> u128 {
-        match self {
-            KeyEnd::DeadlineMs(deadline_ms) => deadline_ms.into(),
-            KeyEnd::Lease(id) => 1 << u64::BITS | u128::from(id.0),
-        }
-    }
-
     pub fn lease(self) -> Option<LeaseId> {
         if let KeyEnd::Lease(id) = self { Some(id) } else { None }
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiringKey {
     pub end: KeyEnd,
     pub key: Box<[u8]>,
@@ -79,8 +72,7 @@ pub struct ExpiryTrees {
 pub struct Expiries {
     trees: ExpiryTrees,
     leases_by_deadline: BTreeSet<(u64, LeaseId)>,
-    /// The end is repeated beside each key, so that a search reads only the keys with the same end.
-    keys_by_end: BTreeSet<(u128, Arc<ExpiringKey>)>,
+    keys_by_end: KeysByEnd,
     /// The length of all keys together.
     keys_bytes: usize,
     digest: Digest,
@@ -119,10 +111,8 @@ impl Expiries {
 
     /// The end with the earliest deadline, and that deadline.
     pub fn next_end(&self) -> Option<(u64, KeyEnd)> {
-        let of_key = self.keys_by_end.first().and_then(|(_, first)| match first.end {
-            KeyEnd::DeadlineMs(deadline_ms) => Some((deadline_ms, first.end)),
-            KeyEnd::Lease(_) => None,
-        });
+        let of_key =
+            self.keys_by_end.first_deadline_ms().map(|deadline_ms| (deadline_ms, KeyEnd::DeadlineMs(deadline_ms)));
         let of_lease = self.leases_by_deadline.first().map(|(deadline_ms, id)| (*deadline_ms, KeyEnd::Lease(*id)));
         of_key.into_iter().chain(of_lease).min()
     }
@@ -133,8 +123,7 @@ impl Expiries {
     }
 
     pub fn keys_with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
-        let start = (end.rank(), Arc::new(ExpiringKey { end, key: Box::default() }));
-        self.keys_by_end.range(start..).map(|(_, expiring)| expiring).take_while(move |expiring| expiring.end == end)
+        self.keys_by_end.with(end)
     }
 
     /// Adds a lease, or changes its times.
@@ -161,7 +150,7 @@ impl Expiries {
         self.digest = self.digest.plus(annex::expiring_digest(end, key));
         self.keys_bytes += key.len();
         self.count_key(end, 1);
-        self.keys_by_end.insert((end.rank(), new));
+        self.keys_by_end.insert(new);
     }
 
     /// Makes `key` permanent. Every write calls this.
@@ -179,7 +168,7 @@ impl Expiries {
         self.digest = self.digest.minus(annex::expiring_digest(expiring.end, &expiring.key));
         self.keys_bytes -= expiring.key.len();
         self.count_key(expiring.end, -1);
-        self.keys_by_end.remove(&(expiring.end.rank(), expiring));
+        self.keys_by_end.remove(expiring);
     }
 
     fn count_key(&mut self, end: KeyEnd, change: i64) {

@@ -103,10 +103,6 @@ fn what_is_stored_shares_no_memory_with_what_was_given() {
 fn many_commands_at_once_do_what_they_do_one_by_one() {
     let mut random = Random::new(3);
     let (mut one_by_one, mut at_once) = (Store::new(), Store::new());
-    for key in 0..PREFETCHED_FROM_KEYS {
-        one_by_one.put(&key.to_be_bytes(), b"");
-        at_once.put(&key.to_be_bytes(), b"");
-    }
     for _ in 0..50 {
         let operation = |random: &mut Random| match random.below(4) {
             0 => delete(&format!("k{}", random.below(3000))),
@@ -299,4 +295,24 @@ fn compare(store: &Store, model: &Model, random: &mut Random, place: &str) {
     let page = view.list(&prefix, after.as_deref(), limit, usize::MAX);
     let expected = model.list(&prefix, after.as_deref(), limit);
     assert_eq!(page, expected, "{place}, prefix {prefix:?}, after {after:?}, limit {limit}");
+}
+
+/// The first writes of a batch move the keys that the later ones have searched for.
+#[test]
+fn a_put_finds_its_key_after_its_path_has_become_wrong() {
+    let mut random = Random::new(4);
+    let (mut one_by_one, mut at_once) = (Store::new(), Store::new());
+    for round in 0..2000 {
+        let (frozen, near) = (at_once.freeze(), random.below(300));
+        let before: Vec<_> = frozen.records_after(None).map(|record| record.mod_revision()).collect();
+        let write = |_| {
+            let key = format!("k{:03}", near + random.below(12));
+            Command::from(if random.below(3) == 0 { delete(&key) } else { put(&key, &round.to_string()) })
+        };
+        let commands: Vec<Command> = (0..PREFETCHED_MAX).map(write).collect();
+        commands.iter().for_each(|command| drop(one_by_one.apply(command)));
+        at_once.apply_all(&commands.into_iter().map(LoggedCommand::from).collect::<Vec<_>>(), None);
+        assert_eq!(at_once.view().digest(), one_by_one.view().digest(), "round {round}");
+        assert!(frozen.records_after(None).map(|record| record.mod_revision()).eq(before), "a frozen copy has changed");
+    }
 }

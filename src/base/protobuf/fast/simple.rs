@@ -4,7 +4,7 @@
 
 use bytes::BytesMut;
 
-use super::super::fields::{Fields, Message, Reader, length_of, write_over};
+use super::super::fields::{Fields, Measured, Message, Reader, write_over};
 use super::super::frame::FRAME_HEADER_BYTES;
 use super::super::routines::{SimpleRoutine, decode_simple};
 use super::{GetDone, client_request, encode_done, get, if_not_leading};
@@ -42,7 +42,8 @@ fn operation<'a>(message: &mut Reader<'a>, [put, delete]: [u32; 2]) -> Option<Si
 
 /// Appends the frame of the answer to a simple read.
 pub fn encode_simple_read(id: u64, read: &SimpleRead<'_>, answering: NodeId, out: &mut BytesMut) {
-    let fits = encode_done(id, answering, read.leader, read.revision, GetDone(read.record.map(Record::parts)), out);
+    let found = read.record.map(Record::parts).map(Measured::new);
+    let fits = encode_done(id, answering, read.leader, read.revision, GetDone(found), out);
     assert!(fits, "a value fits into a frame");
 }
 
@@ -60,24 +61,29 @@ pub fn command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
 #[inline]
 pub fn append_simple(write: &SimpleWrite<'_>, out: &mut Vec<u8>) {
     match *write {
-        SimpleWrite::Put { key, value } => append(Only::<6, _>(Only::<1, _>(KeyAndValue(key, value))), out),
-        SimpleWrite::Delete { key } => append(Only::<6, _>(Only::<2, _>(KeyAndValue(key, &[]))), out),
+        SimpleWrite::Put { key, value } => append(only::<6, _>(only::<1, _>(KeyAndValue(key, value))), out),
+        SimpleWrite::Delete { key } => append(only::<6, _>(only::<2, _>(KeyAndValue(key, &[]))), out),
         SimpleWrite::PutExpiring { key, value, ttl_ms } => {
-            append(Only::<14, _>(SimpleRoutine::PutExpiring { key, value, ttl_ms }), out)
+            append(only::<14, _>(SimpleRoutine::PutExpiring { key, value, ttl_ms }), out)
         }
-        SimpleWrite::Add { key, amount } => append(Only::<14, _>(SimpleRoutine::Add { key, amount }), out),
+        SimpleWrite::Add { key, amount } => append(only::<14, _>(SimpleRoutine::Add { key, amount }), out),
     }
 }
 
 #[inline(always)]
 fn append(command: impl Message, out: &mut Vec<u8>) {
-    let (field, begin) = (Only::<3, _>(command), out.len());
-    out.resize(begin + length_of(&field), 0);
+    let (field, begin) = (only::<3, _>(command), out.len());
+    out.resize(begin + field.length(), 0);
     write_over(&mut out[begin..], &field);
 }
 
 /// A message with a single field.
-struct Only<const FIELD: u32, M>(M);
+struct Only<const FIELD: u32, M>(Measured<M>);
+
+#[inline(always)]
+fn only<const FIELD: u32, M: Message>(inner: M) -> Only<FIELD, M> {
+    Only(Measured::new(inner))
+}
 
 impl<const FIELD: u32, M: Message> Message for Only<FIELD, M> {
     #[inline(always)]

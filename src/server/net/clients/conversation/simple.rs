@@ -51,6 +51,12 @@ impl Conversation {
                 protocol.answer_simple(id, &SimpleRead { record, revision: view.revision(), leader: me.as_ref() }, out);
                 reads.count += 1;
                 reads.input_bytes += input_bytes;
+                if reads.count == 1 {
+                    // The next requests and answers are probably like the first. The output would otherwise move many times.
+                    let reads_ahead = (input.len() - input_bytes) / input_bytes;
+                    let room_bytes = limits.encoded_bytes_target.saturating_sub(out.len());
+                    out.reserve(room_bytes.min(reads_ahead * (out.len() - reads.output_start)));
+                }
                 next = protocol.simple(&input[reads.input_bytes..]);
             }
         })?;

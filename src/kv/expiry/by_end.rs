@@ -1,0 +1,106 @@
+//! The expiring keys in the order of their ends, and then of their bytes. Pure.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::tables::{ExpiringKey, KeyEnd};
+
+#[derive(Debug, Default)]
+pub struct KeysByEnd {
+    with_deadline: BTreeSet<ListedKey>,
+    with_lease: BTreeSet<ListedKey>,
+}
+
+/// Repeats the first bytes of its order, so that a search rarely follows the pointer.
+#[derive(Debug, PartialEq, Eq)]
+struct ListedKey {
+    /// The deadline or the lease, then the first 16 bytes of the key, big-endian and padded with zeros.
+    head: [u64; 3],
+    expiring: Arc<ExpiringKey>,
+}
+
+impl KeysByEnd {
+    pub fn is_empty(&self) -> bool {
+        self.with_deadline.is_empty() && self.with_lease.is_empty()
+    }
+
+    pub fn first_deadline_ms(&self) -> Option<u64> {
+        self.with_deadline.first().map(|first| first.head[0])
+    }
+
+    pub fn with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
+        let start = ListedKey::of(Arc::new(ExpiringKey { end, key: Box::default() }));
+        let keys = if end.lease().is_some() { &self.with_lease } else { &self.with_deadline };
+        keys.range(start..).map(|listed| &listed.expiring).take_while(move |expiring| expiring.end == end)
+    }
+
+    pub fn insert(&mut self, expiring: Arc<ExpiringKey>) {
+        self.set_for(expiring.end).insert(ListedKey::of(expiring));
+    }
+
+    pub fn remove(&mut self, expiring: Arc<ExpiringKey>) {
+        self.set_for(expiring.end).remove(&ListedKey::of(expiring));
+    }
+
+    fn set_for(&mut self, end: KeyEnd) -> &mut BTreeSet<ListedKey> {
+        if end.lease().is_some() { &mut self.with_lease } else { &mut self.with_deadline }
+    }
+}
+
+impl ListedKey {
+    fn of(expiring: Arc<ExpiringKey>) -> ListedKey {
+        let mut start = [0; size_of::<u128>()];
+        let length = expiring.key.len().min(start.len());
+        start[..length].copy_from_slice(&expiring.key[..length]);
+        let start = u128::from_be_bytes(start);
+        let end = match expiring.end {
+            KeyEnd::DeadlineMs(deadline_ms) => deadline_ms,
+            KeyEnd::Lease(id) => id.0,
+        };
+        ListedKey { head: [end, (start >> u64::BITS) as u64, start as u64], expiring }
+    }
+}
+
+impl Ord for ListedKey {
+    #[inline(always)]
+    fn cmp(&self, other: &ListedKey) -> Ordering {
+        // Two plain branches take fewer instructions than a comparison with three results.
+        for (own, others) in self.head.iter().zip(&other.head) {
+            if own > others {
+                return Ordering::Greater;
+            }
+            if own != others {
+                return Ordering::Less;
+            }
+        }
+        self.expiring.key.cmp(&other.expiring.key)
+    }
+}
+
+impl PartialOrd for ListedKey {
+    fn partial_cmp(&self, other: &ListedKey) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::LeaseId;
+
+    use super::*;
+
+    /// All nodes must expire the keys of one end in the same order as earlier versions.
+    #[test]
+    fn the_keys_of_one_end_come_in_the_order_of_their_bytes() {
+        let sorted: [&[u8]; 7] =
+            [b"\0", b"a", b"a\0", b"a\0\0b", b"aaaaaaaab", b"aaaaaaaabaaaaaaa\0", b"aaaaaaaabaaaaaaa\xff"];
+        let (mut keys, ends) =
+            (KeysByEnd::default(), [KeyEnd::DeadlineMs(7), KeyEnd::Lease(LeaseId(7)), KeyEnd::DeadlineMs(8)]);
+        for (end, key) in ends.into_iter().flat_map(|end| sorted.into_iter().rev().map(move |key| (end, key))) {
+            keys.insert(Arc::new(ExpiringKey { end, key: key.into() }));
+        }
+        assert!(ends.into_iter().all(|end| keys.with(end).map(|expiring| &*expiring.key).eq(sorted)));
+        assert_eq!(keys.first_deadline_ms(), Some(7));
+    }
+}
