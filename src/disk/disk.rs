@@ -59,6 +59,11 @@ pub trait DiskFile: Send + Sync {
         check_blocks(offset, blocks);
         self.write_at(offset, blocks)
     }
+    /// Extends the file from `start` to `end` with space that reads as zeros, without writing them. The first sync of later
+    /// writes there is slower, because the file system must note them. Returns false if the file system can't do this.
+    fn reserve(&self, _start: u64, _end: u64) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Makes the written bytes and the file's length durable. After a failure, nothing is known about the bytes written
     /// since the last success. Never retry, because a later success proves nothing.
     fn sync_data(&self) -> io::Result<()>;

@@ -47,7 +47,7 @@ impl Pace {
 /// preparation, a late job could rename its zeros over a segment that already holds entries.
 ///
 /// If entries arrive faster than a job that rests prepares segments, the wal catches up with the job. The job then
-/// hurries, and the wal waits for the rest of it. If the wal began a segment of its own instead, writes would wait
+/// hurries: it only reserves the rest of its space where the file system can, and the wal waits for the rest of it. If the wal began a segment of its own instead, writes would wait
 /// for a whole segment each time.
 #[derive(Debug, Default)]
 pub(super) struct SegmentPreparation {
@@ -211,6 +211,10 @@ impl SegmentJob {
     /// the pieces, the rates are the same. The syncs bound how long one fsync of the wal can wait for zeros.
     fn try_step(&mut self, disk: &dyn Disk, pace: Pace) -> io::Result<Option<PreparedSegment>> {
         let Some((file, at)) = &mut self.draft else { return self.begin(disk) };
+        // The zeros would take half of a disk that is too slow already.
+        if *at < self.bytes && self.preparation.is_hurried() && file.reserve(*at, self.bytes)? {
+            *at = self.bytes;
+        }
         if let Some((offset, piece)) = zero_pieces(*at, self.bytes).next() {
             file.write_blocks(offset, piece)?;
             *at += piece.len() as u64;
@@ -322,6 +326,22 @@ mod tests {
         }
         preparation.end(false);
         assert!(matches!(wal.join().unwrap(), TakenOver::Made));
+    }
+
+    #[test]
+    fn a_job_that_hurries_halfway_still_makes_a_whole_segment_of_zeros() {
+        const BYTES: u64 = 8 << 20;
+        let folder = tempfile::tempdir().unwrap();
+        let disk = crate::RealDisk::open(folder.path()).unwrap();
+        disk.create_dir(WAL_DIR).unwrap();
+        let mut job = SegmentJob { sequence: 1, bytes: BYTES, preparation: Arc::default(), draft: None };
+        (0..2).for_each(|_| assert!(job.step(&disk, Pace::WithRests).unwrap().is_none()));
+        job.preparation.hurry();
+        assert!(job.run(&disk).unwrap().segment.is_some());
+        let content = std::fs::read(folder.path().join(segment_name(1))).unwrap();
+        assert_eq!(content.len() as u64, BYTES);
+        assert!(content[SEGMENT_HEADER_BYTES as usize..].iter().all(|byte| *byte == 0));
+        assert_eq!(Segment::open(&disk, 1).unwrap().bytes, BYTES);
     }
 
     /// After a panic of the job, the wal would wait for it, and the node could not stop.

@@ -261,6 +261,17 @@ impl DiskFile for RealFile {
         }
     }
 
+    #[cfg(target_os = "linux")]
+    fn reserve(&self, start: u64, end: u64) -> io::Result<bool> {
+        use rustix::fs::{FallocateFlags, fallocate};
+        use rustix::io::{Errno, retry_on_intr};
+        match retry_on_intr(|| fallocate(&self.file, FallocateFlags::empty(), start, end - start)) {
+            Ok(()) => Ok(true),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(false),
+            Err(error) => Err(shown("write", &self.path, error.into())),
+        }
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data().map_err(|error| shown(SYNC, &self.path, error))
     }
