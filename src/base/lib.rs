@@ -102,7 +102,7 @@ pub use self::{
         Attribute, Instruction, InstructionFault, InstructionResult, NewEnd, Routine, RoutineCondition, RoutineResult,
     },
     run::{RUN_WRITES_MAX, RunAdmission, WriteRun},
-    simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite},
+    simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite},
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
     watch::{Change, ChangePage, Watch, WatchPoll},

@@ -90,7 +90,7 @@ impl WriteRun {
     #[inline]
     #[must_use]
     pub fn push_simple(&mut self, write: &SimpleWrite<'_>) -> bool {
-        let has_room = self.take_room(write.cost_bytes(), 1, write.version());
+        let has_room = self.take_room(write.cost_bytes(), write.keys_max(), write.version());
         if has_room {
             append_simple(write, &mut self.encoded);
         }

@@ -8,16 +8,15 @@ use bytes::Bytes;
 use crate::api::{IfNotLeading, Leader};
 use crate::limits::{
     COMMAND_OVERHEAD_BYTES, ENVELOPE_VERSION, KEY_BYTES_MAX, ROUTINES_ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
-    TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX,
+    TRANSACTION_BYTES_MAX, TRANSACTIONS_ENVELOPE_VERSION, VALUE_BYTES_MAX,
 };
-use crate::{Command, CommandKind, Instruction, NewEnd, Operation, Record, Revision, Routine};
+use crate::{
+    Action, Command, CommandKind, Comparison, Expected, Instruction, NewEnd, Operation, Record, Revision, Routine,
+};
 
 /// The longest simple request on a connection, and the longest value in the answer to a simple read. Larger values are
 /// shared and not copied, so they take the general way.
 pub const SIMPLE_BYTES_MAX: usize = 4 * 1024;
-
-// Each valid simple write passes the check of a routine.
-const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX + COMMAND_OVERHEAD_BYTES <= TRANSACTION_BYTES_MAX);
 
 /// A simple request at the front of a connection's input. Its keys and values are within their limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +36,7 @@ pub enum SimpleAction<'a> {
     Write(SimpleWrite<'a>),
 }
 
-/// A write without a session and without conditions.
+/// A write without a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SimpleWrite<'a> {
     Put {
@@ -46,6 +45,12 @@ pub enum SimpleWrite<'a> {
     },
     Delete {
         key: &'a [u8],
+    },
+    /// A transaction with one condition on the key, and one put.
+    PutIf {
+        key: &'a [u8],
+        value: &'a [u8],
+        expected: SimpleExpected,
     },
     /// A routine with one [`Instruction::Put`].
     PutExpiring {
@@ -58,6 +63,41 @@ pub enum SimpleWrite<'a> {
         key: &'a [u8],
         amount: i64,
     },
+}
+
+/// Each [`Expected`] that compares no value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SimpleExpected {
+    Exists,
+    Absent,
+    Version(Comparison, u64),
+    Revision(Comparison, Revision),
+    Created(Comparison, Revision),
+}
+
+impl SimpleExpected {
+    #[inline]
+    pub fn of(expected: &Expected) -> Option<SimpleExpected> {
+        Some(match *expected {
+            Expected::Exists => SimpleExpected::Exists,
+            Expected::Absent => SimpleExpected::Absent,
+            Expected::Version(how, version) => SimpleExpected::Version(how, version),
+            Expected::Revision(how, revision) => SimpleExpected::Revision(how, revision),
+            Expected::Created(how, revision) => SimpleExpected::Created(how, revision),
+            Expected::Value(..) => return None,
+        })
+    }
+
+    #[inline]
+    pub fn to_expected(self) -> Expected {
+        match self {
+            SimpleExpected::Exists => Expected::Exists,
+            SimpleExpected::Absent => Expected::Absent,
+            SimpleExpected::Version(how, version) => Expected::Version(how, version),
+            SimpleExpected::Revision(how, revision) => Expected::Revision(how, revision),
+            SimpleExpected::Created(how, revision) => Expected::Created(how, revision),
+        }
+    }
 }
 
 /// The answer to a simple read.
@@ -95,22 +135,24 @@ impl<'a> SimpleWrite<'a> {
     #[inline]
     pub fn key(&self) -> &'a [u8] {
         use SimpleWrite::*;
-        let (Put { key, .. } | Delete { key } | PutExpiring { key, .. } | Add { key, .. }) = *self;
+        let (Put { key, .. } | Delete { key } | PutIf { key, .. } | PutExpiring { key, .. } | Add { key, .. }) = *self;
         key
     }
 
     #[inline]
     fn value_bytes(&self) -> usize {
         match self {
-            SimpleWrite::Put { value, .. } | SimpleWrite::PutExpiring { value, .. } => value.len(),
+            SimpleWrite::Put { value, .. }
+            | SimpleWrite::PutIf { value, .. }
+            | SimpleWrite::PutExpiring { value, .. } => value.len(),
             SimpleWrite::Delete { .. } | SimpleWrite::Add { .. } => 0,
         }
     }
 
-    /// Whether the key and the value are within their limits.
+    /// True: the general form passes all checks of limits.
     #[inline]
     pub fn is_valid(&self) -> bool {
-        is_key(self.key()) && self.value_bytes() <= VALUE_BYTES_MAX
+        is_key(self.key()) && self.value_bytes() <= VALUE_BYTES_MAX && self.cost_bytes() <= TRANSACTION_BYTES_MAX
     }
 
     /// Equals [`Command::version`].
@@ -118,6 +160,7 @@ impl<'a> SimpleWrite<'a> {
     pub fn version(&self) -> u32 {
         match self {
             SimpleWrite::Put { .. } | SimpleWrite::Delete { .. } => ENVELOPE_VERSION,
+            SimpleWrite::PutIf { .. } => TRANSACTIONS_ENVELOPE_VERSION,
             SimpleWrite::PutExpiring { .. } | SimpleWrite::Add { .. } => ROUTINES_ENVELOPE_VERSION,
         }
     }
@@ -125,8 +168,18 @@ impl<'a> SimpleWrite<'a> {
     /// Equals [`Command::cost_bytes`].
     #[inline]
     pub fn cost_bytes(&self) -> usize {
-        let kind_bytes = if self.version() == ENVELOPE_VERSION { 0 } else { SESSION_OVERHEAD_BYTES };
+        let kind_bytes = match self {
+            SimpleWrite::Put { .. } | SimpleWrite::Delete { .. } => 0,
+            SimpleWrite::PutIf { key, .. } => SESSION_OVERHEAD_BYTES + key.len() + COMMAND_OVERHEAD_BYTES,
+            SimpleWrite::PutExpiring { .. } | SimpleWrite::Add { .. } => SESSION_OVERHEAD_BYTES,
+        };
         self.key().len() + self.value_bytes() + COMMAND_OVERHEAD_BYTES + kind_bytes
+    }
+
+    /// Equals [`Command::keys_max`].
+    #[inline]
+    pub fn keys_max(&self) -> usize {
+        if let SimpleWrite::PutIf { .. } = self { 2 } else { 1 }
     }
 
     /// The general form. It has the same bytes in the log, and the same effect.
@@ -135,6 +188,10 @@ impl<'a> SimpleWrite<'a> {
         let instruction = match *self {
             SimpleWrite::Put { value, .. } => return Operation::Put { key, value: own(value) }.into(),
             SimpleWrite::Delete { .. } => return Operation::Delete { key }.into(),
+            SimpleWrite::PutIf { value, expected, .. } => {
+                let put = Action::Put { key, value: own(value) };
+                return Command::of_write(put.into_request(vec![expected.to_expected()]));
+            }
             SimpleWrite::PutExpiring { value, ttl_ms, .. } => {
                 Instruction::Put { key, value: own(value), end: NewEnd::AfterMs(ttl_ms) }
             }

@@ -7,17 +7,19 @@ use std::time::Duration;
 use raftkv_base::decimal::parse_integer;
 use raftkv_base::limits::KEY_WORK_BYTES;
 use raftkv_base::{
-    InstructionFault, InstructionResult, Lifetime, Record, Revision, RoutineResult, SimpleWrite, Written,
+    ActionResult, Expected, InstructionFault, InstructionResult, Lifetime, Record, Revision, RoutineResult,
+    SimpleWrite, TransactionResult, Unmet, Written,
 };
 
 use super::result::{CommandResult, TransactionError};
 use super::size::record_bytes;
 use super::store::Store;
+use super::transaction::unmet_by;
 
-/// The result of a [`SimpleWrite`]. Unlike a [`CommandResult`], it needs no allocation.
-#[derive(Clone, Copy)]
+/// The result of a [`SimpleWrite`]. Unlike a [`CommandResult`], it needs no allocation if the write succeeds.
 pub(super) enum SimpleResult {
     Written(Written),
+    PutIf(Option<Box<Unmet>>),
     PutExpiring,
     Sum(Result<i64, InstructionFault>),
 }
@@ -31,6 +33,9 @@ impl Store {
                 SimpleResult::Written(Written::Put)
             }
             SimpleWrite::Delete { key } => SimpleResult::Written(self.delete(key)),
+            SimpleWrite::PutIf { key, value, expected } => {
+                SimpleResult::PutIf(self.put_if(key, value, &expected.to_expected()))
+            }
             SimpleWrite::PutExpiring { key, value, ttl_ms } => {
                 let put = self.put_expiring(key, value, Lifetime::Ttl(Duration::from_millis(ttl_ms)));
                 put.expect("only a lease can have ended");
@@ -46,6 +51,14 @@ impl Store {
         let revision = self.revision;
         let returned = match result {
             SimpleResult::Written(written) => return CommandResult::Written { revision, written: [written].into() },
+            SimpleResult::PutIf(unmet) => {
+                let results = if unmet.is_none() { vec![ActionResult::Put] } else { Vec::new() };
+                return CommandResult::Transaction(Box::new(TransactionResult {
+                    revision,
+                    unmet: unmet.map(|unmet| *unmet),
+                    results,
+                }));
+            }
             SimpleResult::PutExpiring => InstructionResult::Done,
             SimpleResult::Sum(sum) => sum.map_or_else(InstructionResult::Fault, InstructionResult::Number),
         };
@@ -57,6 +70,18 @@ impl Store {
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
         self.expiries.detach(key);
         self.change_value(key, |_| Some(value));
+    }
+
+    fn put_if(&mut self, key: &[u8], value: &[u8], expected: &Expected) -> Option<Box<Unmet>> {
+        let mut unmet = None;
+        self.change_value(key, |record| {
+            unmet = unmet_by(record, 0, expected).map(Box::new);
+            unmet.is_none().then_some(value)
+        });
+        if unmet.is_none() {
+            self.expiries.detach(key);
+        }
+        unmet
     }
 
     pub(super) fn put_expiring(

@@ -21,15 +21,21 @@ use super::view::View;
 impl View<'_> {
     /// The first of `conditions` that does not hold now.
     pub fn first_unmet(self, conditions: &[Condition]) -> Option<Unmet> {
-        conditions.iter().enumerate().find_map(|(condition, Condition { key, expected })| {
-            let record = self.get(key);
-            (!meets(record, expected)).then(|| Unmet {
-                condition,
-                found: record.map(|record| record.found_cut(UNMET_VALUE_BYTES_MAX)),
-                value_bytes: record.map_or(0, |record| record.value().len()),
-            })
-        })
+        conditions
+            .iter()
+            .enumerate()
+            .find_map(|(condition, Condition { key, expected })| unmet_by(self.get(key), condition, expected))
     }
+}
+
+/// The report about the condition with this number, if `record` does not meet it.
+#[inline]
+pub(super) fn unmet_by(record: Option<&Record>, condition: usize, expected: &Expected) -> Option<Unmet> {
+    (!meets(record, expected)).then(|| Unmet {
+        condition,
+        found: record.map(|record| record.found_cut(UNMET_VALUE_BYTES_MAX)),
+        value_bytes: record.map_or(0, |record| record.value().len()),
+    })
 }
 
 fn meets(record: Option<&Record>, expected: &Expected) -> bool {

@@ -15,7 +15,7 @@ use crate::api::{
 };
 use crate::{
     Command, CommandKind, Envelope, InstanceId, LeaseId, LogIndex, NodeId, Operation, Random, Revision, Role,
-    RunAdmission, SessionId, SimpleWrite, Stage, Term, WriteRun,
+    RunAdmission, SessionId, SimpleExpected, SimpleWrite, Stage, Term, WriteRun,
 };
 
 pub const fn node(id: u32) -> NodeId {
@@ -89,7 +89,16 @@ pub fn operation(random: &mut Random) -> Operation {
 }
 
 pub fn simple_write<'a>(random: &mut Random, key: &'a [u8], value: &'a [u8]) -> SimpleWrite<'a> {
-    match random.below(4) {
+    let (how, at) = (Comparison::ALL[random.below(Comparison::ALL.len() as u64) as usize], revision(random));
+    let expected = [
+        SimpleExpected::Exists,
+        SimpleExpected::Absent,
+        SimpleExpected::Version(how, at.0),
+        SimpleExpected::Revision(how, at),
+        SimpleExpected::Created(how, at),
+    ];
+    match random.below(5) {
+        4 => SimpleWrite::PutIf { key, value, expected: expected[random.below(5) as usize] },
         0 => SimpleWrite::Put { key, value },
         1 => SimpleWrite::Delete { key },
         2 => SimpleWrite::PutExpiring { key, value, ttl_ms: number(random) },

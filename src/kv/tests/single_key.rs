@@ -1,7 +1,7 @@
 //! A write of a single key has the same effect with and without a draft.
 
 use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::{Lifetime, Random, SimpleWrite};
+use raftkv_base::{Comparison, Lifetime, Random, SimpleExpected, SimpleWrite};
 
 use super::*;
 
@@ -34,7 +34,10 @@ fn compare(step: impl Fn(&mut Random, &[u8], &[u8], [&mut Store; 2])) {
 #[test]
 fn a_simple_write_does_what_its_command_does() {
     compare(|random, key, value, [quick, drafted]| {
-        let write = match random.below(6) {
+        let conditions =
+            [SimpleExpected::Exists, SimpleExpected::Absent, SimpleExpected::Version(Comparison::Equal, 2)];
+        let write = match random.below(8) {
+            6.. => SimpleWrite::PutIf { key, value, expected: conditions[random.below(3) as usize] },
             0 => SimpleWrite::Put { key, value },
             1 => SimpleWrite::Delete { key },
             2 => SimpleWrite::PutExpiring { key, value, ttl_ms: [0, 3, 40, u64::MAX][random.below(4) as usize] },

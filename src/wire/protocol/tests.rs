@@ -137,7 +137,9 @@ fn a_simple_frame_means_what_the_general_way_finds() {
     compare(
         || greeted(Frames::new(node(1)), &greeting),
         |random| {
-            let request = testing::request(random);
+            let (key, value) = (testing::bytes(random, 1), testing::bytes(random, 0));
+            let simple = testing::simple_write(random, &key, &value).to_command().into_request();
+            let request = if testing::flag(random) { simple } else { testing::request(random) };
             frame(random, &request)
         },
     );

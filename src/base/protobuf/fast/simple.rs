@@ -2,13 +2,14 @@
 //!
 //! The rules of `fast.rs` hold here too: the same bytes as prost, and `None` for every other form.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::super::fields::{Fields, Measured, Message, Reader, write_over};
 use super::super::frame::FRAME_HEADER_BYTES;
 use super::super::routines::{SimpleRoutine, decode_simple};
+use super::transactions::{self, ConditionOn};
 use super::{GetDone, client_request, encode_done, get, if_not_leading};
-use crate::{NodeId, Record, SimpleAction, SimpleRead, SimpleRequest, SimpleWrite};
+use crate::{NodeId, Record, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite};
 
 /// The request in the first frame of `input`, if the frame is complete and the request is simple.
 #[inline]
@@ -21,7 +22,10 @@ pub fn simple_request(input: &[u8]) -> Option<SimpleRequest<'_>> {
             let get = get(fields).filter(|get| get.revision.is_none())?;
             (SimpleAction::Get(get.key), get.by_any)
         }
-        None => (SimpleAction::Write(operation(&mut asked, [16, 17])?), false),
+        None => match asked.message(34)? {
+            Some(transaction) => (SimpleAction::Write(put_if(transaction)?), false),
+            None => (SimpleAction::Write(operation(&mut asked, [16, 17])?), false),
+        },
     };
     let if_not_leading = if_not_leading(asked.flag(21)?, by_any);
     asked.end()?;
@@ -40,6 +44,18 @@ fn operation<'a>(message: &mut Reader<'a>, [put, delete]: [u32; 2]) -> Option<Si
     fields.end().map(|()| write)
 }
 
+/// Reads a `Transaction` with one condition and one put, both on the same key.
+fn put_if(mut transaction: Reader<'_>) -> Option<SimpleWrite<'_>> {
+    let (mut condition, mut action) = (transaction.message(1)??, transaction.message(2)??);
+    transaction.end()?;
+    let SimpleWrite::Put { key, value } = operation(&mut action, [1, 2])? else { return None };
+    action.end()?;
+    condition.bytes(1).filter(|of_condition| *of_condition == key)?;
+    // A condition on the value is not simple, so its value needs no copy.
+    let expected = SimpleExpected::of(&transactions::expected(&mut condition, |_| Bytes::new())?)?;
+    condition.end().map(|()| SimpleWrite::PutIf { key, value, expected })
+}
+
 /// Appends the frame of the answer to a simple read.
 pub fn encode_simple_read(id: u64, read: &SimpleRead<'_>, answering: NodeId, out: &mut BytesMut) {
     let found = read.record.map(Record::parts).map(Measured::new);
@@ -52,7 +68,10 @@ pub fn encode_simple_read(id: u64, read: &SimpleRead<'_>, answering: NodeId, out
 pub fn command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
     let write = match message.message(6)? {
         Some(mut fields) => operation(&mut fields, [1, 2]).filter(|_| fields.end().is_some())?,
-        None => decode_simple(message.present_bytes(14)??)?,
+        None => match message.message(9)? {
+            Some(transaction) => put_if(transaction)?,
+            None => decode_simple(message.present_bytes(14)??)?,
+        },
     };
     message.end().map(|()| write)
 }
@@ -63,6 +82,11 @@ pub fn append_simple(write: &SimpleWrite<'_>, out: &mut Vec<u8>) {
     match *write {
         SimpleWrite::Put { key, value } => append(only::<6, _>(only::<1, _>(KeyAndValue(key, value))), out),
         SimpleWrite::Delete { key } => append(only::<6, _>(only::<2, _>(KeyAndValue(key, &[]))), out),
+        SimpleWrite::PutIf { key, value, expected } => {
+            let expected = expected.to_expected();
+            let condition = only::<1, _>(ConditionOn(key, &expected));
+            append(only::<9, _>((condition, only::<2, _>(only::<1, _>(KeyAndValue(key, value))))), out);
+        }
         SimpleWrite::PutExpiring { key, value, ttl_ms } => {
             append(only::<14, _>(SimpleRoutine::PutExpiring { key, value, ttl_ms }), out)
         }
@@ -89,6 +113,15 @@ impl<const FIELD: u32, M: Message> Message for Only<FIELD, M> {
     #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
         out.message(FIELD, &self.0);
+    }
+}
+
+/// The fields of two messages, one after the other.
+impl<A: Message, B: Message> Message for (A, B) {
+    #[inline(always)]
+    fn write(&self, out: &mut impl Fields) {
+        self.0.write(out);
+        self.1.write(out);
     }
 }
 

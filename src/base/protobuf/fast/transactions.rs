@@ -39,8 +39,18 @@ impl Message for Transaction {
 
 impl Message for Condition {
     fn write(&self, out: &mut impl Fields) {
-        out.bytes(1, &self.key);
-        let (how, field, number) = match &self.expected {
+        ConditionOn(&self.key, &self.expected).write(out);
+    }
+}
+
+/// A `Condition` whose key is borrowed.
+pub struct ConditionOn<'a>(pub &'a [u8], pub &'a Expected);
+
+impl Message for ConditionOn<'_> {
+    #[inline(always)]
+    fn write(&self, out: &mut impl Fields) {
+        out.bytes(1, self.0);
+        let (how, field, number) = match self.1 {
             Expected::Exists => (Comparison::Equal, 3, 1),
             Expected::Absent => (Comparison::Equal, 3, 0),
             Expected::Value(how, value) => {
@@ -125,9 +135,14 @@ pub fn transaction(mut message: Reader<'_>, own: impl Fn(&[u8]) -> Bytes + Copy)
 }
 
 fn condition(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes) -> Option<Condition> {
-    let key = own(fields.bytes(1)?);
+    Some(Condition { key: own(fields.bytes(1)?), expected: expected(fields, own)? })
+}
+
+/// Reads the fields of a `Condition` after its key.
+#[inline(always)]
+pub fn expected(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes) -> Option<Expected> {
     let how = *Comparison::ALL.get(fields.number_32(2)? as usize)?;
-    let expected = if let Some(exists) = fields.present_number(3)? {
+    Some(if let Some(exists) = fields.present_number(3)? {
         (how == Comparison::Equal).then_some(if exists == 0 { Expected::Absent } else { Expected::Exists })?
     } else if let Some(value) = fields.present_bytes(4)? {
         Expected::Value(how, own(value))
@@ -137,8 +152,7 @@ fn condition(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes) -> Option<Co
         Expected::Revision(how, Revision(revision))
     } else {
         Expected::Created(how, Revision(fields.present_number(7)??))
-    };
-    Some(Condition { key, expected })
+    })
 }
 
 fn action(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes + Copy) -> Option<Action> {
