@@ -47,8 +47,8 @@ impl Pace {
 /// preparation, a late job could rename its zeros over a segment that already holds entries.
 ///
 /// If entries arrive faster than a job that rests prepares segments, the wal catches up with the job. The job then
-/// hurries: it only reserves the rest of its space where the file system can, and the wal waits for the rest of it. If the wal began a segment of its own instead, writes would wait
-/// for a whole segment each time.
+/// hurries: it only reserves the rest of its space where the file system can, and the wal waits for it. If the wal
+/// began a segment of its own instead, writes would wait for a whole segment each time.
 #[derive(Debug, Default)]
 pub(super) struct SegmentPreparation {
     standing: Mutex<Standing>,

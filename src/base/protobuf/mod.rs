@@ -40,7 +40,7 @@
 //!    limits, and `tests/fuzz/decoder_memory.rs` tests them.
 //! 4. Add random values of it to `src/base/testing/`, or to `src/wire/testing.rs` for a message of peers. The tests of
 //!    the codec and the fuzz targets use these values.
-//! 5. Add a field of a frequent message to `fast.rs`, too. The comparison with prost fails until then.
+//! 5. Add a field of a frequent message to `fast.rs` or `fast/`, too. The comparison with prost fails until then.
 //! 6. Give a new request its row in `src/base/api/description.rs`, and a new variant its view (`src/base/views.rs`).
 //!
 //! Older versions may run in the same cluster, and as clients:

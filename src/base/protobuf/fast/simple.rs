@@ -7,8 +7,9 @@ use bytes::{Bytes, BytesMut};
 use super::super::fields::{Fields, Measured, Message, Reader, write_over};
 use super::super::frame::FRAME_HEADER_BYTES;
 use super::super::routines::{SimpleRoutine, decode_simple};
+use super::answers::{GetDone, encode_done};
 use super::transactions::{self, ConditionOn};
-use super::{GetDone, client_request, encode_done, get, if_not_leading};
+use super::{client_request, get, if_not_leading};
 use crate::{NodeId, Record, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite};
 
 /// The request in the first frame of `input`, if the frame is complete and the request is simple.

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::*;
-use crate::api::ReadBy;
+use crate::api::{Leader, Outcome, ReadBy, Reply};
 use crate::protobuf::by_prost::{decode_reply, decode_request};
 use crate::protobuf::envelope::{LoggedCommand, encode_by_prost, read_usual};
 use crate::protobuf::generated::raft_message::Type;

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::super::fields::{Fields, Message, Reader};
-use super::{DeleteDone, PutDone, operation};
+use super::answers::{DeleteDone, PutDone};
+use super::operation;
 use crate::Revision;
 use crate::api::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult};
 

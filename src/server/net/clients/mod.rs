@@ -2,7 +2,8 @@
 //!
 //! This file moves bytes between sockets and conversations, within the bounds that all connections share.
 //! `conversation` finds the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
-//! `dispatch` answers reads by lease, and passes the other requests to consensus. `resp_host` has the state that the connections in Redis's protocol share.
+//! `dispatch` answers reads by lease, and passes the other requests to consensus.
+//! `resp_host` has the state that the connections in Redis's protocol share.
 
 pub(in crate::net) mod admission;
 pub(in crate::net) mod conversation;
