@@ -70,8 +70,29 @@ pub(super) fn retry<T>(
             let is_cut_short = is_unreachable && Instant::now() >= patience.until;
             return Err(earlier.filter(|_| is_cut_short).unwrap_or(error));
         }
-        earlier = (is_unreachable && matches!(pacing, Pacing::Backoff(_))).then_some(error);
-        patience.pause(pause);
+        let backs_off = matches!(pacing, Pacing::Backoff(_));
+        earlier = (is_unreachable && backs_off).then_some(error);
+        let left = patience.until.saturating_duration_since(Instant::now());
+        patience.pause(if backs_off { pause.min(longest_pause(left, backoff)) } else { pause });
         backoff = (backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
+/// The last attempt needs time for its answer. Otherwise the deadline would turn a certain refusal into an unknown
+/// outcome. It gets the shortest pause of `backoff`, so that no further attempt fits after it.
+fn longest_pause(left: Duration, backoff: Duration) -> Duration {
+    left.saturating_sub(backoff / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_attempt_has_time_for_its_answer() {
+        let longest = |left_ms| longest_pause(Duration::from_millis(left_ms), BACKOFF_MAX);
+        assert_eq!(longest(151), Duration::from_millis(51));
+        assert_eq!(longest(99), Duration::ZERO);
+        assert!(longest(300) >= BACKOFF_MAX, "earlier pauses keep their length");
     }
 }

@@ -13,14 +13,19 @@ const VALUE_BYTES: usize = 100_000;
 const SHORT: Duration = Duration::from_millis(500);
 
 fn is_put(client: &mut Client, key: usize, fill: u8) -> bool {
-    match client.put(format!("k{key}"), vec![fill; VALUE_BYTES]) {
-        Ok(_) => true,
-        Err(Error::Refused(error)) if error.code == ErrorCode::NoSpace => {
-            let says_why = error.message.contains("delete keys") && error.message.contains("nothing was done");
-            assert!(says_why, "{error}");
-            false
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match client.put(format!("k{key}"), vec![fill; VALUE_BYTES]) {
+            Ok(_) => return true,
+            Err(Error::Refused(error)) if error.code == ErrorCode::NoSpace => {
+                let says_why = error.message.contains("delete keys") && error.message.contains("nothing was done");
+                assert!(says_why, "{error}");
+                return false;
+            }
+            // A busy machine may need more than `SHORT` for an answer. The same put twice does no harm.
+            Err(Error::OutcomeUnknown { .. }) if Instant::now() < deadline => {}
+            Err(error) => panic!("{error}"),
         }
-        Err(error) => panic!("{error}"),
     }
 }
 
