@@ -133,8 +133,9 @@ fn the_command_of_a_watch_gets_the_terminal_when_it_asks_and_ctrl_c_still_ends_t
     }
     let cluster = cluster_with_a_change();
     cluster.client().put("k", "2").unwrap();
-    let ask =
-        "trap \"exit 0\" INT; echo name?; read name < /dev/tty; echo hello $name; [ $name = ada ] || read x < /dev/tty";
+    // dash never runs the trap for a signal that comes just before a `read`. So the command waits in a loop.
+    let ask = "trap \"exit 0\" INT; echo name?; read name < /dev/tty; echo hello $name; \
+               until [ $name = ada ]; do sleep 1; done";
     let watch = format!("{RAFTKV} watch --server {} --from 1 -- sh -c '{ask}'", cluster.address(1));
     let mut terminal = Terminal::run(&format!("trap 'echo script ends' INT; {watch}; true"), cluster.directory.path());
     for name in ["ada", "eve"] {
