@@ -63,9 +63,15 @@ impl<T: Clone> ChunkedQueue<T> {
         before + chunk.partition_point(is_before)
     }
 
-    /// Drops at most `chunks` chunks from the front.
-    pub fn drop_chunks(&mut self, chunks: usize) {
+    /// Drops at most `count` items from the front.
+    pub fn drop_front(&mut self, count: usize) {
+        let (chunks, within) = self.place_of(count);
         self.chunks.drain(..chunks.min(self.chunks.len()));
+        match self.chunks.front_mut() {
+            Some(first) if within >= first.len() => self.chunks.clear(),
+            Some(first) if within > 0 => drop(Arc::make_mut(first).drain(..within)),
+            _ => {}
+        }
     }
 
     /// The chunk of position `at`, and the position within that chunk. `at` may be past the end.
@@ -126,11 +132,16 @@ mod tests {
             let mut random = Random::new(seed);
             let (mut queue, mut model) = (ChunkedQueue::default(), VecDeque::new());
             for round in 0..400 {
-                let (count, way) = (random.below(2 * CHUNK as u64), random.below(4));
+                let (count, way) = (random.below(2 * CHUNK as u64), random.below(5));
+                if way == 4 {
+                    queue.drop_front(count as usize);
+                    model.drain(..model.len().min(count as usize));
+                }
                 for number in 0..count {
                     match way {
                         0 => assert_eq!(queue.pop_front(), model.pop_front()),
                         1 => assert_eq!(queue.pop_back(), model.pop_back()),
+                        4 => {}
                         _ => {
                             queue.push_back(number);
                             model.push_back(number);

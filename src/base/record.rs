@@ -64,8 +64,6 @@ impl About {
 #[derive(Debug, Default)]
 pub struct RecordMaker(Vec<u8>);
 
-/// The longest key and value that [`RecordMaker::replace`] copies.
-const COPIED_BYTES_MAX: usize = 1024;
 const KEPT_BYTES: usize = 64 * 1024;
 /// Enough for the header of a record, which has 40 bytes, and for a key and a value of usual sizes.
 const PREFETCHED_BYTES: usize = 3 * CACHE_LINE_BYTES;
@@ -84,18 +82,6 @@ impl RecordMaker {
         if !record.overwrite(about, value) {
             *record = self.make(about, record.key(), value);
         }
-    }
-
-    /// Like [`RecordMaker::change`], but returns the old record. A small record still changes in place, and the caller gets
-    /// a copy. Otherwise the current records would spread over all the memory of the history.
-    pub fn replace(&mut self, record: &mut Record, value: &[u8], revision: Revision) -> Record {
-        let stays = record.value().len() == value.len() && record.0.with_arc(Arc::is_unique);
-        let old = match stays && record.0.slice.len() <= COPIED_BYTES_MAX {
-            true => Record(ThinArc::from_header_and_slice(record.about(), &record.0.slice)),
-            false => record.clone(),
-        };
-        self.change(record, value, revision);
-        old
     }
 
     /// A record that existed before, with all its numbers.

@@ -18,12 +18,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use raftkv_base::packing::{Pack, Unpacker};
-use raftkv_base::{ChunkedQueue, LeaseId, RecordParts, Revision};
+use raftkv_base::{LeaseId, RecordParts, Revision};
 
 use super::builder::BadRecord;
 use super::digest::{self, Digest};
 use super::expiry::tables::{ExpiryTrees, KeyEnd, LeaseHead};
-use super::history::{PastVersion, Replacement};
+use super::history::{PastVersions, Replacement};
 use super::result::CommandResult;
 use super::sessions::{KeptSession, SessionHead};
 use super::tree::Tree;
@@ -40,7 +40,7 @@ const KEY_WITH_LEASE: u8 = 7;
 #[derive(Debug, Default)]
 pub(super) struct Annex {
     pub counters: Counters,
-    pub versions: ChunkedQueue<PastVersion>,
+    pub versions: PastVersions,
     pub sessions: Tree<Arc<KeptSession>>,
     pub expiries: ExpiryTrees,
     pub digest: Digest,
@@ -75,9 +75,9 @@ impl Annex {
         }
         let mut item = Vec::new();
         for version in self.versions.iter_from(cursor.versions) {
-            let RecordParts { key, value, create_revision, mod_revision, version: number } = version.record.parts();
+            let RecordParts { key, value, create_revision, mod_revision, version: number } = version.record().parts();
             item.clear();
-            item.raw(version_head(version.replacement).bytes()).sized(key).sized(value);
+            item.raw(version_head(version.replacement()).bytes()).sized(key).sized(value);
             offer(item.number(create_revision.0).number(mod_revision.0).number(number))?;
             cursor.versions += 1;
         }

@@ -107,7 +107,7 @@ impl StoreBuilder {
             Item::Version(replacement, parts) => {
                 require(replacement.revision <= *revision && history.may_follow(replacement.revision, parts.key))?;
                 BadRecord::check(parts, Revision(replacement.revision.0 - 1), None)?;
-                history.push(maker.restore(parts), digest::hash(parts), replacement);
+                history.push(parts, digest::hash(parts), replacement, || maker.restore(parts));
             }
             Item::Session(head) => require(sessions.restore(head))?,
             Item::Result { session, number, .. } => require(sessions.restore_result(session, number, item))?,

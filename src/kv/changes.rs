@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use raftkv_base::{Change, ChangePage, Record, Revision, WatchPoll};
+use raftkv_base::{Change, ChangePage, Revision, WatchPoll};
 
 use super::history::KeyChange;
+use super::stored::StoredRecord;
 use super::view::{RevisionError, View};
 
 impl<'a> View<'a> {
@@ -45,8 +46,8 @@ impl<'a> View<'a> {
             if bytes >= CHANGE_PAGE_BYTES_MAX {
                 return Ok(ChangePage::new(changes, revision, key));
             }
-            let current = history.record_at(&key, self.get(&key), revision, visits).map(Record::found);
-            let previous = previous.filter(|_| watch.with_previous).map(Record::found);
+            let current = history.record_at(&key, self.get(&key), revision, visits).map(StoredRecord::found);
+            let previous = previous.filter(|_| watch.with_previous).map(StoredRecord::found);
             let mut change = Change::new(revision, key, current, previous);
             change.lease = poll.with_leases.then(|| self.lease_of(&change.key, revision)).flatten();
             bytes += change.cost_bytes();

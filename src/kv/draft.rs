@@ -15,6 +15,7 @@ use super::expiry::tables::KeyEnd;
 use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
 use super::store::Store;
+use super::stored::StoredRecord;
 use super::view::View;
 
 pub struct Draft<'a> {
@@ -141,7 +142,7 @@ impl<'a> Draft<'a> {
         let changed = changed.map(|(key, record)| (&key[..], record.as_ref()));
         let mut page = PageFiller::new(scan, usize::MAX);
         for (key, stored, changed) in merged(&self.stored.store.records, scan, changed) {
-            if changed.unwrap_or(stored).is_some_and(|record| !page.add(record)) {
+            if changed.unwrap_or(stored).is_some_and(|record| !page.add(StoredRecord::Shared(record))) {
                 return Ok(page.end_before(key));
             }
             self.visit(1)?;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use raftkv_base::{Record, Revision};
 
 use super::annex::{Annex, AnnexCursor};
+use super::keys::KEYS_MAX;
 use super::store::Store;
 use super::tree::{Remains, Tree};
 
@@ -91,8 +92,7 @@ impl Frozen {
         if !self.records.is_empty() {
             self.remains = mem::take(&mut self.records).into();
         }
-        // A chunk of the history has as many records as 16 nodes.
-        self.annex.versions.drop_chunks(nodes.div_ceil(16));
+        self.annex.versions.drop_front(nodes.saturating_mul(KEYS_MAX));
         self.remains.free_some(nodes) && self.annex.versions.is_empty()
     }
 }

@@ -22,19 +22,20 @@
 //! A trim that empties the history leaves the names of the keys that the last revision has changed. etcd's clients watch from the
 //! current revision, however old it is. Neither snapshots nor the digest contain these names, so a loaded state lacks them.
 
+mod blocks;
+mod versions;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_base::limits::TRIM_VERSIONS_MAX;
-use raftkv_base::{ChunkedQueue, KeyRange, Record, Revision};
+use raftkv_base::{ChunkedQueue, KeyRange, Record, RecordParts, Revision};
 
-use super::annex;
+pub(super) use self::versions::{PastVersions, Replacement};
 use super::digest::Digest;
-use super::size::allocation_bytes;
+use super::stored::StoredRecord;
 
 /// The longest walk of a read. A format constant, because the digest covers which versions are indexed.
 const INDEX_STRIDE: u64 = 32;
-/// An estimate of the memory of one key in the index, without the key's bytes.
-const INDEX_BYTES: u64 = 128;
 /// The most memory of [`History::oldest_keys`]. No budget counts it.
 const OLDEST_KEYS_BYTES_MAX: usize = 1024 * 1024;
 
@@ -44,33 +45,13 @@ pub struct History {
     oldest: Revision,
     /// All keys that the revision `oldest` has changed, ascending, if they are known.
     oldest_keys: Option<Vec<Box<[u8]>>>,
-    versions: ChunkedQueue<PastVersion>,
+    versions: PastVersions,
     creations: ChunkedQueue<Creation>,
-    /// For each key, the revisions that replaced its indexed versions, ascending.
-    index: BTreeMap<Box<[u8]>, VecDeque<Revision>>,
-    /// [`PastVersion::offset_bytes`] of the next version.
-    end_bytes: u64,
-    digest: Digest,
+    index: Index,
 }
 
-/// How a record stopped being the current one.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Replacement {
-    pub revision: Revision,
-    /// Cluster time, in whole seconds.
-    pub time_s: u32,
-    pub is_indexed: bool,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct PastVersion {
-    pub record: Record,
-    pub replacement: Replacement,
-    /// Kept, so that a trim need not read the value.
-    digest: Digest,
-    /// The memory of all earlier versions, trimmed or not. Only differences have a meaning.
-    offset_bytes: u64,
-}
+/// For each key, the revisions that replaced its indexed versions, ascending.
+type Index = BTreeMap<Box<[u8]>, VecDeque<Revision>>;
 
 /// Shares its record with the store, and later with a past version, which stays at least as long.
 #[derive(Clone, Debug)]
@@ -85,7 +66,7 @@ struct Creation {
 pub(super) struct KeyChange<'a> {
     pub revision: Revision,
     pub key: &'a [u8],
-    pub previous: Option<&'a Record>,
+    pub previous: Option<StoredRecord<'a>>,
 }
 
 fn whole_seconds(time_ms: u64) -> u32 {
@@ -94,8 +75,8 @@ fn whole_seconds(time_ms: u64) -> u32 {
 
 impl History {
     pub(super) fn new(oldest: Revision) -> History {
-        let (versions, creations, index, digest) = Default::default();
-        History { oldest, oldest_keys: None, versions, creations, index, end_bytes: 0, digest }
+        let (versions, creations, index) = Default::default();
+        History { oldest, oldest_keys: None, versions, creations, index }
     }
 
     /// The first revision that can be read.
@@ -110,24 +91,33 @@ impl History {
 
     /// The memory without this many versions and creations at the front.
     fn bytes_after(&self, (versions, creations): (usize, usize)) -> u64 {
-        let versions_bytes = self.versions.get(versions).map_or(0, |first| self.end_bytes - first.offset_bytes);
-        versions_bytes + ((self.creations.len() - creations) * size_of::<Creation>()) as u64
+        self.versions.bytes_from(versions) + ((self.creations.len() - creations) * size_of::<Creation>()) as u64
     }
 
     pub(super) fn digest(&self) -> Digest {
-        self.digest
+        self.versions.digest()
     }
 
-    pub(super) fn freeze(&self) -> ChunkedQueue<PastVersion> {
+    pub(super) fn freeze(&self) -> PastVersions {
         self.versions.clone()
     }
 
-    /// Keeps `old`, which has this `hash`. At `revision`, its key got the record `new`, or was deleted.
-    pub(super) fn add(&mut self, old: Record, hash: u64, new: Option<&Record>, revision: Revision, time_ms: u64) {
+    /// Keeps `old`, which has this `hash`. At `revision`, its key gets a record with the create revision and the version in
+    /// `new`, or is deleted.
+    #[inline]
+    pub(super) fn add(
+        &mut self,
+        old: &Record,
+        hash: u64,
+        new: Option<(Revision, u64)>,
+        revision: Revision,
+        time_ms: u64,
+    ) {
         // A transaction can raise a version by more than 1, or delete a key and create it again.
-        let stretch = |record: &Record| (record.create_revision(), record.version() / INDEX_STRIDE);
-        let is_indexed = new.map(stretch) != Some(stretch(&old));
-        self.push(old, hash, Replacement { revision, time_s: whole_seconds(time_ms), is_indexed });
+        let stretch = |(create_revision, version): (Revision, u64)| (create_revision, version / INDEX_STRIDE);
+        let is_indexed = new.map(stretch) != Some(stretch((old.create_revision(), old.version())));
+        let replacement = Replacement { revision, time_s: whole_seconds(time_ms), is_indexed };
+        self.push(old.parts(), hash, replacement, || old.clone());
     }
 
     /// Notes the first record of a key that was absent.
@@ -143,7 +133,10 @@ impl History {
             let is_first = revision == record.create_revision() && revision > self.oldest;
             is_first.then(|| Creation { revision, record: record.clone(), time_s })
         };
-        let past = self.versions.iter_from(0).filter_map(|version| creation(&version.record));
+        let past = self.versions.iter_from(0).filter_map(|version| match version.record() {
+            StoredRecord::Shared(record) => creation(record),
+            StoredRecord::Copied(_) => None,
+        });
         let mut creations: Vec<Creation> = records.filter_map(creation).chain(past).collect();
         creations.sort_unstable_by(|one, other| {
             one.revision.cmp(&other.revision).then_with(|| one.record.key().cmp(other.record.key()))
@@ -163,12 +156,13 @@ impl History {
         let mut versions = self.versions.iter_from(first_version).peekable();
         let mut creations = self.creations.iter_from(first_creation).peekable();
         std::iter::from_fn(move || {
-            let replaced = versions.peek().map(|&version| (version.replacement.revision, version.record.key()));
+            let replaced =
+                versions.peek().map(|version| (version.replacement().revision, version.record().parts().key));
             let created = creations.peek().map(|&creation| (creation.revision, creation.record.key()));
             let next = replaced.into_iter().chain(created).min()?;
             // A transaction that deletes a key and creates it again can be in both queues.
             creations.next_if(|_| created == Some(next));
-            let previous = versions.next_if(|_| replaced == Some(next)).map(|version| &version.record);
+            let previous = versions.next_if(|_| replaced == Some(next)).map(|version| version.record());
             Some(KeyChange { revision: next.0, key: next.1, previous })
         })
     }
@@ -195,20 +189,23 @@ impl History {
 
     /// Whether a version of `key` that `revision` replaced belongs at the end of the queue.
     pub(super) fn may_follow(&self, revision: Revision, key: &[u8]) -> bool {
-        revision > self.oldest && self.versions.back().is_none_or(|last| last.is_before(revision, key))
+        revision > self.oldest && self.versions.last().is_none_or(|last| last.is_before(revision, key))
     }
 
-    pub(super) fn push(&mut self, record: Record, hash: u64, replacement: Replacement) {
-        let (key, offset_bytes) = (record.key(), self.end_bytes);
-        debug_assert!(self.may_follow(replacement.revision, key), "the history is out of order");
-        self.end_bytes += allocation_bytes(key.len(), record.value().len()) + size_of::<PastVersion>() as u64;
+    /// See [`PastVersions::push`].
+    #[inline]
+    pub(super) fn push(
+        &mut self,
+        parts: RecordParts<'_>,
+        hash: u64,
+        replacement: Replacement,
+        share: impl FnOnce() -> Record,
+    ) {
+        debug_assert!(self.may_follow(replacement.revision, parts.key), "the history is out of order");
         if replacement.is_indexed {
-            self.index.entry(key.into()).or_default().push_back(replacement.revision);
-            self.end_bytes += INDEX_BYTES + key.len() as u64;
+            self.index.entry(parts.key.into()).or_default().push_back(replacement.revision);
         }
-        let digest = annex::version_digest(replacement, hash);
-        self.digest = self.digest.plus(digest);
-        self.versions.push_back(PastVersion { record, replacement, digest, offset_bytes });
+        self.versions.push(parts, hash, replacement, share);
     }
 
     /// Drops the versions that no revision from `oldest` on needs. Returns their number.
@@ -218,32 +215,17 @@ impl History {
             self.oldest = oldest;
         }
         let (versions, creations) = self.count_until(oldest);
-        for _ in 0..creations {
-            self.creations.pop_front();
+        for version in self.versions.iter_from(0).take(versions).filter(|version| version.replacement().is_indexed) {
+            unindex_oldest(&mut self.index, version.record().parts().key);
         }
-        for _ in 0..versions {
-            let PastVersion { record, replacement, digest, .. } = self.versions.pop_front().expect("it was counted");
-            self.digest = self.digest.minus(digest);
-            if replacement.is_indexed {
-                self.unindex_oldest(record.key());
-            }
-        }
+        self.versions.drop_front(versions);
+        self.creations.drop_front(creations);
         (versions + creations) as u64
-    }
-
-    fn unindex_oldest(&mut self, key: &[u8]) {
-        let Some(revisions) = self.index.get_mut(key) else { return };
-        revisions.pop_front();
-        if revisions.is_empty() {
-            self.index.remove(key);
-        } else if revisions.len() < revisions.capacity() / 4 {
-            revisions.shrink_to_fit();
-        }
     }
 
     /// The number of versions that were replaced up to `revision`, and the number of creations.
     fn count_until(&self, revision: Revision) -> (usize, usize) {
-        let versions = self.versions.partition_point(|version| version.replacement.revision <= revision);
+        let versions = self.versions.partition_point(|version| version.replacement().revision <= revision);
         (versions, self.creations.partition_point(|creation| creation.revision <= revision))
     }
 
@@ -251,7 +233,7 @@ impl History {
     /// `expired_ms`. Earlier proposals trim up to `proposed`. `None`: these suffice.
     pub fn trim_for(&self, bytes_max: u64, expired_ms: u64, proposed: Revision) -> Option<Revision> {
         let exceeds = |counts @ (versions, creations), bytes_max: u64| {
-            let replaced_s = self.versions.get(versions).map(|version| version.replacement.time_s);
+            let replaced_s = self.versions.get(versions).map(|version| version.replacement().time_s);
             let created_s = self.creations.get(creations).map(|creation| creation.time_s);
             self.bytes_after(counts) > bytes_max
                 || replaced_s.into_iter().chain(created_s).any(|time_s| time_s < whole_seconds(expired_ms))
@@ -263,10 +245,10 @@ impl History {
             exceeds(counts, bytes_max - bytes_max / 128) && counts.0 + counts.1 < first.0 + first.1 + TRIM_VERSIONS_MAX
         };
         let version =
-            self.versions.get(self.versions.partition_point(|version| is_too_early(version.replacement.revision)));
+            self.versions.get(self.versions.partition_point(|version| is_too_early(version.replacement().revision)));
         let creation = self.creations.get(self.creations.partition_point(|creation| is_too_early(creation.revision)));
         version
-            .map(|version| version.replacement.revision)
+            .map(|version| version.replacement().revision)
             .into_iter()
             .chain(creation.map(|creation| creation.revision))
             .min()
@@ -274,7 +256,7 @@ impl History {
 
     /// The revision up to which a trim drops `count` versions and creations at most, apart from those of that revision.
     pub(super) fn trim_bound(&self, count: usize) -> Option<Revision> {
-        let version = self.versions.get(count).map(|version| version.replacement.revision);
+        let version = self.versions.get(count).map(|version| version.replacement().revision);
         version.into_iter().chain(self.creations.get(count).map(|creation| creation.revision)).min()
     }
 
@@ -296,31 +278,35 @@ impl History {
         current: Option<&'a Record>,
         at: Revision,
         visits: &mut usize,
-    ) -> Option<&'a Record> {
-        if current.is_some_and(|record| record.mod_revision() <= at) {
+    ) -> Option<StoredRecord<'a>> {
+        let current = current.map(StoredRecord::Shared);
+        if current.is_some_and(|record| record.parts().mod_revision <= at) {
             return current;
         }
         let indexed = self.index.get(key).and_then(|all| all.get(all.partition_point(|revision| *revision <= at)));
         let mut record = indexed.map_or(current, |revision| self.replaced_by(*revision, key))?;
-        if record.create_revision() > at {
+        if record.parts().create_revision > at {
             return None;
         }
-        while record.mod_revision() > at {
+        while record.parts().mod_revision > at {
             *visits += 1;
-            record = self.replaced_by(record.mod_revision(), key)?;
+            record = self.replaced_by(record.parts().mod_revision, key)?;
         }
         Some(record)
     }
 
-    fn replaced_by(&self, revision: Revision, key: &[u8]) -> Option<&Record> {
+    fn replaced_by(&self, revision: Revision, key: &[u8]) -> Option<StoredRecord<'_>> {
         let version = self.versions.get(self.versions.partition_point(|version| version.is_before(revision, key)))?;
-        (version.replacement.revision == revision && version.record.key() == key).then_some(&version.record)
+        Some(version.record()).filter(|record| version.replacement().revision == revision && record.parts().key == key)
     }
 }
 
-impl PastVersion {
-    /// The order of the queue. It reads the record only within one revision, which saves most cache misses.
-    fn is_before(&self, revision: Revision, key: &[u8]) -> bool {
-        self.replacement.revision.cmp(&revision).then_with(|| self.record.key().cmp(key)).is_lt()
+fn unindex_oldest(index: &mut Index, key: &[u8]) {
+    let Some(revisions) = index.get_mut(key) else { return };
+    revisions.pop_front();
+    if revisions.is_empty() {
+        index.remove(key);
+    } else if revisions.len() < revisions.capacity() / 4 {
+        revisions.shrink_to_fit();
     }
 }

@@ -13,7 +13,7 @@
 //! | file | content |
 //! |---|---|
 //! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
-//! | `view`, `ranges` | read keys and ranges |
+//! | `view`, `ranges`, `stored` | read keys and ranges |
 //! | `history`, `changes` | the past versions of keys, and the pages of watches |
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
@@ -39,6 +39,7 @@ mod sessions;
 mod single_key;
 mod size;
 mod store;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -54,4 +55,5 @@ pub use result::{Barred, CommandResult, TransactionError};
 pub use routine::RoutineError;
 pub use size::record_bytes;
 pub use store::Store;
+pub use stored::StoredRecord;
 pub use view::{Page, RevisionError, View};

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_base::{Order, Record, Scan, ScanContent, ScanPage};
 
+use super::stored::StoredRecord;
 use super::tree::Tree;
 
 /// Turns an ascending iterator into one with this `order`.
@@ -55,18 +56,20 @@ impl PageFiller {
     }
 
     /// Returns false if the page has no room for `record`.
-    pub fn add(&mut self, record: &Record) -> bool {
+    pub fn add(&mut self, record: StoredRecord<'_>) -> bool {
         if self.page.count == self.limit {
             return false;
         }
         if self.page.content != ScanContent::Count {
-            let found = if self.page.content == ScanContent::Pairs { record.found() } else { record.found_cut(0) };
-            let bytes = record.key().len() + found.cost_bytes();
+            let found =
+                if self.page.content == ScanContent::Pairs { record.found() } else { record.found_without_value() };
+            let key = record.parts().key;
+            let bytes = key.len() + found.cost_bytes();
             if bytes > self.room_bytes && self.page.count > 0 {
                 return false;
             }
             self.room_bytes = self.room_bytes.saturating_sub(bytes);
-            self.page.pairs.push((Bytes::copy_from_slice(record.key()), found));
+            self.page.pairs.push((Bytes::copy_from_slice(key), found));
         }
         self.page.count += 1;
         true

@@ -133,13 +133,10 @@ impl Store {
             let hash = digest.remove(record.parts());
             *bytes -= record_bytes(key.len(), record.value().len());
             *hidden_work += (record.value().len() / KEY_WORK_BYTES) as u64;
-            match history {
-                Some(history) => {
-                    let old = maker.replace(record, value, *revision);
-                    history.add(old, hash, Some(record), *revision, *time_ms);
-                }
-                None => maker.change(record, value, *revision),
+            if let Some(history) = history {
+                history.add(record, hash, Some((record.create_revision(), record.version() + 1)), *revision, *time_ms);
             }
+            maker.change(record, value, *revision);
             digest.add(record.parts());
             None
         });

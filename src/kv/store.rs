@@ -193,7 +193,8 @@ impl Store {
         self.bytes -= record_bytes(key.len(), old.value().len());
         self.hidden_work += (old.value().len() / KEY_WORK_BYTES) as u64;
         if let Some(history) = &mut self.history {
-            history.add(old, hash, new, self.revision, self.time_ms);
+            let new = new.map(|new| (new.create_revision(), new.version()));
+            history.add(&old, hash, new, self.revision, self.time_ms);
         }
         true
     }

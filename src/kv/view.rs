@@ -10,6 +10,7 @@ use super::history::History;
 use super::keys::Sought;
 use super::ranges::{PageFiller, in_order, merged};
 use super::store::Store;
+use super::stored::StoredRecord;
 
 /// An answer separates the keys of a page. So each key counts this much more than its own length.
 pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
@@ -107,15 +108,16 @@ impl<'a> View<'a> {
     /// The record of `key` as of revision `at`, or now for `None`. A record that has not changed since `at` needs no
     /// history. See also [`View::readable_from`].
     #[inline]
-    pub fn get_at(self, key: &[u8], at: Option<Revision>) -> Result<Option<&'a Record>, RevisionError> {
+    pub fn get_at(self, key: &[u8], at: Option<Revision>) -> Result<Option<StoredRecord<'a>>, RevisionError> {
         let current = self.get(key);
-        let Some(at) = at else { return Ok(current) };
+        let stored = current.map(StoredRecord::Shared);
+        let Some(at) = at else { return Ok(stored) };
         let is_unchanged = current.is_some_and(|record| record.mod_revision() <= at);
         if is_unchanged && (self.readable_from()..=self.revision()).contains(&at) {
-            return Ok(current);
+            return Ok(stored);
         }
         self.check_revision(at)?;
-        Ok(self.history().map_or(current, |history| history.record_at(key, current, at, &mut 0)))
+        Ok(self.history().map_or(stored, |history| history.record_at(key, current, at, &mut 0)))
     }
 
     /// One page of a scan as of revision `at`.
@@ -141,7 +143,10 @@ impl<'a> View<'a> {
                 return Ok(page.end_before(key));
             }
             *visits += 1;
-            let record = history.map_or(current, |history| history.record_at(key, current, at, visits));
+            let record = match history {
+                Some(history) => history.record_at(key, current, at, visits),
+                None => current.map(StoredRecord::Shared),
+            };
             if record.is_some_and(|record| !page.add(record)) {
                 return Ok(page.end_before(key));
             }

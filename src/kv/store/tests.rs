@@ -122,7 +122,7 @@ fn a_read_as_of_a_revision_is_answered_only_if_it_can_be_known() {
     let store = store([put("old", "1"), put("new", "2"), put("gone", "3"), delete("gone")]);
     let view = store.view();
     let (asked, current) = (Revision(1), Revision(4));
-    assert_eq!(view.get_at(b"old", Some(asked)).unwrap().unwrap().value(), b"1");
+    assert_eq!(view.get_at(b"old", Some(asked)).unwrap().unwrap().parts().value, b"1");
     assert_eq!(view.get_at(b"new", Some(asked)), Err(RevisionError::Compacted { asked, oldest: view.revision() }));
     let asked_then = Revision(3);
     assert_eq!(
@@ -160,7 +160,7 @@ fn nothing_is_told_as_of_a_revision_before_the_first_readable_one() {
     }
     for at in [Some(Revision(100)), Some(Revision(101)), None] {
         let found = view.get_at(b"old", at).unwrap().unwrap();
-        assert_eq!((found.value(), found.mod_revision()), (&b"1"[..], Revision(1)));
+        assert_eq!((found.parts().value, found.parts().mod_revision), (&b"1"[..], Revision(1)));
     }
     assert_eq!((view.readable_from(), restored.freeze().readable_from()), (Revision(100), Revision(100)));
 }

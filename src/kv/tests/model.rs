@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_base::views::{ActionView, ExpectedView};
 use raftkv_base::{
-    ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, Random, Record, ScanContent,
-    TransactionResult, Unmet,
+    ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, Random, ScanContent, TransactionResult,
+    Unmet,
 };
 
 use super::*;
@@ -161,7 +161,11 @@ fn compare_the_past(store: &Store, states: &[State], oldest: Revision, dice: &mu
         return assert_eq!(view.scan(&scan, asked), Err(RevisionError::Compacted { asked, oldest }), "{place}");
     }
     assert_eq!(view.scan(&scan, asked), Ok(scanned(state, &scan)), "{place}: {scan:?} at {asked}");
-    assert_eq!(view.get_at(&key, Some(asked)).unwrap().map(Record::found), state.get(&key).cloned(), "{place}");
+    assert_eq!(
+        view.get_at(&key, Some(asked)).unwrap().map(|record| record.found()),
+        state.get(&key).cloned(),
+        "{place}"
+    );
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Builds the answer to a read from the state at one revision. Pure. Consensus calls it, and so do the threads that
 //! read by lease.
 
+use raftkv_base::Revision;
 use raftkv_base::api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan, WatchPoll};
 use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
-use raftkv_base::{Record, Revision};
 
 use super::refusals::{of_routine, revision_error};
 
@@ -47,7 +47,7 @@ pub fn changes(view: raftkv_kv::View<'_>, poll: &WatchPoll, visits: &mut usize) 
 }
 
 fn get(view: raftkv_kv::View<'_>, key: &[u8], at: Option<Revision>) -> Result<Outcome, Error> {
-    let found = view.get_at(key, at).map_err(revision_error)?.map(Record::found);
+    let found = view.get_at(key, at).map_err(revision_error)?.map(raftkv_kv::StoredRecord::found);
     Ok(Outcome::Value { revision: at.unwrap_or(view.revision()), found })
 }
 

@@ -151,7 +151,7 @@ fn no_revision_of_the_old_cluster_means_anything_in_the_new_one() {
     let mut store = opened.state.expect("the node starts with the state").store;
     for record in old.freeze().records_after(None) {
         let found = store.view().get_at(record.key(), Some(first)).unwrap().expect("the record is there");
-        assert_eq!(found.value(), record.value());
+        assert_eq!(found.parts().value, record.value());
         for asked in [record.mod_revision(), old.view().revision(), Revision(first.0 - 1)] {
             let refused = store.view().get_at(record.key(), Some(asked));
             assert_eq!(refused, Err(RevisionError::Compacted { asked, oldest: first }), "{record:?}");

@@ -1,0 +1,236 @@
+//! The queue of past versions: where their bytes lie, and what they add to the memory and to the digest. Pure.
+//!
+//! The key and the value of a small version are copied into `blocks`. The current record can then change in place, a snapshot
+//! reads memory in order, and a trim frees blocks and not records. Other versions share their record: a copy of a large one
+//! would cost too much, and the list of creations holds the first record of each key anyway.
+//!
+//! Each slot holds running sums, so a trim needs only the slot at which it ends.
+
+use raftkv_base::{ChunkedQueue, Record, RecordParts, Revision};
+
+use super::blocks::Blocks;
+use crate::annex;
+use crate::digest::Digest;
+use crate::size::allocation_bytes;
+use crate::stored::StoredRecord;
+
+/// The longest key and value that are copied.
+const COPIED_BYTES_MAX: usize = 1024;
+/// A copied version counts as a record of its own with this overhead. That is up to a fifth more than it takes.
+const COPIED_OVERHEAD_BYTES: u64 = 40;
+/// An estimate of the memory of one key in the history's index, without the key's bytes.
+const INDEX_BYTES: u64 = 128;
+
+/// How a record stopped being the current one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Replacement {
+    pub revision: Revision,
+    /// Cluster time, in whole seconds.
+    pub time_s: u32,
+    pub is_indexed: bool,
+}
+
+/// A clone shares nearly all memory.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PastVersions {
+    slots: ChunkedQueue<Slot>,
+    blocks: Blocks,
+    /// The sums over all versions so far, dropped or not.
+    sums: Sums,
+}
+
+/// Only differences have a meaning.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sums {
+    bytes: u64,
+    digest: Digest,
+}
+
+#[derive(Clone, Debug)]
+struct Slot {
+    replacement: Replacement,
+    /// The sums over all earlier versions.
+    before: Sums,
+    /// The place of the copy in `blocks`. For a shared record, a place between those of its neighbours.
+    address: u64,
+    content: Content,
+}
+
+#[derive(Clone, Debug)]
+enum Content {
+    Copied { create_revision: Revision, mod_revision: Revision, version: u64, key_bytes: u16, value_bytes: u16 },
+    Shared(Record),
+}
+
+/// One version in the queue.
+#[derive(Clone, Copy)]
+pub(crate) struct PastVersion<'a> {
+    slot: &'a Slot,
+    blocks: &'a Blocks,
+}
+
+impl<'a> PastVersion<'a> {
+    pub fn replacement(self) -> Replacement {
+        self.slot.replacement
+    }
+
+    #[inline]
+    pub fn record(self) -> StoredRecord<'a> {
+        match self.slot.content {
+            Content::Shared(ref record) => StoredRecord::Shared(record),
+            Content::Copied { create_revision, mod_revision, version, key_bytes, value_bytes } => {
+                let bytes = self.blocks.get(self.slot.address, usize::from(key_bytes + value_bytes));
+                let (key, value) = bytes.split_at(key_bytes.into());
+                StoredRecord::Copied(RecordParts { key, value, create_revision, mod_revision, version })
+            }
+        }
+    }
+
+    /// The order of the queue. It reads the key only within one revision, which saves most cache misses.
+    pub fn is_before(self, revision: Revision, key: &[u8]) -> bool {
+        self.replacement().revision.cmp(&revision).then_with(|| self.record().parts().key.cmp(key)).is_lt()
+    }
+}
+
+impl PastVersions {
+    /// Appends the version with these `parts` and this `hash`. `share` gives its record, if the queue does not copy it.
+    #[inline]
+    pub fn push(
+        &mut self,
+        parts: RecordParts<'_>,
+        hash: u64,
+        replacement: Replacement,
+        share: impl FnOnce() -> Record,
+    ) {
+        let RecordParts { key, value, create_revision, mod_revision, version } = parts;
+        let before = self.sums;
+        self.sums.digest = before.digest.plus(annex::version_digest(replacement, hash));
+        self.sums.bytes += allocation_bytes(key.len(), value.len());
+        if replacement.is_indexed {
+            self.sums.bytes += INDEX_BYTES + key.len() as u64;
+        }
+        let (address, content) = if key.len() + value.len() <= COPIED_BYTES_MAX && mod_revision != create_revision {
+            self.sums.bytes += COPIED_OVERHEAD_BYTES;
+            let (key_bytes, value_bytes) = (key.len() as u16, value.len() as u16);
+            let content = Content::Copied { create_revision, mod_revision, version, key_bytes, value_bytes };
+            (self.blocks.push(key, value), content)
+        } else {
+            self.sums.bytes += size_of::<Slot>() as u64;
+            (self.blocks.end(), Content::Shared(share()))
+        };
+        self.slots.push_back(Slot { replacement, before, address, content });
+    }
+
+    /// Drops at most `count` versions from the front.
+    pub fn drop_front(&mut self, count: usize) {
+        self.slots.drop_front(count);
+        match self.slots.front() {
+            Some(first) => self.blocks.drop_before(first.address),
+            None => self.blocks = Blocks::default(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// The estimated memory of the versions from position `at` on.
+    pub fn bytes_from(&self, at: usize) -> u64 {
+        self.slots.get(at).map_or(0, |first| self.sums.bytes - first.before.bytes)
+    }
+
+    pub fn digest(&self) -> Digest {
+        self.slots.front().map_or(Digest::default(), |first| self.sums.digest.minus(first.before.digest))
+    }
+
+    pub fn get(&self, at: usize) -> Option<PastVersion<'_>> {
+        self.slots.get(at).map(|slot| self.version_of(slot))
+    }
+
+    pub fn last(&self) -> Option<PastVersion<'_>> {
+        self.slots.back().map(|slot| self.version_of(slot))
+    }
+
+    pub fn iter_from(&self, at: usize) -> impl Iterator<Item = PastVersion<'_>> {
+        self.slots.iter_from(at).map(|slot| self.version_of(slot))
+    }
+
+    /// See [`ChunkedQueue::partition_point`].
+    pub fn partition_point(&self, is_before: impl Fn(PastVersion<'_>) -> bool) -> usize {
+        self.slots.partition_point(|slot| is_before(self.version_of(slot)))
+    }
+
+    fn version_of<'a>(&'a self, slot: &'a Slot) -> PastVersion<'a> {
+        PastVersion { slot, blocks: &self.blocks }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use raftkv_base::{Random, RecordMaker};
+
+    use super::*;
+    use crate::digest;
+
+    /// Some records are too large for a copy, and some are the first of their key.
+    fn record(random: &mut Random, revision: u64) -> Record {
+        let key = vec![revision as u8; 1 + random.below(40) as usize];
+        let value = vec![!revision as u8; [0, 128, 983, 1023, 1024][random.below(5) as usize]];
+        let (create_revision, mod_revision) = (Revision(revision - random.below(9)), Revision(revision));
+        RecordMaker::default().restore(RecordParts {
+            key: &key,
+            value: &value,
+            create_revision,
+            mod_revision,
+            version: 2,
+        })
+    }
+
+    fn push(versions: &mut PastVersions, record: &Record) {
+        let replacement = Replacement { revision: record.mod_revision().next(), time_s: 0, is_indexed: false };
+        versions.push(record.parts(), digest::hash(record.parts()), replacement, || record.clone());
+    }
+
+    fn assert_holds(versions: &PastVersions, records: &VecDeque<Record>) {
+        assert!(versions.iter_from(0).map(|version| version.record().parts()).eq(records.iter().map(Record::parts)));
+        let mut fresh = PastVersions::default();
+        records.iter().for_each(|record| push(&mut fresh, record));
+        assert_eq!((versions.digest(), versions.bytes_from(0)), (fresh.digest(), fresh.bytes_from(0)));
+    }
+
+    #[test]
+    fn the_queue_and_its_clones_keep_their_versions_through_pushes_and_drops() {
+        let random = &mut Random::new(1);
+        let (mut versions, mut records, mut clones) = (PastVersions::default(), VecDeque::new(), Vec::new());
+        let mut revisions = 10..;
+        for round in 0..60 {
+            for revision in revisions.by_ref().take(random.below(1500) as usize) {
+                records.push_back(record(random, revision));
+                push(&mut versions, &records[records.len() - 1]);
+            }
+            if round % 10 == 0 {
+                clones.push((versions.clone(), records.clone()));
+            }
+            let dropped = random.below(1700) as usize;
+            versions.drop_front(dropped);
+            records.drain(..dropped.min(records.len()));
+            assert_holds(&versions, &records);
+        }
+        clones.iter().for_each(|(versions, records)| assert_holds(versions, records));
+    }
+
+    #[test]
+    fn a_drop_frees_its_blocks_and_the_estimate_covers_the_rest() {
+        let (random, mut versions) = (&mut Random::new(2), PastVersions::default());
+        (10..20_010).for_each(|revision| push(&mut versions, &record(random, revision)));
+        for _ in 0..9 {
+            versions.drop_front(2000);
+            let held_bytes = versions.blocks.held_bytes() + versions.slots.len() * size_of::<Slot>();
+            assert!(held_bytes as u64 <= versions.bytes_from(0), "{held_bytes}");
+        }
+        versions.drop_front(2000);
+        assert_eq!((versions.blocks.held_bytes(), versions.bytes_from(0)), (0, 0));
+    }
+}
