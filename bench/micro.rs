@@ -87,9 +87,7 @@ fn client_frames(criterion: &mut Criterion) {
     wire::encode_request(7, &Request::Write(put(1)), IfNotLeading::Forward, &mut buffer);
     let arrived = buffer.split();
     criterion.bench_function("typed PUT, decode", |bencher| {
-        let again = || arrived.clone();
-        let decode = |mut buffer| wire::take_request(black_box(&mut buffer)).expect("it is a request");
-        bencher.iter_batched(again, decode, BatchSize::SmallInput);
+        bencher.iter(|| wire::simple_request(black_box(&arrived)).expect("it is a request"));
     });
     let frame = only_frame(arrived.clone());
     criterion.bench_function("typed PUT, decode by prost", |bencher| {

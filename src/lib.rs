@@ -98,7 +98,7 @@
 //! | 2 | decode and check the request | `Protocol::simple`, or else `Protocol::next` | `wire/protocol/` | net |
 //! | | join consecutive writes into a run | `RequestQueue::join_simple`, or else `join` | `net/clients/request_queue/runs.rs` | net |
 //! | | keep the order of the connection's requests | `RequestQueue::dispatch` | `net/clients/request_queue.rs` | net |
-//! | | pass the request to consensus | `answer_or_deliver` | `net/clients/dispatch.rs` | net |
+//! | | pass the request to consensus | `deliver` | `net/clients/dispatch.rs` | net |
 //! | | take the events of a turn | `Consensus::turn` | `node/consensus.rs` | consensus |
 //! | 3 | admit it: propose, read, forward, hold or refuse | `Replica::on_net` | `node/replica.rs` | consensus |
 //! | 4 | propose all writes of the turn | `propose_writes` | `node/replica/writes.rs` | consensus |
@@ -127,8 +127,7 @@
 //!
 //! | node | proof | function | file |
 //! |---|---|---|---|
-//! | leader with a lease, simple reads | the clock, once for a batch; the net thread reads the values itself | `answer_simple_reads` | `net/clients/dispatch.rs` |
-//! | leader with a lease, other reads | the clock, once for each read | `Served::look_up` | `reads/served.rs` |
+//! | leader with a lease | the clock, once for a batch; the net thread reads the values itself | `read_batch` | `net/clients/conversation/reads.rs` |
 //! | leader without a lease | a majority confirms that this node still leads | `on_read` | `raft/reads.rs` |
 //! | follower | the leader says how far to apply the log | `on_read_here` | `raft/read_index.rs` |
 //!

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::api::{IfNotLeading, Leader};
+use crate::api::{IfNotLeading, Leader, Request};
 use crate::limits::{
     COMMAND_OVERHEAD_BYTES, ENVELOPE_VERSION, KEY_BYTES_MAX, ROUTINES_ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
     TRANSACTION_BYTES_MAX, TRANSACTIONS_ENVELOPE_VERSION, VALUE_BYTES_MAX,
@@ -123,6 +123,16 @@ impl<'a> SimpleRequest<'a> {
             id: 0,
             input_bytes,
         })
+    }
+}
+
+impl SimpleAction<'_> {
+    /// The request with copies of the key and the value, for a request that must outlive the input.
+    pub fn to_request(&self) -> Request {
+        match self {
+            SimpleAction::Get(key) => Request::Get { key: Bytes::copy_from_slice(key), revision: None },
+            SimpleAction::Write(write) => write.to_command().into_request(),
+        }
     }
 }
 

@@ -157,18 +157,15 @@ pub fn encode_request(id: u64, request: &Request, if_not_leading: IfNotLeading, 
     request.is_some_and(|request| encode_frame(&RequestMessage { id, request, if_not_leading }, out))
 }
 
-/// Copies the key and the value, so that the buffer behind `frame` can be reused.
+/// Decodes a transaction, or a write in a session. `simple` decodes the other frequent requests. Copies the keys and the values,
+/// so that the buffer behind `frame` can be reused.
 pub fn decode_request(frame: &[u8]) -> Option<ClientRequest> {
     let (id, mut asked) = client_request(frame)?;
-    let (request, by_any) = if let Some(write) = write(&mut asked, WRITE_FIELDS)? {
-        (write, false)
-    } else if let Some(fields) = asked.message(18)? {
-        let Get { key, revision, by_any } = get(fields)?;
-        (Request::Get { key: Bytes::copy_from_slice(key), revision }, by_any)
-    } else {
-        (once(asked.message(36)??)?, false)
+    let request = match asked.message(34)? {
+        Some(fields) => transactions::transaction(fields, Bytes::copy_from_slice)?.into(),
+        None => once(asked.message(36)??)?,
     };
-    let if_not_leading = if_not_leading(asked.flag(21)?, by_any);
+    let if_not_leading = if_not_leading(asked.flag(21)?, false);
     asked.end()?;
     Some(ClientRequest { id, style: Style::Typed, if_not_leading, request: checked(request) })
 }
@@ -194,31 +191,16 @@ fn if_not_leading(no_forward: bool, by_any: bool) -> IfNotLeading {
     }
 }
 
-/// Reads the next field of `message` if it is one of these three.
-#[inline(always)]
-fn write(message: &mut Reader<'_>, [put, delete, transaction]: [u32; 3]) -> Option<Option<Request>> {
-    if let Some(operation) = operation(message, [put, delete], Bytes::copy_from_slice)? {
-        return Some(Some(Request::Write(operation)));
-    }
-    let Some(fields) = message.message(transaction)? else { return Some(None) };
-    Some(Some(transactions::transaction(fields, Bytes::copy_from_slice)?.into()))
-}
-
 fn once(mut message: Reader<'_>) -> Option<Request> {
     let id =
         WriteId { session: SessionId(message.number(1)?), number: message.number(2)?, confirmed: message.number(3)? };
-    let write = Box::new(write(&mut message, ONCE_FIELDS)??);
+    let [put, delete, transaction] = ONCE_FIELDS;
+    let write = match operation(&mut message, [put, delete], Bytes::copy_from_slice)? {
+        Some(operation) => Request::Write(operation),
+        None => transactions::transaction(message.message(transaction)??, Bytes::copy_from_slice)?.into(),
+    };
     message.end()?;
-    Some(Request::Once { id, write })
-}
-
-#[inline(always)]
-fn get(mut message: Reader<'_>) -> Option<Get<'_>> {
-    let key = message.bytes(1)?;
-    let revision = message.present_number(2)?.map(Revision);
-    let by_any = message.flag(3)?;
-    message.end()?;
-    Some(Get { key, revision, by_any })
+    Some(Request::Once { id, write: Box::new(write) })
 }
 
 /// Reads the next field of `message` if it is the field `put` or `delete`. `own` turns a part of the message into the

@@ -3,7 +3,7 @@
 //!
 //! | message | file | fast path | encode | decode |
 //! |---|---|---|---|---|
-//! | a client's request | `client.rs` | PUT, DELETE, GET, simple transactions | [`encode_request`] | [`take_request`] |
+//! | a client's request | `client.rs` | simple transactions, writes in sessions; encodes PUT, DELETE and GET too | [`encode_request`] | [`take_request`] |
 //! | the answer to a request | `client.rs` | PUT, DELETE, GET, simple transactions | [`encode_reply`] | [`take_reply`] |
 //! | a text command of the original program | `legacy.rs` | | | [`take_request`] |
 //! | the answer to a text command | `legacy.rs` | | [`encode_reply`] | |

@@ -48,7 +48,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 pub use clients::admission::Admission;
-pub use clients::conversation::{Conversation, OtherSide};
+pub use clients::conversation::{Conversation, OtherSide, ReadBatch};
 pub use clients::request_queue::{Asked, RequestQueue};
 pub use clients::resp_host::resp_host;
 /// The name of [`Conversation`] in the released versions.

@@ -136,7 +136,7 @@ impl Served {
     }
 
     /// Executes a short read. Returns `None` if the request is not a short read, or if no lease is published.
-    pub fn look_up(&self, request: &Request) -> Option<Unconfirmed<Reply>> {
+    fn look_up(&self, request: &Request) -> Option<Unconfirmed<Reply>> {
         if !request.describe().is_short_read() {
             return None;
         }
@@ -159,7 +159,7 @@ impl Served {
         (now < read.until.min(self.until())).then_some(read.read)
     }
 
-    /// Calls [`Served::look_up`], then [`Served::confirm`].
+    /// Executes and confirms one short read, for an embedded client.
     pub fn answer(&self, request: &Request, clock: fn() -> Moment) -> Option<Reply> {
         let value = self.look_up(request)?;
         self.confirm(value, clock())

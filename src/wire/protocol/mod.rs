@@ -18,7 +18,7 @@
 //! | [`Resp`] | the commands of Redis |
 //!
 //! **Simple requests.** [`Protocol::simple`] finds the most frequent requests without an allocation. The connection joins
-//! such writes into runs, and answers such reads straight into its output.
+//! such writes into runs, and answers such reads straight into its output. [`Protocol::next`] gets only the other requests.
 //!
 //! **Answers in parts.** A listing on a line may be longer than any buffer. Such an answer comes in parts: after each
 //! part, [`Protocol::answer`] returns the request for the next one. The session sends this request only after the
@@ -63,23 +63,24 @@ use super::{Hello, input};
 /// - It must limit the size of each part of an answer.
 /// - It must include all memory of its open answers in [`Protocol::held_bytes`].
 pub trait Protocol: fmt::Debug + Send {
-    /// Takes the next request from the front of `input`. `is_whole`: the client has ended its output, and no more bytes
-    /// follow. If this function then returns [`Next::Incomplete`], the rest of `input` gets no answer.
+    /// Takes the next request from the front of `input`, after [`Protocol::simple`] has declined it. `is_whole`: the client
+    /// has ended its output, and no more bytes follow. If this function then returns [`Next::Incomplete`], the rest of `input`
+    /// gets no answer.
     fn next(&mut self, input: &mut BytesMut, is_whole: bool) -> Next;
 
-    /// The request at the front of `input`, if it is complete and simple. It must mean what [`Protocol::next`] would find.
-    /// The session may take its bytes itself, and then calls [`Protocol::open_simple`] or [`Protocol::answer_simple`].
+    /// The request at the front of `input`, if it is complete and simple. It must mean the same as its other spellings. The
+    /// session takes its bytes itself, and then calls [`Protocol::open_simple`] or [`Protocol::answer_simple`].
     fn simple<'a>(&self, _input: &'a [u8]) -> Option<SimpleRequest<'a>> {
         None
     }
 
-    /// The session has taken the simple write with this `id`. Its answer comes through [`Protocol::answer`].
+    /// The session has taken the simple request with this `id`. Its answer comes through [`Protocol::answer`].
     fn open_simple(&mut self, _id: u64) {
         unreachable!("this protocol finds no simple request")
     }
 
-    /// Answers the simple read with this `id` while no other answer is open. The session may withdraw the output, and pass the
-    /// same input to [`Protocol::next`].
+    /// Answers the simple read with this `id` while no other answer is open. The session may withdraw the output, and find the
+    /// same request again.
     fn answer_simple(&mut self, _id: u64, _read: &SimpleRead<'_>, _out: &mut BytesMut) {
         unreachable!("this protocol finds no simple request")
     }

@@ -77,18 +77,24 @@ fn compare_one<P: Protocol>(
     assert_eq!((simple.if_not_leading, simple.input_bytes), (if_not_leading, input.len() - rest.len()), "{shown}");
     let (revision, leader) = (Revision(9), Some(Leader { id: node(1), address: "h:1".into() }));
     let [mut quick_output, mut general_output] = [BytesMut::new(), BytesMut::new()];
+    assert_eq!(request, simple.action.to_request(), "{shown}");
     let reply = match simple.action {
         SimpleAction::Get(key) => {
-            assert_eq!(request, Request::Get { key: key.to_vec().into(), revision: None }, "{shown}");
             let record = testing::maybe(random, |random| {
                 RecordMaker::default().create(key, &testing::bytes(random, 0), revision)
             });
             let read = SimpleRead { record: record.as_ref(), revision, leader: leader.as_ref() };
-            quick.answer_simple(simple.id, &read, &mut quick_output);
-            Reply { result: Ok(Outcome::Value { revision, found: record.map(|record| record.found()) }), leader }
+            let found = record.as_ref().map(|record| record.found());
+            let reply = Reply { result: Ok(Outcome::Value { revision, found }), leader: leader.clone() };
+            if testing::flag(random) {
+                quick.answer_simple(simple.id, &read, &mut quick_output);
+            } else {
+                quick.open_simple(simple.id);
+                quick.answer(&reply, &mut quick_output);
+            }
+            reply
         }
-        SimpleAction::Write(write) => {
-            assert_eq!(request, write.to_command().into_request(), "{shown}");
+        SimpleAction::Write(_) => {
             let reply = Reply { result: Ok(Outcome::Deleted { revision, existed: true }), leader };
             quick.open_simple(simple.id);
             quick.answer(&reply, &mut quick_output);

@@ -7,17 +7,17 @@ use bytes::{Bytes, BytesMut};
 use raftkv_base::Moment;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_server::net::{Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide};
+use raftkv_server::net::{Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
-use raftkv_server::reads::{Served, Unconfirmed};
+use raftkv_server::reads::Unconfirmed;
 
 use super::super::agents::FIRST_AGENT;
 use super::super::checkers::{Verdict, memory};
 use super::super::faults::Fault;
 use super::super::node::Actor;
 use super::super::world::{Event, World};
-use super::thread::{Batch, ClientConversation};
+use super::thread::ClientConversation;
 
 impl World {
     /// A client's connection reaches the node.
@@ -30,14 +30,8 @@ impl World {
         net.generations[slot as usize] += 1;
         let conversation =
             Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_server::net::resp_host(0, || 0));
-        let client = ClientConversation {
-            generation,
-            conversation,
-            conn,
-            reading: 0,
-            held: BytesMut::new(),
-            batch: Batch::None,
-        };
+        let (asked, held) = Default::default();
+        let client = ClientConversation { generation, conversation, conn, is_reading: false, asked, held };
         net.conversations.insert(slot, client);
         self.conns[conn as usize].server = Some((epoch, ConnectionId { slot, generation }));
     }
@@ -49,7 +43,7 @@ impl World {
         };
         debug_assert_eq!(epoch, self.nodes[at].epoch);
         if let Some((conversation, _)) = self.net(at).and_then(|net| net.conversation(connection)) {
-            if conversation.reading > 0 {
+            if conversation.is_reading {
                 conversation.held.extend_from_slice(bytes);
                 return Ok(());
             }
@@ -67,7 +61,8 @@ impl World {
         let Some(net) = self.net(at) else { return };
         if net.conversation(connection).is_some() {
             let gone = net.conversations.remove(&connection.slot).expect("it was just found");
-            net.admission.give_back(gone.conversation.undispatched());
+            let asked: usize = gone.asked.iter().map(|asked| asked.admitted as usize).sum();
+            net.admission.give_back(asked + gone.conversation.undispatched());
         }
         // Only agents send polls that wait.
         if self.conns[conn as usize].client >= FIRST_AGENT {
@@ -88,27 +83,45 @@ impl World {
 
     /// Runs a conversation until it has no more work. Sends its requests to consensus and its answers to the client.
     pub(super) fn advance(&mut self, at: usize, connection: ConnectionId) -> Verdict {
-        let (epoch, stands, mut pending) = (self.nodes[at].epoch, self.plan.read_stands, None);
-        let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
+        if self.begin_reading(at, connection) { Ok(()) } else { self.decode_and_answer(at, connection) }
+    }
+
+    /// Reads a batch by lease, if that is possible. Returns whether the conversation is busy with a batch.
+    fn begin_reading(&mut self, at: usize, connection: ConnectionId) -> bool {
+        let (epoch, stands) = (self.nodes[at].epoch, self.plan.read_stands);
+        let Some((actors, exits)) = self.turn(at, Actor::Net) else { return false };
         let served = Arc::clone(&actors.net.served);
-        let Some((client, admission)) = actors.net.conversation(connection) else { return Ok(()) };
-        if client.batch == Batch::Unconfirmed {
-            return Ok(());
+        let Some((client, admission)) = actors.net.conversation(connection) else { return false };
+        if client.is_reading {
+            return true;
         }
-        if std::mem::replace(&mut client.batch, Batch::None) == Batch::None
-            && let Some(unconfirmed) = client.conversation.answer_reads(&served, admission)
-        {
-            client.batch = Batch::Unconfirmed;
-            client.reading += 1;
-            let delay = stands.draw(exits.random);
-            self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Answered(unconfirmed) });
-            return Ok(());
+        let Some(batch) = client.conversation.read_batch(&served, admission, &client.asked) else { return false };
+        client.is_reading = true;
+        let delay = stands.draw(exits.random);
+        self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Read(batch) });
+        true
+    }
+
+    /// Passes the requests that the lease has not answered to consensus.
+    fn deliver(&mut self, at: usize, connection: ConnectionId) {
+        let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
+        let Some((client, _)) = actors.net.conversation(connection) else { return };
+        for Asked { sequence, request, if_not_leading, requests, admitted, .. } in client.asked.drain(..) {
+            let origin = Origin { connection, sequence, requests, admitted };
+            let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
+            exits.to_consensus(ConsensusEvent::FromNet(request));
         }
-        client.conversation.on_level(served.level());
-        let mut asked: Vec<Asked> = Vec::new();
+    }
+
+    fn decode_and_answer(&mut self, at: usize, connection: ConnectionId) -> Verdict {
+        self.deliver(at, connection);
+        let Some(net) = self.net(at) else { return Ok(()) };
+        let (me, level, bound) = (net.me.id, net.served.level(), 2 * net.limits.connection_buffered_bytes_max);
+        let Some((client, admission)) = net.conversation(connection) else { return Ok(()) };
+        client.conversation.on_level(level);
         let mut output = BytesMut::new();
         loop {
-            match client.conversation.advance(admission, &mut asked) {
+            match client.conversation.advance(admission, &mut client.asked) {
                 Ok(OtherSide::Client) => {}
                 other => unreachable!("a client sent a handshake or a broken frame: {other:?}"),
             }
@@ -118,24 +131,10 @@ impl World {
             }
             output.extend_from_slice(&more);
         }
-        let looked_up = look_up(&actors.net.served, asked);
-        let client = actors.net.conversations.get_mut(&connection.slot).expect("it was just found");
-        let is_reading = looked_up.iter().any(|read| read.value.is_some());
-        client.reading += usize::from(is_reading);
-        if !is_reading {
-            looked_up.into_iter().for_each(|read| exits.to_consensus(read.into_request(connection)));
-        } else {
-            let (delay, epoch) = (stands.draw(exits.random), epoch);
-            let event = Event::Reading { at, epoch, connection, stage: Stage::LookedUp(looked_up) };
-            pending = Some((delay, event));
-        }
-        let limits = &actors.net.limits;
-        let (me, client) = (actors.net.me.id, &actors.net.conversations[&connection.slot]);
-        let bound = 2 * limits.connection_buffered_bytes_max;
         memory::on_held(me, "bytes of a connection", client.conversation.buffered_bytes(), bound)?;
         let (conn, ended) = (client.conn, client.conversation.finished().is_some());
-        if let Some((delay, event)) = pending {
-            self.schedule(delay, event);
+        if !client.asked.is_empty() && !self.begin_reading(at, connection) {
+            self.deliver(at, connection);
         }
         if !output.is_empty() {
             self.send_to_client(conn, output.freeze());
@@ -156,101 +155,50 @@ impl World {
             return Ok(());
         }
         match stage {
-            Stage::Answered(unconfirmed) => self.confirm_batch(at, connection, unconfirmed),
-            Stage::LookedUp(reads) => self.confirm(at, connection, reads),
-            Stage::Confirmed(replies) => self.answer(at, connection, replies)?,
+            Stage::Read(batch) => self.confirm(at, connection, batch),
+            Stage::Confirmed if self.end_reading(at, connection) => self.advance(at, connection)?,
+            Stage::Withdrawn if self.end_reading(at, connection) => self.decode_and_answer(at, connection)?,
+            Stage::Confirmed | Stage::Withdrawn => {}
         }
         self.arm(at);
         Ok(())
     }
 
-    fn confirm_batch(&mut self, at: usize, connection: ConnectionId, unconfirmed: Unconfirmed<()>) {
+    fn confirm(&mut self, at: usize, connection: ConnectionId, batch: Unconfirmed<ReadBatch>) {
         let (epoch, stands, now) = (self.nodes[at].epoch, self.plan.read_stands, self.nodes[at].clock.now(self.now));
         let Some((actors, exits)) = self.turn(at, Actor::Net) else { return };
-        let early = actors.stood_since.filter(|_| !holds(Guard::ClockAfterRequest));
-        let is_confirmed = actors.net.served.confirm(unconfirmed, early.unwrap_or(now)).is_some();
-        let Some((client, _)) = actors.net.conversation(connection) else { return };
+        let now = actors.stood_since.filter(|_| !holds(Guard::ClockAfterRequest)).unwrap_or(now);
+        let served = Arc::clone(&actors.net.served);
+        let Some((client, admission)) = actors.net.conversation(connection) else { return };
+        let confirmed =
+            client.conversation.confirm_batch((&served, batch, now), admission, &mut client.asked, |_, _| {});
         let delay = stands.draw(exits.random);
-        if is_confirmed {
-            client.batch = Batch::None;
-            let reads = client.conversation.keep_reads();
-            self.tally.add(Fault::LeaseRead, reads as u64);
-        } else {
-            client.batch = Batch::Withdrawn;
-            client.conversation.withdraw_reads();
-            self.tally.count(Fault::LeaseRanOut);
-        }
-        self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Confirmed(Vec::new()) });
-    }
-
-    /// Reads that can't be answered here go to consensus, together with all requests after them.
-    fn confirm(&mut self, at: usize, connection: ConnectionId, reads: Vec<LookedUp>) {
-        let (epoch, stands, now) = (self.nodes[at].epoch, self.plan.read_stands, self.nodes[at].clock.now(self.now));
-        let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
-        let early = actors.stood_since.filter(|_| !holds(Guard::ClockAfterRequest));
-        let net = &mut actors.net;
-        let (mut replies, mut refused, mut ran_out) = (Vec::new(), false, 0);
-        for mut read in reads {
-            let value = read.value.take();
-            let confirmed =
-                value.filter(|_| !refused).and_then(|value| net.served.confirm(value, early.unwrap_or(now)));
-            match confirmed {
-                Some(reply) => replies.push((read.asked.sequence, reply)),
-                None => {
-                    ran_out += u64::from(!refused);
-                    refused = true;
-                    exits.to_consensus(read.into_request(connection));
-                }
+        let stage = match confirmed {
+            Some(reads) => {
+                self.tally.add(Fault::LeaseRead, (reads.gets + reads.replies) as u64);
+                Stage::Confirmed
             }
-        }
-        let delay = stands.draw(exits.random);
-        self.tally.add(Fault::LeaseRanOut, ran_out);
-        self.tally.add(Fault::LeaseRead, replies.len() as u64);
-        self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Confirmed(replies) });
+            None => {
+                self.tally.count(Fault::LeaseRanOut);
+                Stage::Withdrawn
+            }
+        };
+        self.schedule(delay, Event::Reading { at, epoch, connection, stage });
     }
 
-    fn answer(&mut self, at: usize, connection: ConnectionId, replies: Vec<(u64, Reply)>) -> Verdict {
-        let Some(net) = self.net(at) else { return Ok(()) };
-        net.admission.give_back(replies.len());
-        let Some((client, admission)) = net.conversation(connection) else { return Ok(()) };
-        client.reading -= 1;
-        replies.into_iter().for_each(|(sequence, reply)| client.conversation.on_reply(sequence, reply, admission));
+    /// Gives the conversation the bytes that have come during its batch. Returns false if the connection is gone.
+    fn end_reading(&mut self, at: usize, connection: ConnectionId) -> bool {
+        let Some((client, _)) = self.net(at).and_then(|net| net.conversation(connection)) else { return false };
+        client.is_reading = false;
         let held = std::mem::take(&mut client.held);
         client.conversation.on_bytes(&held);
-        self.advance(at, connection)
+        true
     }
 }
 
-/// A request of a connection, with its value if the net thread has looked that up.
-pub struct LookedUp {
-    asked: Asked,
-    value: Option<Unconfirmed<Reply>>,
-}
-
-impl LookedUp {
-    fn into_request(self, connection: ConnectionId) -> ConsensusEvent {
-        let Asked { sequence, request, if_not_leading, requests, admitted, .. } = self.asked;
-        let origin = Origin { connection, sequence, requests, admitted };
-        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO })
-    }
-}
-
-/// The last completed step of reads that the net thread answers itself.
+/// The last completed step of a batch of reads that the net thread answers itself.
 pub enum Stage {
-    /// A batch of simple reads.
-    Answered(Unconfirmed<()>),
-    LookedUp(Vec<LookedUp>),
-    Confirmed(Vec<(u64, Reply)>),
-}
-
-/// Looks up the values for the reads that may be answered at once.
-fn look_up(served: &Served, asked: Vec<Asked>) -> Vec<LookedUp> {
-    let mut may_answer = true;
-    let look_up = |asked: Asked| {
-        may_answer &= asked.at_once;
-        let value = served.look_up(&asked.request).filter(|_| may_answer);
-        may_answer &= value.is_some();
-        LookedUp { asked, value }
-    };
-    asked.into_iter().map(look_up).collect()
+    Read(Unconfirmed<ReadBatch>),
+    Confirmed,
+    Withdrawn,
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
 use raftkv_server::net::{
-    Admission, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, Me, NetLimits, PeerAddresses, PeerCredit,
+    Admission, Asked, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, Me, NetLimits, PeerAddresses,
+    PeerCredit,
 };
 use raftkv_server::reads::Served;
 
@@ -33,21 +34,11 @@ pub struct ClientConversation {
     pub generation: u32,
     pub conversation: Conversation,
     pub conn: u32,
-    /// How many groups of reads the thread has looked up but not answered yet. Input that comes meanwhile waits in
-    /// `held`.
-    pub reading: usize,
+    /// The thread has read a batch, and has not answered it yet. Input that comes meanwhile waits in `held`.
+    pub is_reading: bool,
     pub held: BytesMut,
-    pub batch: Batch,
-}
-
-/// The state of a connection's batch of simple reads.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Batch {
-    None,
-    /// The answers are in the output, and the thread has not checked the clock yet.
-    Unconfirmed,
-    /// The next reads go the general way.
-    Withdrawn,
+    /// The dispatched requests that consensus has not got yet.
+    pub asked: Vec<Asked>,
 }
 
 pub struct Link {

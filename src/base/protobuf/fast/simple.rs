@@ -9,7 +9,7 @@ use super::super::frame::FRAME_HEADER_BYTES;
 use super::super::routines::{SimpleRoutine, decode_simple};
 use super::answers::{GetDone, encode_done};
 use super::transactions::{self, ConditionOn};
-use super::{client_request, get, if_not_leading};
+use super::{client_request, if_not_leading};
 use crate::{NodeId, Record, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite};
 
 /// The request in the first frame of `input`, if the frame is complete and the request is simple.
@@ -19,9 +19,10 @@ pub fn simple_request(input: &[u8]) -> Option<SimpleRequest<'_>> {
     let frame = rest.get(..u32::from_be_bytes(*header) as usize)?;
     let (id, mut asked) = client_request(frame)?;
     let (action, by_any) = match asked.message(18)? {
-        Some(fields) => {
-            let get = get(fields).filter(|get| get.revision.is_none())?;
-            (SimpleAction::Get(get.key), get.by_any)
+        Some(mut get) => {
+            let (key, by_any) = (get.bytes(1)?, get.flag(3)?);
+            get.end()?;
+            (SimpleAction::Get(key), by_any)
         }
         None => match asked.message(34)? {
             Some(transaction) => (SimpleAction::Write(put_if(transaction)?), false),

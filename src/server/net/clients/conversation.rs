@@ -3,19 +3,21 @@
 //!
 //! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`], which
 //! keeps the order. While all slots are taken, the input stays undecoded, and the caller stops reading
-//! ([`Conversation::wants_input`]). `simple` takes the most frequent requests in batches.
+//! ([`Conversation::wants_input`]). `decoding` fills the slots, and `reads` answers reads by lease.
 
-mod simple;
+mod decoding;
+mod reads;
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::limits::RUNS_LEVEL;
 use raftkv_base::{CloseReason, NodeId};
-use raftkv_wire::protocol::{Detection, Next, Pacing, Protocol, RespHost};
+use raftkv_wire::protocol::{Detection, Pacing, Protocol, RespHost};
 use raftkv_wire::{Hello, input};
 
+pub use self::reads::ReadBatch;
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
 use crate::net::clients::request_queue::{Asked, RequestQueue};
@@ -44,8 +46,8 @@ pub struct Conversation {
     ending: Option<CloseReason>,
     /// Every leader knows runs, so consecutive writes become one.
     joins_writes: bool,
-    /// Reads whose answers are in the output, but must not leave yet.
-    unconfirmed: Option<simple::AnsweredReads>,
+    /// A batch of reads is open, and the output from this place on must not leave yet.
+    unconfirmed_from: Option<usize>,
 }
 
 impl Conversation {
@@ -59,7 +61,7 @@ impl Conversation {
             input_ended: false,
             ending: None,
             joins_writes: false,
-            unconfirmed: None,
+            unconfirmed_from: None,
             limits,
         }
     }
@@ -101,7 +103,7 @@ impl Conversation {
     /// Decodes input, encodes answers, and appends requests for the node to `asked`, as far as possible. Call it after
     /// input, and while the queue has work. After `Err`, close the connection at once.
     pub fn advance(&mut self, admission: &mut Admission, asked: &mut Vec<Asked>) -> Result<OtherSide, CloseReason> {
-        assert!(self.unconfirmed.is_none(), "the caller ends its reads first");
+        assert!(self.unconfirmed_from.is_none(), "the caller ends its reads first");
         loop {
             if let Some(hello) = self.decode(admission)? {
                 return Ok(OtherSide::Peer(hello));
@@ -209,46 +211,6 @@ impl Conversation {
     /// The bytes after a peer's hello.
     pub fn take_rest(&mut self) -> BytesMut {
         std::mem::take(&mut self.input)
-    }
-
-    fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
-        while self.ending.is_none() && self.may_decode() {
-            if self.joins_writes && self.join_simple_writes(admission) {
-                continue;
-            }
-            match self.protocol.next(&mut self.input, self.input_ended) {
-                Next::Incomplete => {
-                    if self.input_ended {
-                        self.end(CloseReason::Finished);
-                    }
-                    break;
-                }
-                Next::Request { request, if_not_leading, length } => {
-                    self.units += 1;
-                    if let Err(request) = self.try_join(request, if_not_leading, admission) {
-                        self.requests.push_request(request, if_not_leading, length, admission);
-                    }
-                }
-                Next::Answer(answer) => {
-                    self.units += 1;
-                    self.push_written(answer);
-                }
-                Next::Speak(protocol) => (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol),
-                Next::Hello(hello) => return Ok(Some(hello)),
-                Next::Last { answer, reason } => {
-                    self.push_written(answer);
-                    self.end(reason);
-                }
-                Next::Close(reason) => return Err(reason),
-            }
-        }
-        Ok(None)
-    }
-
-    fn push_written(&mut self, answer: Bytes) {
-        if !answer.is_empty() {
-            self.requests.push_written(answer);
-        }
     }
 
     fn end(&mut self, reason: CloseReason) {

@@ -153,7 +153,7 @@ impl Net {
     /// consensus. Copied output counts against the budget of the turn. Returns whether an answer may have made room for
     /// more requests.
     fn advance(&mut self, id: ConnectionId) -> bool {
-        self.answer_simple_reads(id);
+        self.answer_by_lease(id);
         let Some(connection) = self.connections.get_mut(id) else { return false };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
         let (before, held_before) = (conversation.requests().output().len(), conversation.requests().held_bytes());
@@ -177,7 +177,8 @@ impl Net {
             }
             connection.must_be_peer_by = None;
         }
-        let answered = self.answer_or_deliver(id);
+        let mut answered = !self.asked.is_empty() && self.answer_by_lease(id);
+        answered |= self.deliver(id);
         self.maybe_end_wait(id);
         match turn {
             Ok(OtherSide::Client) => return answered,

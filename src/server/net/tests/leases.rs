@@ -88,14 +88,20 @@ fn a_flood_of_reads_is_answered_in_many_turns_and_in_order() {
 static CLOCK: AtomicU64 = AtomicU64::new(0);
 
 #[test]
-fn the_clock_is_sampled_anew_for_each_read_or_batch_of_reads() {
+fn the_clock_is_sampled_once_for_each_batch_of_reads() {
     let (node, _) = with_lease(|| Moment(CLOCK.fetch_add(60, Ordering::Relaxed)));
-    // A batch has 64 reads at most, and no `STAT`.
-    for (in_time, late) in [(1, "STAT k\n"), (64, "GET k\n")] {
+    // A batch has 64 reads at most. It holds either simple gets from the input, or reads that have slots.
+    for (read, in_time, late) in
+        [("GET k\n", 1, "STAT k\n"), ("GET k\n", 64, "GET k\n"), ("GET \"k\"\n", 64, "GET k\n")]
+    {
         let mut client = node.connect();
-        assert_eq!(client.ask("PING"), "PONG");
+        // Small answers let the connection dispatch many reads together.
+        for _ in 0..20 {
+            CLOCK.store(0, Ordering::Relaxed);
+            assert_eq!(client.ask("GET \"k\""), "old");
+        }
         CLOCK.store(60, Ordering::Relaxed);
-        client.write("GET k\n".repeat(in_time) + late);
+        client.write(read.repeat(in_time) + late);
         (0..in_time).for_each(|_| assert_eq!(client.line(), "old"));
         assert!(matches!(node.request(), (_, Request::Get { .. })), "the last read came after the end of the lease");
     }
@@ -104,12 +110,14 @@ fn the_clock_is_sampled_anew_for_each_read_or_batch_of_reads() {
 #[test]
 fn a_batch_of_reads_that_the_lease_has_not_covered_gets_its_answers_from_consensus() {
     let (node, _) = with_lease(|| Moment(100));
-    let mut client = node.connect();
-    assert_eq!(client.ask("PING"), "PONG");
-    client.write("GET k\nGET k\n");
-    for _ in 0..2 {
-        let (origin, _) = node.request();
-        node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: super::value(&"new".into()) });
-        assert_eq!(client.line(), "new");
+    for read in ["GET k\n", "GET \"k\"\n"] {
+        let mut client = node.connect();
+        assert_eq!(client.ask("PING"), "PONG");
+        client.write(read.repeat(2));
+        for _ in 0..2 {
+            let (origin, _) = node.request();
+            node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: super::value(&"new".into()) });
+            assert_eq!(client.line(), "new");
+        }
     }
 }

@@ -1,0 +1,96 @@
+//! Takes the requests off the input, and gives each a place in the queue. Pure.
+//!
+//! The form of a request decides who parses it: `Protocol::simple` borrows the words of a simple request, and `Protocol::next`
+//! reads all others. Each small write then joins a run, once the cluster knows runs. Every other request gets its own slot.
+
+use bytes::{Buf, Bytes};
+use raftkv_base::api::{IfNotLeading, Request};
+use raftkv_base::{CloseReason, SIMPLE_BYTES_MAX, SimpleAction, SimpleRequest};
+use raftkv_wire::Hello;
+use raftkv_wire::protocol::{Length, Next};
+
+use super::Conversation;
+use crate::net::clients::admission::Admission;
+
+impl Conversation {
+    /// Returns the hello if the other side is a peer.
+    pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
+        while self.ending.is_none() && self.may_decode() {
+            self.take_simple_requests(admission);
+            if !self.requests.has_room_for_request() {
+                break;
+            }
+            match self.protocol.next(&mut self.input, self.input_ended) {
+                Next::Incomplete => {
+                    if self.input_ended {
+                        self.end(CloseReason::Finished);
+                    }
+                    break;
+                }
+                Next::Request { request, if_not_leading, length } => {
+                    self.units += 1;
+                    if let Err(request) = self.try_join(request, if_not_leading, admission) {
+                        self.requests.push_request(request, if_not_leading, length, admission);
+                    }
+                }
+                Next::Answer(answer) => {
+                    self.units += 1;
+                    self.push_written(answer);
+                }
+                Next::Speak(protocol) => (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol),
+                Next::Hello(hello) => return Ok(Some(hello)),
+                Next::Last { answer, reason } => {
+                    self.push_written(answer);
+                    self.end(reason);
+                }
+                Next::Close(reason) => return Err(reason),
+            }
+        }
+        Ok(None)
+    }
+
+    fn take_simple_requests(&mut self, admission: &mut Admission) {
+        let mut rest = &self.input[..];
+        while self.requests.has_room_for_request()
+            && let Some(SimpleRequest { action, if_not_leading, id, input_bytes }) = self.protocol.simple(rest)
+        {
+            rest = &rest[input_bytes..];
+            self.protocol.open_simple(id);
+            self.units += 1;
+            match action {
+                SimpleAction::Write(write) if self.joins_writes && admission.has_room() => {
+                    self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
+                }
+                _ => {
+                    self.requests.fit_last_run();
+                    self.requests.push_request(action.to_request(), if_not_leading, Length::Whole, admission);
+                }
+            }
+        }
+        let taken_bytes = self.input.len() - rest.len();
+        if taken_bytes > 0 {
+            self.input.advance(taken_bytes);
+            self.requests.fit_last_run();
+        }
+    }
+
+    /// Returns the request if it needs a slot of its own.
+    fn try_join(
+        &mut self,
+        request: Request,
+        if_not_leading: IfNotLeading,
+        admission: &mut Admission,
+    ) -> Result<(), Request> {
+        let is_small_write = request.is_write() && request.describe().memory_bytes() <= SIMPLE_BYTES_MAX;
+        if !self.joins_writes || !is_small_write || !admission.has_room() {
+            return Err(request);
+        }
+        self.requests.join(request, if_not_leading, admission)
+    }
+
+    fn push_written(&mut self, answer: Bytes) {
+        if !answer.is_empty() {
+            self.requests.push_written(answer);
+        }
+    }
+}
