@@ -62,6 +62,23 @@ struct Creation {
     time_s: u32,
 }
 
+/// The place of a record among the versions of its key.
+#[derive(Clone, Copy)]
+pub(super) struct Lineage {
+    create_revision: Revision,
+    version: u64,
+}
+
+impl Lineage {
+    pub fn of(record: &Record) -> Lineage {
+        Lineage { create_revision: record.create_revision(), version: record.version() }
+    }
+
+    pub fn next(self) -> Lineage {
+        Lineage { version: self.version + 1, ..self }
+    }
+}
+
 /// One revision has changed one key.
 pub(super) struct KeyChange<'a> {
     pub revision: Revision,
@@ -102,20 +119,19 @@ impl History {
         self.versions.clone()
     }
 
-    /// Keeps `old`, which has this `hash`. At `revision`, its key gets a record with the create revision and the version in
-    /// `new`, or is deleted.
+    /// Keeps `old`, which has this `hash`. At `revision`, its key gets a `successor`, or is deleted.
     #[inline]
     pub(super) fn add(
         &mut self,
         old: &Record,
         hash: u64,
-        new: Option<(Revision, u64)>,
+        successor: Option<Lineage>,
         revision: Revision,
         time_ms: u64,
     ) {
         // A transaction can raise a version by more than 1, or delete a key and create it again.
-        let stretch = |(create_revision, version): (Revision, u64)| (create_revision, version / INDEX_STRIDE);
-        let is_indexed = new.map(stretch) != Some(stretch((old.create_revision(), old.version())));
+        let stretch = |lineage: Lineage| (lineage.create_revision, lineage.version / INDEX_STRIDE);
+        let is_indexed = successor.map(stretch) != Some(stretch(Lineage::of(old)));
         let replacement = Replacement { revision, time_s: whole_seconds(time_ms), is_indexed };
         self.push(old.parts(), hash, replacement, || old.clone());
     }

@@ -11,6 +11,7 @@ use raftkv_base::{
     SimpleWrite, TransactionResult, Unmet, Written,
 };
 
+use super::history::Lineage;
 use super::result::{CommandResult, TransactionError};
 use super::size::record_bytes;
 use super::store::Store;
@@ -134,7 +135,7 @@ impl Store {
             *bytes -= record_bytes(key.len(), record.value().len());
             *hidden_work += (record.value().len() / KEY_WORK_BYTES) as u64;
             if let Some(history) = history {
-                history.add(record, hash, Some((record.create_revision(), record.version() + 1)), *revision, *time_ms);
+                history.add(record, hash, Some(Lineage::of(record).next()), *revision, *time_ms);
             }
             maker.change(record, value, *revision);
             digest.add(record.parts());

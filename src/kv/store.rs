@@ -16,7 +16,7 @@ use super::annex::{Annex, Counters};
 use super::digest::Digest;
 use super::expiry::tables::Expiries;
 use super::frozen::Frozen;
-use super::history::History;
+use super::history::{History, Lineage};
 use super::result::CommandResult;
 use super::sessions::Sessions;
 use super::size::record_bytes;
@@ -193,8 +193,7 @@ impl Store {
         self.bytes -= record_bytes(key.len(), old.value().len());
         self.hidden_work += (old.value().len() / KEY_WORK_BYTES) as u64;
         if let Some(history) = &mut self.history {
-            let new = new.map(|new| (new.create_revision(), new.version()));
-            history.add(&old, hash, new, self.revision, self.time_ms);
+            history.add(&old, hash, new.map(Lineage::of), self.revision, self.time_ms);
         }
         true
     }

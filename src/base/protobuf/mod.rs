@@ -26,7 +26,8 @@
 //! ```
 //!
 //! The fast path avoids prost's structs. With it, reads have 1.2 times the rate with 16 clients that each keep 32
-//! requests in flight, and 1.05 times with 64 clients. Each function in the table chooses the path by itself.
+//! requests in flight, and 1.05 times with 64 clients. A connection tries [`simple_request`] first.
+//! Each other function in the table chooses the path by itself.
 //!
 //! prost defines the format. The fast path writes the same bytes, and leaves every message in another form to prost.
 //! `fast/tests.rs` and the fuzz targets compare the two paths.

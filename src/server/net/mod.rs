@@ -6,7 +6,7 @@
 //! thread answers reads itself from the applied state ([`crate::reads`]). Consensus and wal never see a socket. This
 //! thread never sees a disk, a name server or the state of consensus.
 //!
-//! Simple requests travel in batches. Consecutive reads share one lock and one check of the lease. Consecutive writes reach
+//! Requests travel in batches. Consecutive short reads share one lock and one check of the lease. Consecutive small writes reach
 //! consensus as one run, but each write counts against the limits on requests.
 //!
 //! | folder or file | content |
@@ -48,7 +48,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 pub use clients::admission::Admission;
-pub use clients::conversation::{Conversation, OtherSide, ReadBatch};
+pub use clients::conversation::{ConfirmedReads, Conversation, OtherSide, ReadBatch};
 pub use clients::request_queue::{Asked, RequestQueue};
 pub use clients::resp_host::resp_host;
 /// The name of [`Conversation`] in the released versions.

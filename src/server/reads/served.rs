@@ -1,7 +1,7 @@
 //! The applied state, which other threads may read while this node holds a lease.
 //!
 //! Consensus is the only writer. It holds the lock while it applies a bounded slice of committed entries. A reader
-//! holds the lock for one value or one bounded page. So neither waits long for the other.
+//! holds the lock for one bounded batch or page. So neither waits long for the other.
 //!
 //! Consensus also publishes the end of the lease, as a time on the node's clock. Before this time, no other node can be
 //! elected. Consensus publishes the time after it has applied the entries of a turn, and before any message of this
@@ -135,14 +135,6 @@ impl Served {
         Moment(self.until.load(Ordering::Acquire))
     }
 
-    /// Executes a short read. Returns `None` if the request is not a short read, or if no lease is published.
-    fn look_up(&self, request: &Request) -> Option<Unconfirmed<Reply>> {
-        if !request.describe().is_short_read() {
-            return None;
-        }
-        self.read(|AppliedState { store, me }| answer::answer(store.view(), request, me.clone()))
-    }
-
     /// Runs `read` under the lock, if a lease is published. Consensus waits meanwhile, so `read` must be short.
     pub fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> Option<Unconfirmed<T>> {
         let until = self.published()?;
@@ -159,10 +151,13 @@ impl Served {
         (now < read.until.min(self.until())).then_some(read.read)
     }
 
-    /// Executes and confirms one short read, for an embedded client.
+    /// Executes and confirms one read, for an embedded client. `None`: it is no short read, or the node holds no lease.
     pub fn answer(&self, request: &Request, clock: fn() -> Moment) -> Option<Reply> {
-        let value = self.look_up(request)?;
-        self.confirm(value, clock())
+        if !request.describe().is_short_read() {
+            return None;
+        }
+        let reply = self.read(|AppliedState { store, me }| answer::answer(store.view(), request, me.clone()))?;
+        self.confirm(reply, clock())
     }
 
     /// Passes the record of `key` to `read`, without a copy. Returns `None` without calling `read` if the node holds no
@@ -209,6 +204,10 @@ mod tests {
         served
     }
 
+    fn read(served: &Served) -> Option<Unconfirmed<Reply>> {
+        served.read(|state| answer::answer(state.store.view(), &get(), None))
+    }
+
     fn value(reply: &Reply) -> &[u8] {
         let Ok(Outcome::Value { found: Some(found), .. }) = &reply.result else { panic!("{reply:?}") };
         &found.value
@@ -217,18 +216,18 @@ mod tests {
     #[test]
     fn a_read_is_answered_only_before_the_published_time() {
         let served = served();
-        assert!(served.look_up(&get()).is_none(), "no lease was published");
+        assert!(read(&served).is_none(), "no lease was published");
         served.publish(Some(Moment(100)));
-        let reply = served.confirm(served.look_up(&get()).unwrap(), Moment(99));
+        let reply = served.confirm(read(&served).unwrap(), Moment(99));
         assert_eq!(value(&reply.unwrap()), b"v");
-        assert_eq!(served.confirm(served.look_up(&get()).unwrap(), Moment(100)), None);
+        assert_eq!(served.confirm(read(&served).unwrap(), Moment(100)), None);
     }
 
     #[test]
     fn what_was_read_before_the_lease_was_taken_back_is_not_answered() {
         let served = served();
         served.publish(Some(Moment(100)));
-        let value = served.look_up(&get()).unwrap();
+        let value = read(&served).unwrap();
         served.publish(None);
         assert_eq!(served.confirm(value, Moment(50)), None);
     }
@@ -237,7 +236,7 @@ mod tests {
     fn what_was_read_under_a_lease_that_is_over_is_not_answered_under_the_next() {
         let served = served();
         served.publish(Some(Moment(100)));
-        let old = [served.look_up(&get()).unwrap(), served.look_up(&get()).unwrap()];
+        let old = [read(&served).unwrap(), read(&served).unwrap()];
         served.publish(None);
         served.publish(Some(Moment(200)));
         let [told, not_told] = old;
@@ -287,7 +286,7 @@ mod tests {
         let served = served();
         served.publish(Some(Moment(100)));
         let list = |limit| Request::List { prefix: "".into(), after: None, limit, revision: None };
-        assert!(served.look_up(&list(10)).is_some());
+        assert!(served.answer(&list(10), || Moment(99)).is_some());
         for request in [
             list(0),
             list(1 << 20),
@@ -300,7 +299,7 @@ mod tests {
             Request::Storage,
             Request::Report,
         ] {
-            assert!(served.look_up(&request).is_none(), "{request:?}");
+            assert!(served.answer(&request, || Moment(99)).is_none(), "{request:?}");
         }
     }
 }

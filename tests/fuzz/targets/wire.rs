@@ -83,6 +83,12 @@ pub fn client_frame(bytes: &[u8]) -> bool {
     let asked = decode(bytes, from_connection(wire::take_request), encode_client_request);
     let general = by_prost::decode_request(Bytes::copy_from_slice(bytes)).ok();
     assert_eq!(asked, general, "the fast decoder returns another value");
+    let input = [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();
+    if let Some(simple) = wire::simple_request(&input) {
+        let general = general.expect("prost reads each simple request");
+        let found = (simple.id, simple.if_not_leading, Ok(simple.action.to_request()));
+        assert_eq!(found, (general.id, general.if_not_leading, general.request), "the simple request differs");
+    }
     asked.inspect(check_client_request).is_some_and(|asked| asked.request.is_ok())
 }
 

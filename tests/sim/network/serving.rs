@@ -170,8 +170,7 @@ impl World {
         let now = actors.stood_since.filter(|_| !holds(Guard::ClockAfterRequest)).unwrap_or(now);
         let served = Arc::clone(&actors.net.served);
         let Some((client, admission)) = actors.net.conversation(connection) else { return };
-        let confirmed =
-            client.conversation.confirm_batch((&served, batch, now), admission, &mut client.asked, |_, _| {});
+        let confirmed = client.conversation.confirm_batch(batch, &served, now, admission, &mut client.asked, |_, _| {});
         let delay = stands.draw(exits.random);
         let stage = match confirmed {
             Some(reads) => {

@@ -17,7 +17,7 @@ use raftkv_base::{CloseReason, NodeId};
 use raftkv_wire::protocol::{Detection, Pacing, Protocol, RespHost};
 use raftkv_wire::{Hello, input};
 
-pub use self::reads::ReadBatch;
+pub use self::reads::{ConfirmedReads, ReadBatch};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
 use crate::net::clients::request_queue::{Asked, RequestQueue};

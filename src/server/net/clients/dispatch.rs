@@ -27,8 +27,8 @@ impl Net {
                 self.counters.count_request(request);
                 self.counters.count_reply(reply, 1);
             };
-            let batch = (&*self.served, batch, now);
-            let Some(confirmed) = conversation.confirm_batch(batch, &mut self.admission, &mut self.asked, count) else {
+            let (served, admission, asked) = (&*self.served, &mut self.admission, &mut self.asked);
+            let Some(confirmed) = conversation.confirm_batch(batch, served, now, admission, asked, count) else {
                 break;
             };
             self.counters.count_reads(confirmed.gets);

@@ -107,6 +107,19 @@ fn the_clock_is_sampled_once_for_each_batch_of_reads() {
     }
 }
 
+/// A range may hold the lock as long as a whole batch of single keys.
+#[test]
+fn a_listing_ends_its_batch() {
+    static SAMPLES: AtomicU64 = AtomicU64::new(0);
+    let (node, _) = with_lease(|| Moment(SAMPLES.fetch_add(1, Ordering::Relaxed)));
+    let mut client = node.connect();
+    (0..20).for_each(|_| assert_eq!(client.ask("GET \"k\""), "old"));
+    let before = SAMPLES.load(Ordering::Relaxed);
+    client.write("LIST LIMIT 5\n".repeat(8));
+    (0..8).for_each(|_| assert_eq!([client.line(), client.line()], ["k", "END"]));
+    assert_eq!(SAMPLES.load(Ordering::Relaxed) - before, 8);
+}
+
 #[test]
 fn a_batch_of_reads_that_the_lease_has_not_covered_gets_its_answers_from_consensus() {
     let (node, _) = with_lease(|| Moment(100));

@@ -29,7 +29,7 @@ impl Conversation {
                 }
                 Next::Request { request, if_not_leading, length } => {
                     self.units += 1;
-                    if let Err(request) = self.try_join(request, if_not_leading, admission) {
+                    if let Err(request) = self.join_if_small(request, if_not_leading, admission) {
                         self.requests.push_request(request, if_not_leading, length, admission);
                     }
                 }
@@ -75,7 +75,7 @@ impl Conversation {
     }
 
     /// Returns the request if it needs a slot of its own.
-    fn try_join(
+    fn join_if_small(
         &mut self,
         request: Request,
         if_not_leading: IfNotLeading,

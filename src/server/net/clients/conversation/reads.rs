@@ -72,7 +72,9 @@ impl Conversation {
     /// shows each reply to `on_reply`. `None`: the lease has ended too early, so the answers may be out of date.
     pub fn confirm_batch(
         &mut self,
-        (served, batch, now): (&Served, Unconfirmed<ReadBatch>, Moment),
+        batch: Unconfirmed<ReadBatch>,
+        served: &Served,
+        now: Moment,
         admission: &mut Admission,
         asked: &mut Vec<Asked>,
         mut on_reply: impl FnMut(&Request, &Reply),
