@@ -103,7 +103,7 @@ impl World {
     }
 
     /// Passes the requests that the lease has not answered to consensus.
-    fn deliver(&mut self, at: usize, connection: ConnectionId) {
+    fn pass_on_asked(&mut self, at: usize, connection: ConnectionId) {
         let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
         let Some((client, _)) = actors.net.conversation(connection) else { return };
         for Asked { sequence, request, if_not_leading, requests, admitted, .. } in client.asked.drain(..) {
@@ -114,7 +114,7 @@ impl World {
     }
 
     fn decode_and_answer(&mut self, at: usize, connection: ConnectionId) -> Verdict {
-        self.deliver(at, connection);
+        self.pass_on_asked(at, connection);
         let Some(net) = self.net(at) else { return Ok(()) };
         let (me, level, bound) = (net.me.id, net.served.level(), 2 * net.limits.connection_buffered_bytes_max);
         let Some((client, admission)) = net.conversation(connection) else { return Ok(()) };
@@ -134,7 +134,7 @@ impl World {
         memory::on_held(me, "bytes of a connection", client.conversation.buffered_bytes(), bound)?;
         let (conn, ended) = (client.conn, client.conversation.finished().is_some());
         if !client.asked.is_empty() && !self.begin_reading(at, connection) {
-            self.deliver(at, connection);
+            self.pass_on_asked(at, connection);
         }
         if !output.is_empty() {
             self.send_to_client(conn, output.freeze());
