@@ -10,9 +10,10 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION,
-    EXPIRY_LEVEL, NUMBERED_ROUTINES_ENVELOPE_VERSION, NUMBERED_ROUTINES_LEVEL, ROUTINES_ENVELOPE_VERSION,
-    ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
+    COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION, ETCD_LEVEL,
+    EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL, NUMBERED_ROUTINES_ENVELOPE_VERSION,
+    NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES,
+    TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
 };
 use super::{LeaseCommand, LogIndex, NodeId, Revision, Routine, SessionId, Term, Transaction};
 
@@ -108,7 +109,8 @@ impl Envelope {
             TRANSACTIONS_ENVELOPE_VERSION => TRANSACTIONS_LEVEL,
             EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,
             ROUTINES_ENVELOPE_VERSION => ROUTINES_LEVEL,
-            NUMBERED_ROUTINES_ENVELOPE_VERSION.. => NUMBERED_ROUTINES_LEVEL,
+            NUMBERED_ROUTINES_ENVELOPE_VERSION => NUMBERED_ROUTINES_LEVEL,
+            ETCD_ENVELOPE_VERSION.. => ETCD_LEVEL,
         }
     }
 }
@@ -177,7 +179,7 @@ impl Command {
     /// The most bytes that the command takes in a log entry.
     pub fn cost_bytes(&self) -> usize {
         let operations: usize = self.operations.iter().map(Operation::cost_bytes).sum();
-        match self.version() {
+        match self.version_of_kind() {
             ENVELOPE_VERSION => operations,
             ROUTINES_ENVELOPE_VERSION.. => {
                 self.routine().map_or(0, |routine| routine.demands().cost_bytes) + SESSION_OVERHEAD_BYTES
@@ -189,6 +191,16 @@ impl Command {
     /// The lowest version of an envelope with this command.
     #[inline]
     pub fn version(&self) -> u32 {
+        let needs_etcd_level = match &self.kind {
+            CommandKind::Transaction(transaction) => transaction.needs_etcd_level(),
+            CommandKind::Routine(routine) => routine.demands().needs_etcd_level,
+            _ => self.operations.iter().any(Operation::needs_etcd_level),
+        };
+        if needs_etcd_level { ETCD_ENVELOPE_VERSION } else { self.version_of_kind() }
+    }
+
+    #[inline]
+    fn version_of_kind(&self) -> u32 {
         match (&self.kind, self.session) {
             (CommandKind::Plain, 0) => ENVELOPE_VERSION,
             (CommandKind::Routine(_), 0) => ROUTINES_ENVELOPE_VERSION,
@@ -250,6 +262,12 @@ impl Operation {
     pub fn key(&self) -> &[u8] {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = self;
         key
+    }
+
+    /// Whether it passes the limits of the versions before [`ETCD_LEVEL`].
+    #[inline]
+    pub(crate) fn needs_etcd_level(&self) -> bool {
+        matches!(self, Operation::Put { value, .. } if value.len() > OLD_VALUE_BYTES_MAX)
     }
 
     /// The most bytes that a command with only this operation takes in a log entry.

@@ -44,6 +44,8 @@ pub mod random;
 #[doc(hidden)]
 pub mod range;
 #[doc(hidden)]
+pub mod range_index;
+#[doc(hidden)]
 pub mod record;
 #[doc(hidden)]
 pub mod role;

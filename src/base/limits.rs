@@ -23,7 +23,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        RUNS_LEVEL.. => 7,
+        ETCD_LEVEL.. => 8,
+        RUNS_LEVEL => 7,
         RETIRED_IDS_LEVEL => 6,
         EXPIRY_LEVEL => 5,
         TRANSACTIONS_LEVEL => 4,
@@ -45,11 +46,13 @@ pub const EXPIRY_ENVELOPE_VERSION: u32 = 3;
 pub const ROUTINES_ENVELOPE_VERSION: u32 = 4;
 /// Version of an envelope with a routine in a session.
 pub const NUMBERED_ROUTINES_ENVELOPE_VERSION: u32 = 5;
+/// Version of an envelope with an instruction for etcd's clients, or with a command beyond the old limits on bytes.
+pub const ETCD_ENVELOPE_VERSION: u32 = 6;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = NUMBERED_ROUTINES_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = ETCD_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 9;
+pub const PEER_PROTOCOL_LEVEL: u32 = 10;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -74,6 +77,9 @@ pub const ROUTINES_LEVEL: u32 = 8;
 pub const RUNS_LEVEL: u32 = 9;
 /// The first level with routines in sessions.
 pub const NUMBERED_ROUTINES_LEVEL: u32 = 9;
+/// The first level with all that etcd's clients need: values of 1.5 MiB, deletes of any range, and the leases of past versions.
+/// Entries before the one that announces it keep the limits whose names begin with `OLD_`.
+pub const ETCD_LEVEL: u32 = 10;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
@@ -84,26 +90,30 @@ pub const RESTORE_REVISIONS_PER_MS: u64 = 1000;
 /// Longest key, in bytes. Recovery and apply check it, too. Reached: `key_too_large`.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes. Reached: `value_too_large`.
-pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
+pub const VALUE_BYTES_MAX: usize = 1536 * 1024;
+/// The same below [`ETCD_LEVEL`]. Reached there: `upgrade_needed`.
+pub const OLD_VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// Most operations in one command that is no transaction. Reached: a node that has to apply the command stops.
 pub const COMMAND_OPERATIONS_MAX: usize = 1024;
 /// Most keys that one log entry touches, over the commands of all its clients. A transaction with a range counts as
 /// [`TRANSACTION_KEYS_MAX`] keys. Reached: the leader begins another entry.
 pub const ENVELOPE_OPERATIONS_MAX: usize = 16 * 1024;
-/// Longest data of one log entry: the largest key and value, and room for the envelope.
-pub const ENTRY_DATA_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + 4 * 1024;
+/// Longest data of one log entry: the largest transaction, and room for the envelope.
+pub const ENTRY_DATA_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + 1024;
 /// Most conditions and actions of a transaction. Also the most keys that it touches: each condition, each action on one key
 /// and each key in a range counts. Reached: `too_many_keys`.
 pub const TRANSACTION_KEYS_MAX: usize = 4096;
 /// Most bytes of a transaction: keys, values, and [`COMMAND_OVERHEAD_BYTES`] for each condition and action. One log entry
 /// holds the whole transaction. Reached: `transaction_too_large`.
-pub const TRANSACTION_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + 3 * 1024;
+pub const TRANSACTION_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + 31 * 1024;
+pub const OLD_TRANSACTION_BYTES_MAX: usize = OLD_VALUE_BYTES_MAX + KEY_BYTES_MAX + 3 * 1024;
 /// Most bytes of stored values that a transaction replaces or deletes. Each node hashes them for its digest. Reached:
 /// `transaction_too_large`.
 pub const TRANSACTION_REPLACED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most bytes that the reads of a transaction return: keys, values, and [`FOUND_OVERHEAD_BYTES`] for each key. A session's
 /// copy of the answer must fit a chunk of a snapshot. Reached: `result_too_large`.
 pub const TRANSACTION_ANSWER_BYTES_MAX: usize = VALUE_BYTES_MAX + 16 * 1024;
+pub const OLD_TRANSACTION_ANSWER_BYTES_MAX: usize = OLD_VALUE_BYTES_MAX + 16 * 1024;
 /// Most instructions and conditions of a routine, and the deepest nesting of its branches. Reached:
 /// `transaction_too_large`.
 pub const ROUTINE_PARTS_MAX: usize = ENVELOPE_OPERATIONS_MAX;
@@ -182,7 +192,7 @@ pub const SESSION_OVERHEAD_BYTES: usize = 64;
 pub const WRITES_MAX: usize = 1024;
 /// Most bytes of a list of writes: keys, values, and [`COMMAND_OVERHEAD_BYTES`] for each write. One log entry holds the
 /// whole list, so a change of leader can't split it. Reached: `bad_arguments`.
-pub const WRITES_BYTES_MAX: usize = VALUE_BYTES_MAX;
+pub const WRITES_BYTES_MAX: usize = 1024 * 1024;
 /// Most keys in one answer. Reached: `result_too_large`.
 pub const RESULT_KEYS_MAX: usize = 1024 * 1024;
 /// Most peers, and most problems, in one status answer. Reached: the program that decodes the answer closes the
@@ -271,7 +281,7 @@ pub const HTTP_CONNECTIONS_MAX: usize = 1024;
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
 pub const HTTP_HEADERS_MAX: usize = 100;
 /// Longest body. It has room for the largest transaction in hexadecimal. Reached: status 413.
-pub const HTTP_BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
+pub const HTTP_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Most commas, colons and brackets outside the strings of a JSON body. Each value takes much memory. Reached: status 413.
 pub const HTTP_JSON_MARKS_MAX: usize = 16 * TRANSACTION_KEYS_MAX;
 /// Memory of all connections together. Reached: the connection with the largest buffers closes.
@@ -279,13 +289,22 @@ pub const HTTP_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The part of that memory within which a write must find room for its largest answer. Reached: the write waits, and gets
 /// `busy` after the time for a request.
 pub const HTTP_ANSWER_ROOM_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 4 * 3;
-/// Time for a whole request, and for reading a part of a stream. Reached: the connection closes.
+/// Time for a whole request. Reached: the connection closes. A stuck stream of gRPC is reset after the same time.
 pub const HTTP_DEADLINE: Duration = Duration::from_secs(30);
-/// The same from an answer until the next request.
+/// Time for reading an answer or a part of a stream, and in HTTP/1 until the next request. Reached: the connection closes.
 pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
 
-/// Most bytes of keys and values in one answer of etcd's `kv/range`. Reached: an error that asks for a limit.
-pub const GATEWAY_RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Longest message of a client of gRPC, as in etcd. Reached: the call ends as soon as the length is known.
+pub const GRPC_MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Most open streams of a connection. Reached: the client waits with further calls.
+pub const GRPC_STREAMS_MAX: u32 = 16 * 1024;
+/// What a client may send on a stream without asking.
+pub const GRPC_STREAM_WINDOW_BYTES: usize = 128 * 1024;
+/// The unsent answers of a connection, and also its incomplete large requests. Reached: further ones wait.
+pub const GRPC_CONNECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// How many streams a client may reset in each second, after twice [`GRPC_STREAMS_MAX`]. Reached: the connection ends.
+pub const GRPC_RESETS_PER_SECOND: u64 = 10_000;
+
 /// How often Redis's `KEYS` and etcd's `kv/range` begin again because the history has dropped the revision of their first
 /// page. Reached: `busy`.
 pub const LISTING_RESTARTS_MAX: u32 = 3;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use triomphe::{Arc, ThinArc};
 
 use super::Revision;
-use super::limits::{FOUND_OVERHEAD_BYTES, KEY_BYTES_MAX};
+use super::limits::{FOUND_OVERHEAD_BYTES, KEY_BYTES_MAX, OLD_VALUE_BYTES_MAX};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch};
 
 /// A key with its value and revisions. Clones share one allocation, and shared memory never changes.
@@ -26,6 +26,15 @@ pub struct RecordParts<'a> {
     pub create_revision: Revision,
     pub mod_revision: Revision,
     pub version: u64,
+}
+
+impl RecordParts<'_> {
+    /// The numbers of this record with `value`.
+    #[inline]
+    pub fn found_with(self, value: Value) -> Found {
+        let RecordParts { create_revision, mod_revision, version, .. } = self;
+        Found { value, create_revision, mod_revision, version }
+    }
 }
 
 /// The header of a record, in three words. With a fourth word, the program's allocator (mimalloc) would take 32 bytes
@@ -62,7 +71,10 @@ impl About {
 
 /// Makes records. It keeps its buffer for the next record, unless the buffer has become large.
 #[derive(Debug, Default)]
-pub struct RecordMaker(Vec<u8>);
+pub struct RecordMaker {
+    buffer: Vec<u8>,
+    has_passed_old_limit: bool,
+}
 
 const KEPT_BYTES: usize = 64 * 1024;
 /// Enough for the header of a record, which has 40 bytes, and for a key and a value of usual sizes.
@@ -91,14 +103,20 @@ impl RecordMaker {
     }
 
     fn make(&mut self, about: About, key: &[u8], value: &[u8]) -> Record {
-        self.0.clear();
-        self.0.extend_from_slice(key);
-        self.0.extend_from_slice(value);
-        let record = Record(ThinArc::from_header_and_slice(about, &self.0));
-        if self.0.capacity() > KEPT_BYTES {
-            self.0 = Vec::new();
+        self.buffer.clear();
+        self.buffer.extend_from_slice(key);
+        self.buffer.extend_from_slice(value);
+        let record = Record(ThinArc::from_header_and_slice(about, &self.buffer));
+        if self.buffer.capacity() > KEPT_BYTES {
+            self.buffer = Vec::new();
+            self.has_passed_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
         }
         record
+    }
+
+    /// Whether it has ever made a value above [`OLD_VALUE_BYTES_MAX`].
+    pub fn has_passed_old_limit(&self) -> bool {
+        self.has_passed_old_limit
     }
 }
 
@@ -166,8 +184,7 @@ impl Record {
     }
 
     fn found_with(&self, value: Value) -> Found {
-        let RecordParts { create_revision, mod_revision, version, .. } = self.parts();
-        Found { value, create_revision, mod_revision, version }
+        self.parts().found_with(value)
     }
 
     fn about(&self) -> About {
@@ -401,8 +418,8 @@ mod tests {
     fn what_a_large_record_was_made_in_is_given_back() {
         let mut maker = RecordMaker::default();
         maker.create(b"key", &[0; 2 * KEPT_BYTES], Revision(1));
-        assert_eq!(maker.0.capacity(), 0);
+        assert_eq!(maker.buffer.capacity(), 0);
         maker.create(b"key", b"value", Revision(2));
-        assert!(maker.0.capacity() >= 8, "the next record needs no new buffer");
+        assert!(maker.buffer.capacity() >= 8, "the next record needs no new buffer");
     }
 }

@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 use super::decimal::Decimal;
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES, ROUTINE_ANSWER_BYTES_MAX,
-    ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
+    COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES, OLD_TRANSACTION_BYTES_MAX,
+    OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
 };
-use super::{Comparison, KeyRange, LeaseId, Revision, Scan, ScanPage, Value};
+use super::{Comparison, KeyRange, LeaseId, NodeId, Revision, Scan, ScanPage, Value};
 
 /// Each comment names the [`InstructionResult`], unless that is [`InstructionResult::Done`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +99,26 @@ pub enum Instruction {
     Leases,
     /// Drops a bounded part of the history before this revision, after the routine.
     Trim(Revision),
+    // All later instructions need `ETCD_LEVEL`.
+    /// Deletes any number of keys, and returns their number. The node may need several turns for it.
+    Clear(KeyRange),
+    /// The leader keeps the history from the revision before this routine for some seconds, so that the caller can read it.
+    HoldHistory,
+    /// Fails the routine unless etcd's clients may read this revision.
+    RequireRevision(Revision),
+    /// Hides the revisions before this one from etcd's clients, and keeps the later ones. Fails unless it raises that bound.
+    Compact(Revision),
+    /// Moves a store from revision 0 to revision 1, at which etcd begins.
+    BeginRevisions,
+    /// Gives each live lease some time from `now_ms` on, once between two keep-alives. Only a new leader proposes it.
+    ExtendLeases {
+        now_ms: u64,
+    },
+    /// Notes the URL of a member's HTTP port. Only the leader proposes it.
+    NoteUrl {
+        node: NodeId,
+        url: Bytes,
+    },
 }
 
 /// When a written key expires.
@@ -267,8 +287,10 @@ impl Instruction {
             }
             Copy { from, to } | Move { from, to } => [from, to].map(Operand::Key).into_iter().for_each(visit),
             Scan { scan, .. } | Page { scan, .. } => visit(Operand::Range(&scan.range)),
-            DeleteRange(range) => visit(Operand::Range(range)),
+            DeleteRange(range) | Clear(range) => visit(Operand::Range(range)),
+            NoteUrl { url, .. } => visit(Operand::Key(url)),
             CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
+            HoldHistory | RequireRevision(_) | Compact(_) | BeginRevisions | ExtendLeases { .. } => {}
         }
     }
 }
@@ -297,6 +319,9 @@ pub struct Demands {
     pub copied_bytes: usize,
     /// Whether the data may grow.
     pub grows: bool,
+    /// Its work has no bound, so it needs a log entry of its own.
+    pub is_long: bool,
+    pub needs_etcd_level: bool,
 }
 
 impl Demands {
@@ -325,11 +350,17 @@ impl Demands {
             Put { .. } | Add { .. } | AddDecimal { .. } => (self.writes, self.grows) = (true, true),
             Delete(_) | DeleteRange(_) | Grant { .. } => self.writes = true,
             Trim(_) => (self.writes, self.scans) = (true, true),
+            Clear(_) | ExtendLeases { .. } => (self.writes, self.is_long, self.needs_etcd_level) = (true, true, true),
+            Compact(_) | BeginRevisions | NoteUrl { .. } => (self.writes, self.needs_etcd_level) = (true, true),
+            HoldHistory | RequireRevision(_) => self.needs_etcd_level = true,
             Refuse(_) | Length(_) | CountKeys => {}
         }
         self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
         instruction.operands(&mut |operand| match operand {
-            Operand::Key(bytes) | Operand::Value(bytes) => self.cost_bytes += bytes.len(),
+            Operand::Key(bytes) | Operand::Value(bytes) => {
+                self.cost_bytes += bytes.len();
+                self.needs_etcd_level |= bytes.len() > OLD_VALUE_BYTES_MAX;
+            }
             Operand::Range(range) => {
                 self.cost_bytes += range.bytes();
                 self.scans |= range.only_key().is_none();
@@ -344,6 +375,9 @@ impl Demands {
 
     /// The share of an entry's limit on keys. A copy needs new memory and two hashes, so it counts four times.
     pub fn keys(&self) -> usize {
+        if self.is_long {
+            return ENVELOPE_OPERATIONS_MAX;
+        }
         let visited = if self.scans { TRANSACTION_KEYS_MAX } else { 0 };
         (self.parts + visited + 4 * self.copied_bytes / KEY_WORK_BYTES).min(ENVELOPE_OPERATIONS_MAX)
     }
@@ -357,6 +391,7 @@ impl Routine {
             demands.depth = demands.depth.max(depth);
         });
         demands.cost_bytes += demands.parts * COMMAND_OVERHEAD_BYTES;
+        demands.needs_etcd_level |= demands.cost_bytes > OLD_TRANSACTION_BYTES_MAX;
         Routine { root, demands }
     }
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::api::{IfNotLeading, Leader, Request};
 use crate::limits::{
-    COMMAND_OVERHEAD_BYTES, ENVELOPE_VERSION, KEY_BYTES_MAX, ROUTINES_ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
-    TRANSACTION_BYTES_MAX, TRANSACTIONS_ENVELOPE_VERSION, VALUE_BYTES_MAX,
+    COMMAND_OVERHEAD_BYTES, ENVELOPE_VERSION, KEY_BYTES_MAX, OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX,
+    ROUTINES_ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION,
 };
 use crate::{
     Action, Command, CommandKind, Comparison, Expected, Instruction, NewEnd, Operation, Record, Revision, Routine,
@@ -159,10 +159,12 @@ impl<'a> SimpleWrite<'a> {
         }
     }
 
-    /// True: the general form passes all checks of limits.
+    /// True: the general form passes all checks of limits, at every feature level.
     #[inline]
     pub fn is_valid(&self) -> bool {
-        is_key(self.key()) && self.value_bytes() <= VALUE_BYTES_MAX && self.cost_bytes() <= TRANSACTION_BYTES_MAX
+        is_key(self.key())
+            && self.value_bytes() <= OLD_VALUE_BYTES_MAX
+            && self.cost_bytes() <= OLD_TRANSACTION_BYTES_MAX
     }
 
     /// Equals [`Command::version`].

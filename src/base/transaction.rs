@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, EXPIRY_OVERHEAD_BYTES, KEY_WORK_BYTES, NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
-    TRANSACTION_KEYS_MAX,
+    COMMAND_OVERHEAD_BYTES, EXPIRY_OVERHEAD_BYTES, KEY_WORK_BYTES, NUMBER_BYTES_MAX, OLD_TRANSACTION_BYTES_MAX,
+    OLD_VALUE_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
 };
 use super::{Found, KeyRange, Lifetime, Operation, Revision, Scan, ScanPage};
 
@@ -168,6 +168,18 @@ impl Transaction {
     /// The most bytes that the transaction takes in a log entry.
     pub fn cost_bytes(&self) -> usize {
         self.conditions.iter().map(Condition::cost_bytes).chain(self.actions().map(Action::cost_bytes)).sum()
+    }
+
+    /// Whether it passes the limits of the versions before [`ETCD_LEVEL`](super::limits::ETCD_LEVEL).
+    pub(crate) fn needs_etcd_level(&self) -> bool {
+        let compared = self.conditions.iter().filter_map(|condition| match &condition.expected {
+            Expected::Value(_, value) => Some(value.len()),
+            _ => None,
+        });
+        let mut values = compared.chain(self.puts().map(|(_, bytes)| bytes));
+        let bytes = self.cost_bytes();
+        bytes > OLD_VALUE_BYTES_MAX
+            && (bytes > OLD_TRANSACTION_BYTES_MAX || values.any(|bytes| bytes > OLD_VALUE_BYTES_MAX))
     }
 
     pub(crate) fn has_lifetimes(&self) -> bool {

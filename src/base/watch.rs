@@ -88,6 +88,10 @@ pub struct WatchPoll {
     pub wait: Duration,
     #[doc(hidden)]
     pub with_leases: bool,
+    /// The page has no changes, and ends before the first one. Such a poll never leaves its node: the poller reads the history
+    /// itself.
+    #[doc(hidden)]
+    pub only_signals: bool,
 }
 
 impl WatchPoll {
@@ -95,6 +99,12 @@ impl WatchPoll {
     #[doc(hidden)]
     pub fn waiting(self, wait: Duration) -> WatchPoll {
         WatchPoll { wait, ..self }
+    }
+
+    /// A poll that waits for the first change of `range` from revision `from` on. See [`WatchPoll::only_signals`].
+    #[doc(hidden)]
+    pub fn signal(range: KeyRange, from: Revision, wait: Duration) -> WatchPoll {
+        WatchPoll { watch: Watch::new(range, Some(from), false), wait, only_signals: true, ..WatchPoll::default() }
     }
 
     /// Whether the node answers from its own state, and waits for a change. Any other poll is a linearizable read.

@@ -266,6 +266,7 @@ fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<P
     })?;
     introduce(&program, &plans, leader, &cleanup.lock().nodes);
     eprintln!("Each node has a live page: http://{}/", pages.join("/  http://"));
+    eprintln!("etcd's clients use the same ports: etcdctl --endpoints {} put greeting hello", pages.join(","));
     Ok(plans)
 }
 

@@ -24,7 +24,6 @@ use log::{Level, LevelFilter};
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
 use raftkv_disk::OpenError;
-use raftkv_http::HttpServer;
 use raftkv_server::node::background::report::PROGRAM;
 use raftkv_server::node::end::End;
 use raftkv_server::node::logging::latest_lines::LATEST_LINES;
@@ -57,7 +56,7 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     if args.exit_on_stdin_close {
         stop_on_stdin_close(stop.clone());
     }
-    let (node, http) = match start(&args, settings, &more) {
+    let node = match start(&args, settings, &more) {
         Ok(started) => started,
         Err(error) => {
             complain(&error.to_string());
@@ -66,9 +65,7 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     };
     stop.started(node.stopper());
     notify(NotifyState::Ready);
-    let end = node.wait();
-    http.into_iter().for_each(HttpServer::stop);
-    match end {
+    match node.wait() {
         End::Stopped => {
             log::info!("stopped");
             Exit::Done.into()
@@ -88,15 +85,13 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     }
 }
 
-fn start(
-    args: &NodeArgs,
-    mut settings: Settings,
-    more: &MoreSettings,
-) -> Result<(Node, Option<HttpServer>), NodeError> {
+fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
     let http = args.http.bind(&mut settings)?;
-    let node = Node::start_when_room(&settings, &args.http.announced_in(&settings, more))?;
-    let http = http.map(|http| http_args::serve(http, &node)).transpose()?;
-    Ok((node, http))
+    let mut node = Node::start_when_room(&settings, &args.http.announced_in(&settings, more))?;
+    if let Some(http) = http {
+        http_args::serve(http, &mut node)?;
+    }
+    Ok(node)
 }
 
 /// Tells systemd, if it has started the node. Readiness needs no leader, or the first node of a cluster would block the others.

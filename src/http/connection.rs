@@ -1,4 +1,4 @@
-//! One HTTP connection. It handles one request at a time, and takes no step while it has unwritten output. HTTP thread.
+//! One connection in HTTP/1. It handles one request at a time, and takes no step while it has unwritten output.
 //!
 //! | state | event | next state |
 //! |---|---|---|
@@ -6,71 +6,62 @@
 //! | performing | a step asks the node | asking |
 //! | performing | a write's answer may be larger than the free buffers | awaiting room |
 //! | awaiting room | room; or the deadline | asking; or performing, with `busy` |
-//! | performing | a step for later | pausing |
-//! | pausing | the deadline | performing |
-//! | asking | the answer, a broken link, or the deadline | performing |
-//! | performing | an answer | idle; ending after the last request, or after a stream |
-//! | ending | the output is written | lingering |
-//! | lingering | the client's end | closed |
-//! | any other state | the deadline | closed |
+//! | asking | the answer, or the deadline | answered |
+//! | answered | memory for the answer's text, or the deadline | performing |
+//! | performing | a request of the gateway | calling |
+//! | performing, calling | the end of the answer | idle; finished after the last request, or after a stream |
+//! | idle, reading | the deadline, or the client's end | finished |
 
-use std::io;
 use std::mem::{replace, take};
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::BytesMut;
-use mio::{Registry, Token};
 use raftkv_base::api::{Error, ErrorCode, Request};
 use raftkv_base::limits::{
-    HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE,
-    LINGER_DEADLINE,
+    COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX,
+    HTTP_IDLE_DEADLINE,
 };
-use raftkv_server::net::{LocalAccess, Transport};
+use raftkv_base::{CloseReason, Moment};
+use raftkv_http2::PREFACE;
+use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit, result_cost_bytes};
 use raftkv_wire::input::take_with;
 
+use super::etcd_node::EtcdNode;
+use super::gateway::{GatewayCall, GatewayProgress};
+use super::grpc::GrpcConnection;
+use super::port::{PAUSE, Site, has_memory};
 use super::request::RequestParser;
 use super::response::HttpResponse;
-use super::routes::{Caller, Continuation, Handled, HttpStep, Site, is_watch, route};
-use super::upstream::{PolledSocket, Upstream};
+use super::routes::{Caller, Continuation, Handled, HttpStep, is_watch, route};
 
-/// The least time until an [`HttpStep::Later`].
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// The parts of the server that each connection uses.
-pub struct Services {
-    pub site: Site,
-    pub access: LocalAccess,
-    pub registry: Registry,
-    pub chunk: Vec<u8>,
-    /// The node answers each request within this time, unless it hangs.
-    pub node_timeout: Duration,
-    pub now: Instant,
-    /// The buffers of all connections.
-    pub held_bytes: usize,
-    /// The sum of [`HttpConnection::promised_bytes`].
-    pub promised_bytes: usize,
-    /// No earlier write than that of the current connection waits for room.
-    pub is_first_for_room: bool,
-}
+/// A connection takes this many steps before the next one has its turn.
+const TURN_STEPS_MAX: usize = 4;
+/// A large answer waits this long for memory. Then the loop may close the connections that hold it.
+const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
 
 pub struct HttpConnection {
-    pub remote: SocketAddr,
-    pub client: PolledSocket,
-    pub upstream: Option<Upstream>,
-    upstream_token: Token,
+    site: Arc<Site>,
     parser: RequestParser,
     input: BytesMut,
-    output: BytesMut,
+    input_ended: bool,
     state: HttpState,
-    until: Instant,
+    /// The deadline of the state.
+    until: Moment,
+    /// Set while the state waits for memory.
+    retry_at: Option<Moment>,
+    /// The next step needs no further event.
+    may_step: bool,
+    /// Counts the questions to the node, so that a late answer finds no successor. 0 before the first request.
+    call: u32,
     is_last: bool,
     wants_body: bool,
     is_streaming: bool,
     /// A watch takes its slot from its request on, so that a burst of watches can't pass their limit.
-    pub has_watch: bool,
+    has_watch: bool,
     /// The room for the answer to the write in progress.
-    pub promised_bytes: usize,
+    promised_bytes: usize,
     /// The body of the current request. Its continuation may hold it.
     request_bytes: usize,
 }
@@ -79,37 +70,26 @@ enum HttpState {
     Idle,
     Reading,
     Performing(Box<Handled>),
-    AwaitingRoom(Request, Continuation),
-    Pausing(Box<HttpStep>),
-    Asking {
-        then: Continuation,
-        if_lost: ErrorCode,
-    },
-    Ending,
-    /// A close with unread input would reset the connection, and the client could lose the answer.
-    Lingering,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum AfterStep {
-    Again,
-    Wait,
-    Close,
+    AwaitingRoom(Box<Request>, Continuation),
+    Asking { then: Continuation, if_lost: ErrorCode },
+    Answered(Box<Answer>, Continuation),
+    Calling(Box<GatewayCall>),
+    Finished,
+    Broken(CloseReason),
 }
 
 impl HttpConnection {
-    pub fn new(transport: Transport, remote: SocketAddr, upstream_token: Token, now: Instant) -> HttpConnection {
-        let (parser, input, output) = Default::default();
+    pub fn new(site: Arc<Site>, now: Moment) -> HttpConnection {
         HttpConnection {
-            remote,
-            client: PolledSocket::new(transport),
-            upstream: None,
-            upstream_token,
-            parser,
-            input,
-            output,
+            site,
+            parser: RequestParser::default(),
+            input: BytesMut::new(),
+            input_ended: false,
             state: HttpState::Reading,
             until: now + HTTP_DEADLINE,
+            retry_at: None,
+            may_step: false,
+            call: 0,
             is_last: false,
             wants_body: true,
             is_streaming: false,
@@ -119,99 +99,45 @@ impl HttpConnection {
         }
     }
 
-    pub fn deadline(&self) -> Instant {
-        self.client.transport.deadline().map_or(self.until, |by| by.min(self.until))
+    fn is_new(&self) -> bool {
+        self.call == 0 && !self.parser.has_begun()
     }
 
-    /// Whether a close would lose no request and no answer.
-    pub fn is_idle(&self) -> bool {
-        matches!(self.state, HttpState::Idle)
-            && self.output.is_empty()
-            && self.input.is_empty()
-            && !self.client.is_readable
-    }
-
-    pub fn owes_answer(&self) -> bool {
-        matches!(self.state, HttpState::Performing(_)) || self.awaits_node() || !self.output.is_empty()
-    }
-
-    pub fn awaits_room(&self) -> bool {
-        matches!(self.state, HttpState::AwaitingRoom(..))
-    }
-
-    fn awaits_node(&self) -> bool {
-        matches!(self.state, HttpState::AwaitingRoom(..) | HttpState::Pausing(_) | HttpState::Asking { .. })
-    }
-
-    pub fn held_bytes(&mut self) -> usize {
-        let upstream = self.upstream.as_mut().map_or(0, Upstream::held_bytes);
-        let buffers = self.input.capacity()
-            + self.output.capacity()
-            + self.client.written_bytes
-            + self.client.transport.held_bytes();
-        buffers + self.parser.held_bytes() + self.request_bytes + upstream
-    }
-
-    /// Does a bounded amount of work.
-    pub fn step(&mut self, services: &mut Services) -> io::Result<AfterStep> {
-        self.client.write(&mut self.output)?;
-        if services.now >= self.deadline() && !self.awaits_node() {
-            return Ok(AfterStep::Close);
-        }
-        if !self.output.is_empty() {
-            return Ok(AfterStep::Wait);
-        }
-        if self.is_streaming && self.drop_input(services)? == AfterStep::Close {
-            return Ok(AfterStep::Close);
-        }
-        match replace(&mut self.state, HttpState::Lingering) {
-            state @ (HttpState::Idle | HttpState::Reading) => {
-                self.state = state;
-                return self.read_request(services);
+    /// Returns the next state. Clears `may_step` if that state waits for an event.
+    fn step(&mut self, state: HttpState, out: &mut BytesMut, visit: &mut Visit<'_>) -> HttpState {
+        let now = visit.port.now;
+        match state {
+            HttpState::Idle | HttpState::Reading => self.read_request(state, out, visit),
+            HttpState::Performing(handled) => self.perform(*handled, out, visit),
+            HttpState::AwaitingRoom(request, then) => self.ask(*request, then, visit),
+            HttpState::Asking { then, if_lost } if now >= self.until => {
+                let error = Error::new(if_lost, "the node has not answered; it hangs, or is stopping");
+                HttpState::Answered(Box::new(Err(error)), then)
             }
-            HttpState::Performing(handled) => self.perform(*handled, services),
-            HttpState::Pausing(step) if services.now < self.until => {
-                self.state = HttpState::Pausing(step);
-                return Ok(AfterStep::Wait);
-            }
-            HttpState::Pausing(step) => self.perform(Ok(*step), services),
-            HttpState::AwaitingRoom(request, then) => {
-                self.state = self.ask(request, then, services);
-                return Ok(if self.awaits_room() { AfterStep::Wait } else { AfterStep::Again });
-            }
-            HttpState::Asking { then, if_lost } => return Ok(self.await_node(then, if_lost, services)),
-            HttpState::Ending => {
-                self.client.transport.end_output()?;
-                (self.upstream, self.until) = (None, services.now + LINGER_DEADLINE);
-            }
-            HttpState::Lingering => return self.drop_input(services),
-        }
-        Ok(AfterStep::Again)
-    }
-
-    fn after_read(&self) -> AfterStep {
-        match (self.client.has_ended, self.client.is_readable) {
-            (true, _) => AfterStep::Close,
-            (false, true) => AfterStep::Again,
-            (false, false) => AfterStep::Wait,
+            HttpState::Answered(answer, then) => self.go_on(answer, then, out, visit),
+            HttpState::Calling(call) => self.run_call(call, out, visit),
+            HttpState::Asking { .. } | HttpState::Finished | HttpState::Broken(_) => self.wait_in(state),
         }
     }
 
-    fn drop_input(&mut self, services: &mut Services) -> io::Result<AfterStep> {
-        self.client.read(&mut services.chunk, &mut take(&mut self.input)).map(|()| self.after_read())
+    fn wait_in(&mut self, state: HttpState) -> HttpState {
+        self.may_step = false;
+        state
     }
 
-    fn read_request(&mut self, services: &mut Services) -> io::Result<AfterStep> {
-        let mut taken = take_with(&mut self.input, |input| self.parser.take(input));
-        if matches!(taken, Ok(None)) {
-            self.client.read(&mut services.chunk, &mut self.input)?;
-            taken = take_with(&mut self.input, |input| self.parser.take(input));
-        }
+    fn pause_in(&mut self, state: HttpState, now: Moment) -> HttpState {
+        self.retry_at = Some(now + PAUSE);
+        self.wait_in(state)
+    }
+
+    fn read_request(&mut self, state: HttpState, out: &mut BytesMut, visit: &mut Visit<'_>) -> HttpState {
+        let may_be_preface = self.is_new() && PREFACE.starts_with(&self.input);
+        let taken = if may_be_preface { Ok(None) } else { take_with(&mut self.input, |input| self.parser.take(input)) };
         if self.input.is_empty() {
             self.input = BytesMut::new();
         }
-        let Some(taken) = taken.transpose() else { return Ok(self.await_request(services.now)) };
-        let caller = if self.client.transport.is_stranger() { Caller::Stranger } else { Caller::Trusted };
+        let Some(taken) = taken.transpose() else { return self.await_request(state, out, visit.port.now) };
+        let caller = if visit.port.is_stranger { Caller::Stranger } else { Caller::Trusted };
         (self.is_last, self.wants_body, self.request_bytes) = match &taken {
             Ok(request) => {
                 (request.is_last || caller == Caller::Stranger, request.method != "HEAD", request.body.len())
@@ -219,106 +145,207 @@ impl HttpConnection {
             Err(_) => (true, true, 0),
         };
         self.has_watch = taken.as_ref().is_ok_and(is_watch);
-        self.perform(taken.and_then(|request| route(request, caller, &services.site)), services);
-        Ok(AfterStep::Again)
+        self.next_call();
+        let handled = taken.and_then(|request| route(request, caller, &visit.port, &self.site));
+        self.perform(handled, out, visit)
     }
 
-    fn await_request(&mut self, now: Instant) -> AfterStep {
-        if matches!(self.state, HttpState::Idle) && (self.parser.has_begun() || !self.input.is_empty()) {
-            (self.state, self.until) = (HttpState::Reading, now + HTTP_DEADLINE);
+    fn await_request(&mut self, mut state: HttpState, out: &mut BytesMut, now: Moment) -> HttpState {
+        if matches!(state, HttpState::Idle) && (self.parser.has_begun() || !self.input.is_empty()) {
+            (state, self.until) = (HttpState::Reading, now + HTTP_DEADLINE);
         }
         if take(&mut self.parser.owes_continue) {
-            self.output.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
-            return AfterStep::Again;
+            out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
         }
-        self.after_read()
+        self.wait_in(match state {
+            HttpState::Reading if now >= self.until => HttpState::Broken(CloseReason::TooSlow),
+            _ if self.input_ended || now >= self.until => HttpState::Finished,
+            waiting => waiting,
+        })
     }
 
-    fn perform(&mut self, handled: Handled, services: &mut Services) {
-        self.until = services.now + HTTP_DEADLINE;
-        self.state = match handled.unwrap_or_else(|error| HttpStep::Respond(error.response())) {
-            HttpStep::Respond(response) => self.respond(response, services.now),
+    fn next_call(&mut self) {
+        self.call = self.call.checked_add(1).unwrap_or(1);
+    }
+
+    fn perform(&mut self, handled: Handled, out: &mut BytesMut, visit: &mut Visit<'_>) -> HttpState {
+        match handled.unwrap_or_else(|error| HttpStep::Respond(error.response())) {
+            HttpStep::Respond(response) => self.respond(response, out, visit.port.now),
             HttpStep::Stream(part, next) => {
-                self.output.extend_from_slice(&part);
-                (self.is_streaming, self.is_last) = (true, true);
-                next.map_or(HttpState::Ending, |next| HttpState::Performing(Box::new(Ok(*next))))
-            }
-            HttpStep::Later(step) => {
-                self.until = services.now + PAUSE;
-                HttpState::Pausing(step)
+                out.extend_from_slice(&part);
+                self.is_streaming = true;
+                next.map_or(HttpState::Finished, |next| HttpState::Performing(Box::new(Ok(*next))))
             }
             HttpStep::Ask(request, then) => {
-                self.until = services.now + services.node_timeout;
-                self.ask(request, then, services)
+                self.until = visit.port.now + self.site.node_timeout;
+                self.ask(request, then, visit)
             }
-        };
+            HttpStep::Call(call) => {
+                self.has_watch = call.is_endless();
+                self.run_call(call, out, visit)
+            }
+        }
     }
 
     /// The node can refuse the large answer of a read, but not that of a write. So a write first needs room for its answer,
-    /// as a frame and as JSON.
-    fn ask(&mut self, request: Request, then: Continuation, services: &mut Services) -> HttpState {
+    /// as values and as JSON.
+    fn ask(&mut self, request: Request, then: Continuation, visit: &mut Visit<'_>) -> HttpState {
+        let now = visit.port.now;
         let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
         // The waiting requests take memory too. Without a write in progress, they could wait for each other.
-        let is_only = services.is_first_for_room && services.promised_bytes == 0;
+        let is_only = self.site.promised_bytes.load(Relaxed) == 0;
         let room_bytes = if is_only { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
-        let fits = services.held_bytes + services.promised_bytes + wanted_bytes <= room_bytes;
-        let may_wait = services.now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX);
-        let sent = match wanted_bytes == 0 || (services.is_first_for_room && fits) {
-            true => {
-                self.send(&request, services).map_err(|error| format!("the node takes no further connection: {error}"))
+        if wanted_bytes > 0 && visit.port.buffered_bytes + wanted_bytes > room_bytes {
+            if now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
+                return self.pause_in(HttpState::AwaitingRoom(Box::new(request), then), now);
             }
-            false if may_wait => return HttpState::AwaitingRoom(request, then),
-            false => Err("requests and unread answers take the memory of the HTTP port; try again".to_string()),
-        };
-        if let Err(why) = sent {
-            self.until = services.now + HTTP_DEADLINE;
-            return HttpState::Performing(Box::new(then(Err(Error::new(ErrorCode::Busy, why)), &mut services.site)));
+            let why = "requests and unread answers take the memory of the HTTP port; try again";
+            return HttpState::Answered(Box::new(Err(Error::new(ErrorCode::Busy, why))), then);
         }
         self.promised_bytes = wanted_bytes;
-        services.promised_bytes += wanted_bytes;
-        HttpState::Asking {
-            then,
-            if_lost: if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout },
+        self.site.promised_bytes.fetch_add(wanted_bytes, Relaxed);
+        self.until = now + self.site.node_timeout + request.describe().wait().unwrap_or_default();
+        let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
+        self.next_call();
+        match visit.ask(Tag { call: self.call, part: 0 }, request) {
+            Some(answer) => HttpState::Answered(Box::new(answer), then),
+            None => self.wait_in(HttpState::Asking { then, if_lost }),
         }
     }
 
-    fn respond(&mut self, response: HttpResponse, now: Instant) -> HttpState {
+    /// An answer shares its values with the store, so it takes its memory only now. One put can wake all watchers.
+    fn go_on(
+        &mut self,
+        answer: Box<Answer>,
+        then: Continuation,
+        out: &mut BytesMut,
+        visit: &mut Visit<'_>,
+    ) -> HttpState {
+        let now = visit.port.now;
+        if self.promised_bytes == 0 && !has_memory(&visit.port) && result_cost_bytes(&answer) >= COUNTED_AT_ONCE_BYTES {
+            self.until = self.until.min(now + MEMORY_AWAITED_MAX);
+            if now < self.until {
+                return self.pause_in(HttpState::Answered(answer, then), now);
+            }
+        }
+        self.release_promise();
+        let handled = then(*answer, &self.site);
+        self.perform(handled, out, visit)
+    }
+
+    fn release_promise(&mut self) {
+        self.site.promised_bytes.fetch_sub(take(&mut self.promised_bytes), Relaxed);
+    }
+
+    fn run_call(&mut self, mut call: Box<GatewayCall>, out: &mut BytesMut, visit: &mut Visit<'_>) -> HttpState {
+        let now = visit.port.now;
+        let progress = call.advance(out, &mut EtcdNode { site: &self.site, visit, call: self.call });
+        self.is_streaming = call.is_streaming();
+        match progress {
+            GatewayProgress::Works => HttpState::Calling(call),
+            GatewayProgress::Waits(until) => {
+                self.until = until;
+                self.wait_in(HttpState::Calling(call))
+            }
+            GatewayProgress::Responds(response) => self.respond(response, out, now),
+            GatewayProgress::Streamed => HttpState::Finished,
+        }
+    }
+
+    fn respond(&mut self, response: HttpResponse, out: &mut BytesMut, now: Moment) -> HttpState {
         let response = if self.is_last { response.with("Connection", "close") } else { response };
-        response.write_head(&mut self.output);
-        self.output.extend(response.body.filter(|_| self.wants_body));
+        response.write_head(out);
+        out.extend(response.body.filter(|_| self.wants_body));
         (self.request_bytes, self.has_watch, self.until) = (0, false, now + HTTP_IDLE_DEADLINE);
-        if self.is_last { HttpState::Ending } else { HttpState::Idle }
+        self.may_step = !self.input.is_empty() || self.input_ended;
+        if self.is_last { HttpState::Finished } else { HttpState::Idle }
+    }
+}
+
+impl ClientSession for HttpConnection {
+    fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn ClientSession>> {
+        if !self.is_streaming {
+            self.input.extend_from_slice(bytes);
+            self.may_step = true;
+        }
+        if !(self.is_new() && self.input.starts_with(PREFACE)) {
+            return None;
+        }
+        let mut successor = GrpcConnection::new(Arc::clone(&self.site));
+        successor.on_bytes(&self.input);
+        Some(Box::new(successor))
     }
 
-    fn send(&mut self, request: &Request, services: &Services) -> io::Result<()> {
-        let upstream = match &mut self.upstream {
-            Some(upstream) => upstream,
-            None => {
-                let socket = services.access.connect()?;
-                socket.register(&services.registry, self.upstream_token)?;
-                self.upstream.insert(Upstream::new(Transport::plain(socket)))
-            }
-        };
-        upstream.queue(request);
-        self.until = services.now + services.node_timeout + request.describe().wait().unwrap_or_default();
-        Ok(())
+    /// A client may end its output and still read. Only a call that waits for other clients takes that as its end.
+    fn on_end(&mut self) {
+        (self.input_ended, self.may_step) = (true, true);
     }
 
-    fn await_node(&mut self, then: Continuation, if_lost: ErrorCode, services: &mut Services) -> AfterStep {
-        let upstream = self.upstream.as_mut().expect("the request was sent on it");
-        let answer = match upstream.exchange(&mut services.chunk) {
-            Ok(Some(answer)) => answer,
-            Ok(None) if services.now < self.until => {
-                self.state = HttpState::Asking { then, if_lost };
-                return if upstream.socket.is_readable { AfterStep::Again } else { AfterStep::Wait };
+    fn on_answer(&mut self, tag: Tag, answer: Answer) {
+        if tag.call != self.call {
+            return;
+        }
+        self.may_step = true;
+        self.state = match replace(&mut self.state, HttpState::Finished) {
+            HttpState::Asking { then, .. } => HttpState::Answered(Box::new(answer), then),
+            HttpState::Calling(mut call) => {
+                call.on_answer(tag.part, answer);
+                HttpState::Calling(call)
             }
-            Ok(None) | Err(_) => {
-                self.upstream = None;
-                Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping"))
-            }
+            other => other,
         };
-        services.promised_bytes -= take(&mut self.promised_bytes);
-        self.perform(then(answer, &mut services.site), services);
-        AfterStep::Again
+    }
+
+    fn advance(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>) {
+        (self.may_step, self.retry_at) = (true, None);
+        for _ in 0..TURN_STEPS_MAX {
+            let waits_for_others = matches!(&self.state, HttpState::Calling(call) if call.is_queued());
+            if self.input_ended && ((self.is_streaming && self.has_watch) || waits_for_others) {
+                self.on_close(visit);
+            }
+            let state = replace(&mut self.state, HttpState::Finished);
+            self.state = self.step(state, out, visit);
+            if !self.may_step || !out.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn on_close(&mut self, visit: &mut Visit<'_>) {
+        self.release_promise();
+        if let HttpState::Calling(call) = replace(&mut self.state, HttpState::Finished) {
+            call.cancel(&mut EtcdNode { site: &self.site, visit, call: self.call });
+        }
+    }
+
+    fn has_work(&self) -> bool {
+        self.may_step
+    }
+
+    fn wakes_at(&self) -> Option<Moment> {
+        Some(self.retry_at.unwrap_or(self.until))
+    }
+
+    fn wants_input(&self) -> bool {
+        match self.state {
+            _ if self.input_ended => false,
+            HttpState::Idle | HttpState::Reading => !self.may_step || self.input.is_empty(),
+            _ => self.is_streaming || (self.has_watch && self.input.len() < HTTP_HEAD_BYTES_MAX),
+        }
+    }
+
+    fn held_bytes(&self) -> usize {
+        let of_call = if let HttpState::Calling(call) = &self.state { call.held_bytes() } else { 0 };
+        self.input.capacity() + self.parser.held_bytes() + self.request_bytes + self.promised_bytes + of_call
+    }
+
+    fn standing(&self) -> Standing {
+        match self.state {
+            HttpState::Idle if self.input.is_empty() => Standing::Idle { since: self.until - HTTP_IDLE_DEADLINE },
+            HttpState::Finished => Standing::Finished,
+            HttpState::Broken(reason) => Standing::Broken(reason),
+            _ if self.has_watch => Standing::Endless,
+            _ => Standing::Working,
+        }
     }
 }

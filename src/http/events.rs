@@ -11,15 +11,16 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_base::api::{ChangePage, ErrorCode, KeyRange, Order, Outcome, Watch, WatchCursor};
 use raftkv_base::{Revision, api};
+use raftkv_server::net::Circumstances;
 
 use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Handled, HttpStep, Site, ask, respond, unexpected};
+use super::routes::{Handled, HttpStep, ask, respond, unexpected};
 use crate::json::change_json;
 
 /// Each poll ends with an `id`, which also keeps proxies from closing a quiet stream.
-pub const POLL_WAIT: Duration = Duration::from_secs(10);
+const POLL_WAIT: Duration = Duration::from_secs(10);
 
 const EVENT_STREAM: &str = "text/event-stream";
 
@@ -44,8 +45,8 @@ fn end_event(error: &HttpError) -> String {
     format!("event: end\ndata: {}\n\n", error.json())
 }
 
-pub fn check_room(site: &Site) -> Result<(), api::Error> {
-    match site.is_full_of_watches {
+pub fn check_room(port: &Circumstances) -> Result<(), api::Error> {
+    match port.is_full_of_watches {
         true => Err(api::Error::new(ErrorCode::Busy, "this port has no room for a further watch; ask another node")),
         false => Ok(()),
     }
@@ -58,7 +59,7 @@ pub fn stream_head(content_type: &str) -> HttpResponse {
         .with("Connection", "close")
 }
 
-pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
+pub fn watch(request: &HttpRequest, port: &Circumstances) -> Handled {
     let query = Query::parse(&request.query, &["prefix", "key", "start", "before", "from", "previous"])?;
     let mut range = match (query.bytes("key"), query.bytes("prefix")) {
         (Some(key), None) => api::check_key(&key).map(|()| KeyRange::key(key))?,
@@ -73,7 +74,7 @@ pub fn watch(request: &HttpRequest, site: &Site) -> Handled {
     let is_event_source =
         request.header("accept").is_some_and(|types| types.to_ascii_lowercase().contains(EVENT_STREAM));
     let opening = Opening { is_event_source, last_id: last };
-    match check_room(site) {
+    match check_room(port) {
         Ok(()) => poll(cursor, Some(opening)),
         Err(error) => opening.refuse(error.into()),
     }

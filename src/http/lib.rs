@@ -1,34 +1,36 @@
-//! The HTTP port. One thread serves it with its own poll and its own limits.
+//! The HTTP port: HTTP/1 and gRPC. The node runs a second event loop for it, with its own limits.
 //!
-//! Each HTTP connection is a client of the node, over a socket pair to the net thread. So this thread never waits for
-//! consensus, and never locks the state. It repeats no request, and speaks only HTTP/1.
+//! This crate has the sessions of that loop, and uses no socket. A connection speaks gRPC if it begins with HTTP/2's preface.
 //!
 //! | file | content |
 //! |---|---|
-//! | `server`, `connection`, `upstream` | the loop; the states of one connection; its link to the node |
-//! | `request`, `query`, `response` | the forms of HTTP |
+//! | `port` | starts the loop; the state that all sessions share |
+//! | `connection` | the states of a connection in HTTP/1 |
+//! | `request`, `query`, `response` | the forms of HTTP/1 |
 //! | `origin` | keeps the pages of other sites out |
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
 //! | `keys`, `transaction`, `events` | keys and listings; transactions; watches |
-//! | `gateway` | the interface of etcd |
+//! | `grpc`, `gateway` | carry the calls of `raftkv_etcd` in gRPC, and in JSON |
+//! | `etcd_node` | the node, as these calls see it |
 //! | `probes` | health and readiness, for load balancers |
 //! | `monitoring`, `metrics`, `page.html` | the status; the text for Prometheus; the page |
 
 mod connection;
+mod etcd_node;
 mod events;
 mod gateway;
+mod grpc;
 pub mod json;
 mod keys;
 mod metrics;
 mod monitoring;
 mod origin;
+mod port;
 mod probes;
 mod query;
 pub mod request;
 pub mod response;
 pub mod routes;
-mod server;
 mod transaction;
-mod upstream;
 
-pub use server::{HttpServer, HttpSettings};
+pub use port::{HttpSettings, Site, open_session, serve};

@@ -2,17 +2,18 @@
 
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use raftkv_base::api::{ErrorCode, Status, StoredData};
 use raftkv_base::{CloseReason, Members, Role};
 use raftkv_server::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
 
-use super::routes::Site;
+use super::port::Site;
 
 pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String {
     let mut out = Exposition::default();
     out.consensus(status);
-    out.clients(&site.counters);
+    out.clients(site);
     stored.into_iter().for_each(|stored| out.storage(stored));
     site.stages.iter().for_each(|stages| out.stages(stages, &site.roster.get().known.members));
     out.0
@@ -90,23 +91,27 @@ impl Exposition {
         self.one("damage_found_total", "Damaged places on the disk.", status.scrub.damaged);
     }
 
-    fn clients(&mut self, counters: &NetCounters) {
-        let requests = [("read", &counters.reads), ("write", &counters.writes)];
+    fn clients(&mut self, site: &Site) {
+        let events = |counter: fn(&NetCounters) -> &AtomicU64| site.total(|counters| counter(counters).load(Relaxed));
+        let present =
+            |gauge: fn(&NetCounters) -> &AtomicUsize| site.total(|counters| gauge(counters).load(Relaxed) as u64);
+        let requests = [("read", events(|counters| &counters.reads)), ("write", events(|counters| &counters.writes))];
         self.family(
             "requests_total",
             "Requests of this node's clients.",
-            requests.map(|(kind, count)| (label("kind", kind), count.load(Relaxed))),
+            requests.map(|(kind, count)| (label("kind", kind), count)),
         );
-        let errors = ErrorCode::ALL.iter().map(|code| (label("code", code), counters.errors(*code)));
+        let errors =
+            ErrorCode::ALL.iter().map(|code| (label("code", code), site.total(|counters| counters.errors(*code))));
         self.family("request_errors_total", "Admitted requests that got an error.", errors);
-        self.one("watchers", "Watches that wait for a change.", counters.watchers.load(Relaxed) as u64);
-        self.one("connections", "Open connections of clients and peers.", counters.open.load(Relaxed) as u64);
-        self.one("connections_accepted_total", "Accepted connections.", counters.accepted.load(Relaxed));
-        let closed = CloseReason::ALL
-            .iter()
-            .map(|reason| (label("reason", snake_case(&format!("{reason:?}"))), counters.closed(*reason)));
+        self.one("watchers", "Watches that wait for a change.", present(|counters| &counters.watchers));
+        self.one("connections", "Open connections of clients and peers.", present(|counters| &counters.open));
+        self.one("connections_accepted_total", "Accepted connections.", events(|counters| &counters.accepted));
+        let closed = CloseReason::ALL.iter().map(|reason| {
+            (label("reason", snake_case(&format!("{reason:?}"))), site.total(|counters| counters.closed(*reason)))
+        });
         self.family("connections_closed_total", "Closed connections.", closed);
-        self.one("buffered_bytes", "Memory of the connections' buffers.", counters.buffered_bytes.load(Relaxed) as u64);
+        self.one("buffered_bytes", "Memory of the connections' buffers.", present(|counters| &counters.buffered_bytes));
     }
 
     fn storage(&mut self, stored: &StoredData) {

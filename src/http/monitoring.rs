@@ -8,12 +8,13 @@ use raftkv_server::metrics::BUCKET_BOUNDS_US;
 use serde_json::{Value, json};
 
 use super::metrics;
+use super::port::Site;
 use super::response::HttpResponse;
-use super::routes::{Handled, Site, ask, respond, unexpected};
+use super::routes::{Handled, ask, respond, unexpected};
 use crate::json::{status_json, storage_json};
 
 /// A node that can't report its storage still reports the rest.
-fn with_facts(then: impl FnOnce(&Status, Option<&StoredData>, &Site) -> Handled + 'static) -> Handled {
+fn with_facts(then: impl FnOnce(&Status, Option<&StoredData>, &Site) -> Handled + Send + 'static) -> Handled {
     ask(Request::Storage, |stored, _| {
         let stored = if let Ok(Outcome::Storage(stored)) = stored { Some(stored) } else { None };
         ask(Request::Status, move |status, site| {
@@ -43,12 +44,12 @@ pub fn status() -> Handled {
     })
 }
 
-fn counts_json(Site { counters, stages, roster, .. }: &Site) -> Value {
-    let roster = roster.get();
-    let stages = stages.iter().flat_map(|stages| stages.buckets(&roster.known.members)).map(|(stage, peer, buckets)| {
+fn counts_json(site: &Site) -> Value {
+    let (roster, reads) = (site.roster.get(), site.total(|counters| counters.reads.load(Ordering::Relaxed)));
+    let stages = site.stages.iter().flat_map(|stages| stages.buckets(&roster.known.members)).map(|(stage, peer, buckets)| {
         json!({ "stage": stage.name().replace(' ', "_"), "peer": peer.map(NodeId::get), "cumulative": buckets.cumulative })
     });
-    json!({ "reads": counters.reads.load(Ordering::Relaxed), "bounds_us": BUCKET_BOUNDS_US, "stages": stages.collect::<Value>() })
+    json!({ "reads": reads, "bounds_us": BUCKET_BOUNDS_US, "stages": stages.collect::<Value>() })
 }
 
 fn members_json(list: &MemberList) -> Value {

@@ -14,9 +14,10 @@ use std::net::IpAddr;
 
 use raftkv_base::guard::{Guard, holds};
 
+use super::port::Site;
 use super::request::HttpRequest;
 use super::response::HttpError;
-use super::routes::{Site, is_probe};
+use super::routes::is_probe;
 
 /// Browsers always send the header. Clients of HTTP/1.0 need not.
 fn authority_of(request: &HttpRequest) -> &str {

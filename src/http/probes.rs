@@ -7,16 +7,17 @@ use raftkv_base::api::{Action, Error, ErrorCode, Outcome, Request, Status, Trans
 use serde_json::json;
 
 use super::origin;
+use super::port::Site;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Caller, Handled, Site, ask, respond, unexpected};
+use super::routes::{Caller, Handled, ask, respond, unexpected};
 
 /// A successful write counts this long, so that probes can't fill the log.
 const READY_FOR: Duration = Duration::from_secs(1);
 const PROBED_KEY: &str = "\0ready";
 
-/// The answer shows that the net thread and the consensus thread run.
+/// The answer shows that the loop of this port and the consensus thread run.
 pub fn health() -> Handled {
     ask(Request::Status, |outcome, _| {
         let Outcome::Status(status) = outcome? else { return unexpected() };
@@ -39,7 +40,7 @@ pub fn ready(request: &HttpRequest, caller: Caller, site: &Site) -> Handled {
             };
             match check_reads(read, &status) {
                 Err(error) => not_ready(error, &status.problems, caller),
-                Ok(()) if must_write && site.ready_at.is_none_or(|at| at.elapsed() >= READY_FOR) => {
+                Ok(()) if must_write && site.ready_at.lock().is_none_or(|at| at.elapsed() >= READY_FOR) => {
                     try_write(status.problems, caller)
                 }
                 Ok(()) => ok(),
@@ -75,7 +76,7 @@ fn try_write(problems: Vec<String>, caller: Caller) -> Handled {
             // During an upgrade, the leader's refusal must do. Otherwise the upgrade would wait for this node for ever.
             Err(error) if error.code != ErrorCode::UpgradeNeeded => not_ready(error.into(), &problems, caller),
             _ => {
-                site.ready_at = Some(Instant::now());
+                *site.ready_at.lock() = Some(Instant::now());
                 ok()
             }
         },

@@ -1,15 +1,10 @@
 //! Finds the handler of a request. Handlers return steps, and the connection performs them.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::time::Instant;
+use raftkv_base::api::{Error, ErrorCode, Request};
+use raftkv_server::net::{Answer, Circumstances};
 
-use raftkv_base::api::{Error, ErrorCode, Outcome, Request};
-use raftkv_server::metrics::{NetCounters, Stages};
-use raftkv_server::net::SharedRoster;
-use raftkv_server::reads::Served;
-use raftkv_tls::Certificates;
-
+use super::gateway::GatewayCall;
+use super::port::Site;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::{events, gateway, keys, monitoring, origin, probes, transaction};
@@ -20,24 +15,8 @@ const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style
 
 const WATCH_PATH: &str = "/v1/watch";
 
-/// The state that all handlers share.
-#[derive(Default)]
-pub struct Site {
-    /// The host names of this node, with or without a port.
-    pub names: Vec<String>,
-    pub certificates: Option<Certificates>,
-    pub counters: Arc<NetCounters>,
-    pub stages: Option<Arc<Stages>>,
-    pub roster: SharedRoster,
-    /// Only for the term. This thread must not lock the state.
-    pub served: Arc<Served>,
-    /// The memory of the gateway's ranges that wait for further pages.
-    pub gathered_bytes: Arc<AtomicUsize>,
-    /// When the last write of `/ready?write` has succeeded.
-    pub ready_at: Option<Instant>,
-    /// Watches are never idle, so they must leave slots for the probes.
-    pub is_full_of_watches: bool,
-}
+pub const TLS_REQUIRED: &str =
+    "this node requires https and a client's certificate: curl --cacert ca.pem --cert cert.pem --key key.pem";
 
 /// The rights of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,18 +27,18 @@ pub enum Caller {
 }
 
 pub type Handled = Result<HttpStep, HttpError>;
-pub type Continuation = Box<dyn FnOnce(Result<Outcome, Error>, &mut Site) -> Handled>;
+pub type Continuation = Box<dyn FnOnce(Answer, &Site) -> Handled + Send>;
 
 pub enum HttpStep {
     Respond(HttpResponse),
     Ask(Request, Continuation),
-    /// The step follows after a short time, because no event reports that the node has a leader again.
-    Later(Box<HttpStep>),
+    /// Runs a call of etcd's gateway.
+    Call(Box<GatewayCall>),
     /// Sends a part of an answer that lasts until the connection ends. The next step follows after the client has taken it.
     Stream(Vec<u8>, Option<Box<HttpStep>>),
 }
 
-pub fn ask(request: Request, then: impl FnOnce(Result<Outcome, Error>, &mut Site) -> Handled + 'static) -> Handled {
+pub fn ask(request: Request, then: impl FnOnce(Answer, &Site) -> Handled + Send + 'static) -> Handled {
     request.check()?;
     Ok(HttpStep::Ask(request, Box::new(then)))
 }
@@ -73,19 +52,17 @@ pub fn unexpected() -> Handled {
 }
 
 pub fn is_watch(request: &HttpRequest) -> bool {
-    request.path == WATCH_PATH || gateway::method_of(&request.path) == Some("watch")
+    request.path == WATCH_PATH
 }
 
 pub fn is_probe(request: &HttpRequest) -> bool {
     request.path == "/health" || request.path == "/ready"
 }
 
-pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
+pub fn route(request: HttpRequest, caller: Caller, port: &Circumstances, site: &Site) -> Handled {
     let path = request.path.as_str();
     if caller == Caller::Stranger && !is_probe(&request) {
-        let message =
-            "this node requires https and a client's certificate: curl --cacert ca.pem --cert cert.pem --key key.pem";
-        return Err(Error::new(ErrorCode::TlsRequired, message).into());
+        return Err(Error::new(ErrorCode::TlsRequired, TLS_REQUIRED).into());
     }
     origin::check(&request, site)?;
     let (methods, handler): (&str, &dyn Fn(HttpRequest) -> Handled) = match path {
@@ -96,10 +73,10 @@ pub fn route(request: HttpRequest, caller: Caller, site: &Site) -> Handled {
         "/metrics" => ("GET, HEAD", &|_| monitoring::metrics()),
         "/v1/status" => ("GET, HEAD", &|_| monitoring::status()),
         "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),
-        WATCH_PATH => ("GET", &|request| events::watch(&request, site)),
+        WATCH_PATH => ("GET", &|request| events::watch(&request, port)),
         "/v1/txn" => ("POST", &|request| transaction::run(&request)),
         "/version" => ("GET, HEAD", &|_| respond(gateway::version())),
-        _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, site))),
+        _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, port))),
         _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
         _ => {
             let known =

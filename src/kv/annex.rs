@@ -8,6 +8,13 @@
 //! result        | 4 | session id | number | fingerprint of the write | result, see `result` |
 //! lease         | 5 | id | time to live, in ms | deadline in cluster time, in ms |
 //! expiring key  | 6 | deadline in cluster time, in ms | key |      or      | 7 | id of the lease | key |
+//!
+//! from `ETCD_LEVEL` on:
+//! past version with a lease   | 8 | as 2, with the id of the lease after `is indexed` |
+//! extended lease              | 9 | as 5 |
+//! compaction                  | 10 | revision |
+//! URL of a member             | 11 | node | URL |
+//! keys of the oldest revision | 12 | list of keys |                   not in the digest
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
@@ -18,7 +25,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use raftkv_base::packing::{Pack, Unpacker};
-use raftkv_base::{LeaseId, RecordParts, Revision};
+use raftkv_base::{LeaseId, NodeId, RecordParts, Revision};
 
 use super::builder::BadRecord;
 use super::digest::{self, Digest};
@@ -35,6 +42,11 @@ const RESULT: u8 = 4;
 const LEASE: u8 = 5;
 const KEY_WITH_DEADLINE: u8 = 6;
 const KEY_WITH_LEASE: u8 = 7;
+const VERSION_WITH_LEASE: u8 = 8;
+const EXTENDED_LEASE: u8 = 9;
+const COMPACTION: u8 = 10;
+const URL: u8 = 11;
+const OLDEST_KEYS: u8 = 12;
 
 /// A frozen annex.
 #[derive(Debug, Default)]
@@ -43,6 +55,10 @@ pub(super) struct Annex {
     pub versions: PastVersions,
     pub sessions: Tree<Arc<KeptSession>>,
     pub expiries: ExpiryTrees,
+    /// Whether the items tell which leases are extended.
+    pub with_extensions: bool,
+    /// The last items, packed.
+    pub others: Vec<Vec<u8>>,
     pub digest: Digest,
 }
 
@@ -63,6 +79,7 @@ pub struct AnnexCursor {
     /// The last lease and the last expiring key that are done.
     lease: u64,
     key: Vec<u8>,
+    others: usize,
 }
 
 impl Annex {
@@ -91,12 +108,17 @@ impl Annex {
             (cursor.session, cursor.session_items) = (session.head.id + 1, 0);
         }
         for lease in self.expiries.leases.iter_from(Bound::Excluded(&cursor.lease.to_be_bytes())) {
-            offer(lease_item(lease.head).bytes())?;
+            let tag = if lease.head.is_extended && self.with_extensions { EXTENDED_LEASE } else { LEASE };
+            offer(lease_item(tag, lease.head).bytes())?;
             cursor.lease = lease.head.id.0;
         }
         for expiring in self.expiries.keys.iter_from(Bound::Excluded(&cursor.key)) {
             with_expiring_item(expiring.end, &expiring.key, &mut offer)?;
             expiring.key[..].clone_into(&mut cursor.key);
+        }
+        for item in &self.others[cursor.others..] {
+            offer(item)?;
+            cursor.others += 1;
         }
         Some(())
     }
@@ -142,18 +164,38 @@ impl Counters {
     }
 }
 
-fn version_head(Replacement { revision, time_s, is_indexed }: Replacement) -> ShortItem {
-    let mut head = ShortItem::of(VERSION, &[revision.0]);
+#[inline]
+fn version_head(Replacement { revision, time_s, is_indexed, lease }: Replacement) -> ShortItem {
+    let mut head = ShortItem::of(if lease.0 == 0 { VERSION } else { VERSION_WITH_LEASE }, &[revision.0]);
     head.raw(&time_s.to_be_bytes()).tag(is_indexed.into());
+    if lease.0 != 0 {
+        head.number(lease.0);
+    }
     head
+}
+
+pub(super) fn compaction_item(revision: Revision) -> Vec<u8> {
+    ShortItem::of(COMPACTION, &[revision.0]).bytes().to_vec()
+}
+
+pub(super) fn url_item(node: NodeId, url: &[u8]) -> Vec<u8> {
+    let mut item = Vec::new();
+    item.tag(URL).number(node.get().into()).sized(url);
+    item
+}
+
+pub(super) fn oldest_keys_item(keys: &[Box<[u8]>]) -> Vec<u8> {
+    let mut item = Vec::new();
+    item.tag(OLDEST_KEYS).list(keys, |item, key| item.sized(key));
+    item
 }
 
 fn session_item(head: SessionHead) -> ShortItem {
     ShortItem::of(SESSION, &[head.id, head.used, head.forgotten])
 }
 
-fn lease_item(head: LeaseHead) -> ShortItem {
-    ShortItem::of(LEASE, &[head.id.0, head.ttl_ms, head.deadline_ms])
+fn lease_item(tag: u8, head: LeaseHead) -> ShortItem {
+    ShortItem::of(tag, &[head.id.0, head.ttl_ms, head.deadline_ms])
 }
 
 /// Calls `take` with the item. Most keys need no allocation.
@@ -189,7 +231,12 @@ pub(super) fn session_digest(head: SessionHead) -> Digest {
 }
 
 pub(super) fn lease_digest(head: LeaseHead) -> Digest {
-    item_digest(lease_item(head).bytes())
+    item_digest(lease_item(LEASE, head).bytes())
+}
+
+/// What an extended lease adds to [`lease_digest`].
+pub(super) fn extension_digest(head: LeaseHead) -> Digest {
+    if head.is_extended { item_digest(lease_item(EXTENDED_LEASE, head).bytes()) } else { Digest::default() }
 }
 
 pub(super) fn expiring_digest(end: KeyEnd, key: &[u8]) -> Digest {
@@ -214,6 +261,9 @@ pub(super) enum Item<'a> {
     },
     Lease(LeaseHead),
     Expiring(KeyEnd, &'a [u8]),
+    Compaction(Revision),
+    Url(NodeId, &'a [u8]),
+    OldestKeys(Vec<Box<[u8]>>),
 }
 
 impl Item<'_> {
@@ -221,9 +271,11 @@ impl Item<'_> {
         let mut from = Unpacker(item);
         let item = match from.tag()? {
             COUNTERS => Item::Counters(Counters { trimmed: from.number()?, last_session: from.number()? }),
-            VERSION => {
+            tag @ (VERSION | VERSION_WITH_LEASE) => {
                 let (revision, time_s) = (Revision(from.number()?), u32::from_be_bytes(from.array()?));
-                let replacement = Replacement { revision, time_s, is_indexed: from.flag()? };
+                let is_indexed = from.flag()?;
+                let lease = LeaseId(if tag == VERSION { 0 } else { from.number().filter(|id| *id != 0)? });
+                let replacement = Replacement { revision, time_s, is_indexed, lease };
                 let (key, value) = (from.sized()?, from.sized()?);
                 let (create_revision, mod_revision) = (Revision(from.number()?), Revision(from.number()?));
                 let version = from.number()?;
@@ -236,13 +288,17 @@ impl Item<'_> {
                 let (session, number, write) = (from.number()?, from.number()?, from.number()?);
                 return Some(Item::Result { session, number, write, result: CommandResult::unpack(from.0)? });
             }
-            LEASE => Item::Lease(LeaseHead {
+            tag @ (LEASE | EXTENDED_LEASE) => Item::Lease(LeaseHead {
                 id: LeaseId(from.number()?),
                 ttl_ms: from.number()?,
                 deadline_ms: from.number()?,
+                is_extended: tag == EXTENDED_LEASE,
             }),
             KEY_WITH_DEADLINE => Item::Expiring(KeyEnd::DeadlineMs(from.number()?), from.sized()?),
             KEY_WITH_LEASE => Item::Expiring(KeyEnd::Lease(LeaseId(from.number()?)), from.sized()?),
+            COMPACTION => Item::Compaction(from.revision()?),
+            URL => Item::Url(NodeId::new(from.number()?.try_into().ok()?)?, from.sized()?),
+            OLDEST_KEYS => Item::OldestKeys(from.list(item.len(), |from| from.sized().map(Box::from))?),
             _ => return None,
         };
         from.end(item)
@@ -262,6 +318,8 @@ impl Digest {
     pub fn add_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         *self = self.plus(match Item::unpack(item).ok_or(BadRecord::Annex)? {
             Item::Version(replacement, record) => version_digest(replacement, digest::hash(record)),
+            Item::Lease(head) => lease_digest(head).plus(extension_digest(head)),
+            Item::OldestKeys(_) => Digest::default(),
             _ => item_digest(item),
         });
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use bytes::Bytes;
 use raftkv_base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
 use raftkv_base::{Record, RecordParts, Revision};
 
@@ -77,7 +78,8 @@ impl StoreBuilder {
 
     /// Sets the feature level and the cluster time of the state. Call it after [`StoreBuilder::readable_from`].
     pub fn level_and_time(mut self, level: u32, cluster_time_ms: u64) -> StoreBuilder {
-        self.store.history = (level >= TRANSACTIONS_LEVEL).then(|| History::new(self.store.readable_from));
+        self.store.history = (level >= TRANSACTIONS_LEVEL).then(|| History::from_start(self.store.readable_from));
+        self.store.level = level;
         self.store.on_time(cluster_time_ms);
         self
     }
@@ -94,14 +96,14 @@ impl StoreBuilder {
 
     /// Adds the next item of the annex.
     pub fn push_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
-        let Store { history, sessions, expiries, maker, revision, readable_from, .. } = &mut *self.store;
+        let Store { history, sessions, expiries, maker, revision, readable_from, retention, .. } = &mut *self.store;
         let require = |is_possible: bool| if is_possible { Ok(()) } else { Err(BadRecord::Annex) };
         let history = history.as_mut().ok_or(BadRecord::Annex)?;
         match Item::unpack(item).ok_or(BadRecord::Annex)? {
             Item::Counters(Counters { trimmed, last_session }) => {
                 let oldest = Revision(readable_from.0.saturating_add(trimmed));
                 require(oldest <= *revision && (sessions.last_id..=u64::MAX / 2).contains(&last_session))?;
-                history.trim(oldest);
+                history.restore_oldest(oldest);
                 sessions.last_id = last_session;
             }
             Item::Version(replacement, parts) => {
@@ -119,6 +121,14 @@ impl StoreBuilder {
                 require((1..=KEY_BYTES_MAX).contains(&key.len()) && expiries.end_of(key).is_none())?;
                 require(if let KeyEnd::Lease(id) = end { expiries.lease(id).is_some() } else { true })?;
                 expiries.set_end(key, end);
+            }
+            Item::Compaction(compacted) => {
+                require(compacted <= *revision && retention.compacted.replace(compacted).is_none())?;
+            }
+            Item::Url(node, url) => self.store.note_url(node, Bytes::copy_from_slice(url)),
+            Item::OldestKeys(keys) => {
+                require(keys.is_sorted_by(|one, other| one < other))?;
+                history.restore_oldest_keys(keys);
             }
         }
         Ok(())

@@ -6,7 +6,6 @@ use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISIT
 use raftkv_base::{Change, ChangePage, Revision, WatchPoll};
 
 use super::history::KeyChange;
-use super::stored::StoredRecord;
 use super::view::{RevisionError, View};
 
 impl<'a> View<'a> {
@@ -16,6 +15,25 @@ impl<'a> View<'a> {
         Some(history.changes_from(revision.next(), &[]).map(|change| change.key))
     }
 
+    /// All changes from `key` of revision `from` on, ordered by revision and key. `from` must not be before
+    /// [`View::first_watchable`].
+    pub fn changes_from(self, from: Revision, key: &[u8]) -> impl Iterator<Item = KeyChange<'a>> + use<'a> {
+        let of_oldest = self.history().and_then(|history| history.changes_of_oldest(from, key));
+        let later = self.history().map(|history| history.changes_from(from, key));
+        of_oldest.into_iter().flatten().chain(later.into_iter().flatten())
+    }
+
+    /// The first revision whose changed keys are known.
+    pub fn first_watchable(self) -> Revision {
+        let knows_oldest = self.history().is_some_and(|history| history.oldest_keys().is_some());
+        if knows_oldest { self.oldest_revision() } else { self.oldest_revision().next() }
+    }
+
+    /// Whether `change` has left its key present. Adds its work to `visits`.
+    pub fn is_put(self, change: KeyChange<'_>, visits: &mut usize) -> bool {
+        change.is_put || self.version_at(change.key, change.revision, visits).is_some()
+    }
+
     /// The next page of a watch. Adds its work to `visits`.
     pub fn changes(self, poll: &WatchPoll, visits: &mut usize) -> Result<ChangePage, RevisionError> {
         let WatchPoll { watch, from_key, .. } = poll;
@@ -23,7 +41,7 @@ impl<'a> View<'a> {
         if from > self.revision() {
             return Ok(ChangePage::new(Vec::new(), from, from_key.clone()));
         }
-        // Only etcd's gateway asks for leases. As in etcd, its watches may lack the previous values of their first revision.
+        // Only the gateway of an older node asks for leases. Its watches may lack the previous values of their first revision.
         let of_oldest =
             self.history().filter(|_| poll.with_leases).and_then(|history| history.changes_of_oldest(from, from_key));
         let history = self
@@ -32,7 +50,7 @@ impl<'a> View<'a> {
         let history =
             history.ok_or(RevisionError::ChangesCompacted { asked: from, first: self.oldest_revision().next() })?;
         let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + SCAN_VISITS_MAX);
-        for KeyChange { revision, key, previous } in
+        for KeyChange { revision, key, previous, .. } in
             of_oldest.into_iter().flatten().chain(history.changes_from(from, from_key))
         {
             if revision > last && (bytes >= SCAN_PAGE_BYTES_MAX || *visits >= visits_max) {
@@ -42,12 +60,15 @@ impl<'a> View<'a> {
             if !watch.range.contains(key) {
                 continue;
             }
+            if poll.only_signals {
+                return Ok(ChangePage::new(changes, revision, Bytes::new()));
+            }
             let key = Bytes::copy_from_slice(key);
             if bytes >= CHANGE_PAGE_BYTES_MAX {
                 return Ok(ChangePage::new(changes, revision, key));
             }
-            let current = history.record_at(&key, self.get(&key), revision, visits).map(StoredRecord::found);
-            let previous = previous.filter(|_| watch.with_previous).map(StoredRecord::found);
+            let current = self.version_at(&key, revision, visits).map(|version| version.record.found());
+            let previous = previous.filter(|_| watch.with_previous).map(|version| version.record.found());
             let mut change = Change::new(revision, key, current, previous);
             change.lease = poll.with_leases.then(|| self.lease_of(&change.key, revision)).flatten();
             bytes += change.cost_bytes();

@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
-use raftkv_base::{KeyRange, Lifetime, Record, RecordMaker, Scan, ScanPage};
+use raftkv_base::{KeyRange, Lifetime, Order, Record, RecordMaker, Scan, ScanPage};
 
+use super::backlog::{Backlog, PendingChanges};
 use super::expiry::tables::KeyEnd;
 use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
@@ -23,6 +24,8 @@ pub struct Draft<'a> {
     maker: RecordMaker,
     /// The new record of each changed key. `None`: the key is deleted.
     pub changes: BTreeMap<Bytes, Option<Record>>,
+    /// The stored keys in these ranges are deleted, unless `changes` has them. The ranges are disjoint, and none is empty.
+    cleared: Vec<KeyRange>,
     /// The changed keys that will expire.
     ends: BTreeMap<Bytes, KeyEnd>,
     /// The number of all keys, with the changes.
@@ -42,10 +45,13 @@ impl Store {
         let maker = std::mem::take(&mut self.maker);
         let mut draft = Draft { maker, ..Draft::over(self.view()) };
         let result = step(&mut draft);
-        let Draft { maker, changes, ends, visited_keys, worked_bytes, .. } = draft;
+        let Draft { maker, changes, cleared, ends, visited_keys, worked_bytes, .. } = draft;
         self.maker = maker;
         self.hidden_work += (visited_keys.get() + worked_bytes / KEY_WORK_BYTES) as u64;
-        if result.is_ok() && !changes.is_empty() {
+        if result.is_ok() && !cleared.is_empty() {
+            self.revision = self.revision.next();
+            self.begin_backlog(Backlog::Changes(PendingChanges::new(changes, ends, cleared)));
+        } else if result.is_ok() && !changes.is_empty() {
             self.revision = self.revision.next();
             for (key, record) in &changes {
                 self.set(key, record.as_ref());
@@ -58,11 +64,12 @@ impl Store {
 
 impl<'a> Draft<'a> {
     pub fn over(stored: View<'a>) -> Draft<'a> {
-        let (maker, changes, ends, visited_keys) = Default::default();
+        let (maker, changes, cleared, ends, visited_keys) = Default::default();
         Draft {
             stored,
             maker,
             changes,
+            cleared,
             ends,
             keys: stored.len(),
             named_keys: 0,
@@ -83,7 +90,7 @@ impl<'a> Draft<'a> {
     }
 
     pub fn end_of(&self, key: &[u8]) -> Option<KeyEnd> {
-        if self.changes.contains_key(key) {
+        if self.changes.contains_key(key) || self.is_cleared(key) {
             self.ends.get(key).copied()
         } else {
             self.stored.store.expiries.end_of(key)
@@ -95,7 +102,31 @@ impl<'a> Draft<'a> {
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
-        self.changes.get(key).map_or_else(|| self.stored.get(key), Option::as_ref)
+        self.changes.get(key).map_or_else(|| self.stored.get(key).filter(|_| !self.is_cleared(key)), Option::as_ref)
+    }
+
+    fn is_cleared(&self, key: &[u8]) -> bool {
+        self.cleared.iter().any(|range| range.contains(key))
+    }
+
+    /// Deletes all keys of `range` without visiting the stored ones. Returns their number.
+    pub fn clear(&mut self, range: &KeyRange) -> usize {
+        let changed: Vec<Bytes> = self.changes.range::<[u8], _>(range.bounds()).map(|(key, _)| key.clone()).collect();
+        let (mut added, mut hidden) = (0, 0);
+        for key in changed {
+            hidden += usize::from(!self.is_cleared(&key) && self.stored.get(&key).is_some());
+            added += usize::from(self.changes.remove(&key).flatten().is_some());
+            self.ends.remove(&key);
+        }
+        let mut pieces = vec![range.clone()];
+        for cleared in &self.cleared {
+            pieces = pieces.iter().flat_map(|piece| without(piece, cleared)).collect();
+        }
+        pieces.retain(|piece| self.stored.count(piece) > 0);
+        let count = pieces.iter().map(|piece| self.stored.count(piece)).sum::<usize>() + added - hidden;
+        self.cleared.extend(pieces);
+        self.keys -= count;
+        count
     }
 
     pub fn put(&mut self, key: &Bytes, value: &[u8], end: Option<KeyEnd>) {
@@ -141,7 +172,8 @@ impl<'a> Draft<'a> {
         let changed = in_order(self.changes.range::<[u8], _>(scan.range.bounds()), scan.order);
         let changed = changed.map(|(key, record)| (&key[..], record.as_ref()));
         let mut page = PageFiller::new(scan, usize::MAX);
-        for (key, stored, changed) in merged(&self.stored.store.records, scan, changed) {
+        for (key, stored, changed) in merged(&self.stored.store.records, &scan.range, scan.order, changed) {
+            let stored = stored.filter(|_| !self.is_cleared(key));
             if changed.unwrap_or(stored).is_some_and(|record| !page.add(StoredRecord::Shared(record))) {
                 return Ok(page.end_before(key));
             }
@@ -149,4 +181,11 @@ impl<'a> Draft<'a> {
         }
         Ok(page.end())
     }
+}
+
+/// The parts of `range` before and after `hole`, as far as they hold keys.
+fn without(range: &KeyRange, hole: &KeyRange) -> impl Iterator<Item = KeyRange> + use<> {
+    let before = range.clone().before(&hole.start, Order::Ascending);
+    let after = hole.end.as_ref().map(|end| range.clone().starting_at(end, Order::Ascending));
+    [before].into_iter().chain(after).filter(|part| part.contains(&part.start))
 }

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | unknown | grant | live |
 //! | live | keep-alive | live, with a later deadline |
+//! | live | the first extension after a grant or keep-alive | live, for at least the lesser of its TTL and 5 s |
 //! | live | any with a stamp at or after the deadline | over |
 //! | live | end | over; loses a piece of its keys |
 //! | over | expire | loses a piece of its keys; unknown after the last key |
@@ -23,9 +24,21 @@ use raftkv_base::views::{LeaseCommandView, LifetimeView};
 use raftkv_base::{LeaseCommand, LeaseId, LeaseResult, Lifetime, Revision, SessionId, TimeLeft, whole_ms};
 
 use self::tables::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
+use super::backlog::Backlog;
 use super::result::TransactionError;
-use super::store::Store;
+use super::store::{Store, noted_lease};
 use super::view::View;
+
+/// After an outage, a lease has at least this time, or its TTL if that is less. A format constant.
+const EXTENSION_MS: u64 = 5000;
+
+/// An extension of all live leases, in the order of their deadlines.
+#[derive(Debug)]
+pub(super) struct Extension {
+    now_ms: u64,
+    /// The deadline and the id of the last lease that is done.
+    after: (u64, LeaseId),
+}
 
 #[derive(Default)]
 struct Piece {
@@ -71,7 +84,11 @@ impl Store {
             LeaseCommandView::Grant { ttl } => self.grant(whole_ms(ttl), after).map(LeaseResult::Granted),
             LeaseCommandView::Keep(id) => {
                 let head = self.expiries.live_lease(id, self.time_ms)?.head;
-                self.expiries.set_lease(LeaseHead { deadline_ms: deadline_ms(self.time_ms, head.ttl_ms), ..head });
+                self.expiries.set_lease(LeaseHead {
+                    deadline_ms: deadline_ms(self.time_ms, head.ttl_ms),
+                    is_extended: false,
+                    ..head
+                });
                 Ok(LeaseResult::Kept { ttl: Duration::from_millis(head.ttl_ms) })
             }
             LeaseCommandView::End(id) => {
@@ -97,7 +114,30 @@ impl Store {
     }
 
     pub(super) fn begin_lease(&mut self, id: LeaseId, ttl_ms: u64) {
-        self.expiries.set_lease(LeaseHead { id, ttl_ms, deadline_ms: deadline_ms(self.time_ms, ttl_ms) });
+        self.expiries.set_lease(LeaseHead {
+            id,
+            ttl_ms,
+            deadline_ms: deadline_ms(self.time_ms, ttl_ms),
+            is_extended: false,
+        });
+    }
+
+    /// The entry must have no stamp, and `now_ms` is the time at which the outage has ended. A stamp would end the leases first.
+    pub(super) fn extend_leases(&mut self, now_ms: u64) {
+        let after = (self.time_ms, LeaseId(u64::MAX));
+        self.begin_backlog(Backlog::Extension(Extension { now_ms, after }));
+    }
+
+    /// Returns whether further leases may need it.
+    pub(super) fn extend_next_lease(&mut self, extension: &mut Extension) -> bool {
+        let Some(head) = self.expiries.lease_after(extension.after) else { return false };
+        extension.after = (head.deadline_ms, head.id);
+        self.hidden_work += 1;
+        let extended_ms = deadline_ms(extension.now_ms, head.ttl_ms.min(EXTENSION_MS));
+        if !head.is_extended && head.deadline_ms < extended_ms {
+            self.expiries.set_lease(LeaseHead { deadline_ms: extended_ms, is_extended: true, ..head });
+        }
+        head.deadline_ms < deadline_ms(extension.now_ms, EXTENSION_MS)
     }
 
     /// Ends one piece of the keys and leases whose time is over, the earliest first.
@@ -147,7 +187,7 @@ impl Store {
         }
         keys.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         for expiring in keys {
-            self.set(&expiring.key, None);
+            self.set_detached(&expiring.key, None, noted_lease(Some(expiring.end), self.level));
         }
     }
 }
@@ -156,6 +196,10 @@ impl View<'_> {
     /// The cluster time from which a key or a lease is due to expire.
     pub fn next_deadline_ms(self) -> Option<u64> {
         self.store.expiries.next_end().map(|(deadline_ms, _)| deadline_ms)
+    }
+
+    pub fn has_leases(self) -> bool {
+        self.store.expiries.lease_count() > 0
     }
 
     /// The remaining life of `key` at the cluster time `now_ms`. `None`: the key is absent or permanent.

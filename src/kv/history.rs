@@ -20,7 +20,7 @@
 //! The history never shrinks by itself. The leader chooses a revision with [`History::trim_for`], and proposes it.
 //!
 //! A trim that empties the history leaves the names of the keys that the last revision has changed. etcd's clients watch from the
-//! current revision, however old it is. Neither snapshots nor the digest contain these names, so a loaded state lacks them.
+//! current revision, however old it is. The digest does not cover these names, so `apply` must not depend on them.
 
 mod blocks;
 mod versions;
@@ -28,11 +28,12 @@ mod versions;
 use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_base::limits::TRIM_VERSIONS_MAX;
-use raftkv_base::{ChunkedQueue, KeyRange, Record, RecordParts, Revision};
+use raftkv_base::{ChunkedQueue, KeyRange, LeaseId, Record, RecordParts, Revision};
 
+use self::versions::PastVersion;
 pub(super) use self::versions::{PastVersions, Replacement};
 use super::digest::Digest;
-use super::stored::StoredRecord;
+use super::stored::{StoredRecord, Version};
 
 /// The longest walk of a read. A format constant, because the digest covers which versions are indexed.
 const INDEX_STRIDE: u64 = 32;
@@ -62,6 +63,14 @@ struct Creation {
     time_s: u32,
 }
 
+/// A record that stops being the current one.
+pub(super) struct Replaced<'a> {
+    pub record: &'a Record,
+    pub hash: u64,
+    /// See [`Replacement::lease`].
+    pub lease: LeaseId,
+}
+
 /// The place of a record among the versions of its key.
 #[derive(Clone, Copy)]
 pub(super) struct Lineage {
@@ -80,10 +89,14 @@ impl Lineage {
 }
 
 /// One revision has changed one key.
-pub(super) struct KeyChange<'a> {
+#[derive(Clone, Copy, Debug)]
+pub struct KeyChange<'a> {
     pub revision: Revision,
     pub key: &'a [u8],
-    pub previous: Option<StoredRecord<'a>>,
+    /// `None`: the key was absent, or the history has dropped the version.
+    pub previous: Option<Version<'a>>,
+    /// The change has certainly left the key present.
+    pub(super) is_put: bool,
 }
 
 fn whole_seconds(time_ms: u64) -> u32 {
@@ -94,6 +107,11 @@ impl History {
     pub(super) fn new(oldest: Revision) -> History {
         let (versions, creations, index) = Default::default();
         History { oldest, oldest_keys: None, versions, creations, index }
+    }
+
+    /// The history of a new or restored store. Its first revision has changed no key.
+    pub(super) fn from_start(oldest: Revision) -> History {
+        History { oldest_keys: Some(Vec::new()), ..History::new(oldest) }
     }
 
     /// The first revision that can be read.
@@ -119,21 +137,15 @@ impl History {
         self.versions.clone()
     }
 
-    /// Keeps `old`, which has this `hash`. At `revision`, its key gets a `successor`, or is deleted.
+    /// Keeps `old`. At `revision`, its key gets a `successor`, or is deleted.
     #[inline]
-    pub(super) fn add(
-        &mut self,
-        old: &Record,
-        hash: u64,
-        successor: Option<Lineage>,
-        revision: Revision,
-        time_ms: u64,
-    ) {
+    pub(super) fn add(&mut self, old: Replaced<'_>, successor: Option<Lineage>, revision: Revision, time_ms: u64) {
+        let Replaced { record, hash, lease } = old;
         // A transaction can raise a version by more than 1, or delete a key and create it again.
         let stretch = |lineage: Lineage| (lineage.create_revision, lineage.version / INDEX_STRIDE);
-        let is_indexed = successor.map(stretch) != Some(stretch(Lineage::of(old)));
-        let replacement = Replacement { revision, time_s: whole_seconds(time_ms), is_indexed };
-        self.push(old.parts(), hash, replacement, || old.clone());
+        let is_indexed = successor.map(stretch) != Some(stretch(Lineage::of(record)));
+        let replacement = Replacement { revision, time_s: whole_seconds(time_ms), is_indexed, lease };
+        self.push(record.parts(), hash, replacement, || record.clone());
     }
 
     /// Notes the first record of a key that was absent.
@@ -177,9 +189,10 @@ impl History {
             let created = creations.peek().map(|&creation| (creation.revision, creation.record.key()));
             let next = replaced.into_iter().chain(created).min()?;
             // A transaction that deletes a key and creates it again can be in both queues.
-            creations.next_if(|_| created == Some(next));
-            let previous = versions.next_if(|_| replaced == Some(next)).map(|version| version.record());
-            Some(KeyChange { revision: next.0, key: next.1, previous })
+            let is_creation = creations.next_if(|_| created == Some(next)).is_some();
+            let previous = versions.next_if(|_| replaced == Some(next));
+            let is_put = is_creation || previous.is_some_and(|version| !version.replacement().is_indexed);
+            Some(KeyChange { revision: next.0, key: next.1, previous: previous.map(PastVersion::to_version), is_put })
         })
     }
 
@@ -192,14 +205,15 @@ impl History {
     ) -> Option<impl Iterator<Item = KeyChange<'a>> + use<'a>> {
         let keys = self.oldest_keys.as_ref().filter(|_| revision == self.oldest)?;
         let rest = &keys[keys.partition_point(|changed| **changed < *key)..];
-        Some(rest.iter().map(move |key| KeyChange { revision, key, previous: None }))
+        Some(rest.iter().map(move |key| KeyChange { revision, key, previous: None, is_put: false }))
     }
 
     /// The keys that `revision` has changed, if it is the last one in the history, and if they fit their bound.
     fn keys_of_last(&self, revision: Revision) -> Option<Vec<Box<[u8]>>> {
         let keys = || self.changes_from(revision, &[]).map(|change| change.key);
         let is_last = self.changes_from(revision.next(), &[]).next().is_none();
-        let fits = || keys().map(|key| key.len() + size_of::<Box<[u8]>>()).sum::<usize>() <= OLDEST_KEYS_BYTES_MAX;
+        let take_room = |room: usize, key: &[u8]| room.checked_sub(key.len() + size_of::<Box<[u8]>>());
+        let fits = || keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_room).is_some();
         (is_last && fits()).then(|| keys().map(Box::from).collect())
     }
 
@@ -224,19 +238,45 @@ impl History {
         self.versions.push(parts, hash, replacement, share);
     }
 
-    /// Drops the versions that no revision from `oldest` on needs. Returns their number.
-    pub(super) fn trim(&mut self, oldest: Revision) -> u64 {
+    /// Makes `oldest` the first readable revision. Call [`History::drop_trimmed`] until nothing is left to drop.
+    pub(super) fn begin_trim(&mut self, oldest: Revision) {
         if oldest > self.oldest {
             self.oldest_keys = self.keys_of_last(oldest);
             self.oldest = oldest;
         }
-        let (versions, creations) = self.count_until(oldest);
+    }
+
+    /// Drops at most `count_max` of the versions that no readable revision needs, and as many creations. Returns their number.
+    pub(super) fn drop_trimmed(&mut self, count_max: usize) -> usize {
+        let (versions, creations) = self.count_until(self.oldest);
+        let (versions, creations) = (versions.min(count_max), creations.min(count_max));
         for version in self.versions.iter_from(0).take(versions).filter(|version| version.replacement().is_indexed) {
             unindex_oldest(&mut self.index, version.record().parts().key);
         }
         self.versions.drop_front(versions);
         self.creations.drop_front(creations);
-        (versions + creations) as u64
+        versions + creations
+    }
+
+    pub(super) fn has_trimmed_versions(&self) -> bool {
+        self.count_until(self.oldest) != (0, 0)
+    }
+
+    /// All keys that the oldest revision has changed, if they are known.
+    pub(super) fn oldest_keys(&self) -> Option<&[Box<[u8]>]> {
+        self.oldest_keys.as_deref()
+    }
+
+    pub(super) fn restore_oldest_keys(&mut self, keys: Vec<Box<[u8]>>) {
+        self.oldest_keys = Some(keys);
+    }
+
+    /// Sets the first readable revision of a loaded state, before its versions.
+    pub(super) fn restore_oldest(&mut self, oldest: Revision) {
+        if oldest > self.oldest {
+            self.oldest = oldest;
+            self.oldest_keys = None;
+        }
     }
 
     /// The number of versions that were replaced up to `revision`, and the number of creations.
@@ -294,26 +334,27 @@ impl History {
         current: Option<&'a Record>,
         at: Revision,
         visits: &mut usize,
-    ) -> Option<StoredRecord<'a>> {
-        let current = current.map(StoredRecord::Shared);
-        if current.is_some_and(|record| record.parts().mod_revision <= at) {
+    ) -> Option<Version<'a>> {
+        let current = current.map(Version::current);
+        if current.is_some_and(|version| version.record.parts().mod_revision <= at) {
             return current;
         }
         let indexed = self.index.get(key).and_then(|all| all.get(all.partition_point(|revision| *revision <= at)));
-        let mut record = indexed.map_or(current, |revision| self.replaced_by(*revision, key))?;
-        if record.parts().create_revision > at {
+        let mut version = indexed.map_or(current, |revision| self.replaced_by(*revision, key))?;
+        if version.record.parts().create_revision > at {
             return None;
         }
-        while record.parts().mod_revision > at {
+        while version.record.parts().mod_revision > at {
             *visits += 1;
-            record = self.replaced_by(record.parts().mod_revision, key)?;
+            version = self.replaced_by(version.record.parts().mod_revision, key)?;
         }
-        Some(record)
+        Some(version)
     }
 
-    fn replaced_by(&self, revision: Revision, key: &[u8]) -> Option<StoredRecord<'_>> {
+    fn replaced_by(&self, revision: Revision, key: &[u8]) -> Option<Version<'_>> {
         let version = self.versions.get(self.versions.partition_point(|version| version.is_before(revision, key)))?;
-        Some(version.record()).filter(|record| version.replacement().revision == revision && record.parts().key == key)
+        (version.replacement().revision == revision && version.record().parts().key == key)
+            .then(|| version.to_version())
     }
 }
 

@@ -13,8 +13,9 @@
 //! | file | content |
 //! |---|---|
 //! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
+//! | `backlog` | finishes a long command in slices |
 //! | `view`, `ranges`, `stored` | read keys and ranges |
-//! | `history`, `changes` | the past versions of keys, and the pages of watches |
+//! | `history`, `changes`, `retention` | the past versions of keys; the pages of watches; compactions and holds |
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
 //! | `frozen`, `builder`, `annex` | the way into a snapshot, and back |
@@ -22,6 +23,7 @@
 //! | `tree`, `keys`, `lists` | the ordered map |
 
 mod annex;
+mod backlog;
 mod builder;
 mod changes;
 mod digest;
@@ -34,6 +36,7 @@ mod keys;
 mod lists;
 mod ranges;
 mod result;
+mod retention;
 mod routine;
 mod sessions;
 mod single_key;
@@ -50,10 +53,10 @@ pub use annex::AnnexCursor;
 pub use builder::{BadRecord, StoreBuilder};
 pub use digest::Digest;
 pub use frozen::Frozen;
-pub use history::History;
+pub use history::{History, KeyChange};
 pub use result::{Barred, CommandResult, TransactionError};
 pub use routine::RoutineError;
 pub use size::record_bytes;
 pub use store::Store;
-pub use stored::StoredRecord;
-pub use view::{Page, RevisionError, View};
+pub use stored::{StoredRecord, Version};
+pub use view::{Page, RevisionError, View, Walk};

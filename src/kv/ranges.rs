@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_base::{Order, Record, Scan, ScanContent, ScanPage};
+use raftkv_base::{KeyRange, Order, Record, Scan, ScanContent, ScanPage};
 
 use super::stored::StoredRecord;
 use super::tree::Tree;
@@ -17,11 +17,12 @@ pub fn in_order<T>(mut items: impl DoubleEndedIterator<Item = T>, order: Order) 
     })
 }
 
-/// Each key of the scan's range that is in `records` or in `others`, with its item from each. `others` must have the range
-/// and the order of the scan.
+/// Each key of `range` that is in `records` or in `others`, with its item from each. `others` must have the same range and
+/// order.
 pub fn merged<'a, T>(
     records: &'a Tree<Record>,
-    Scan { range, order, .. }: &'a Scan,
+    range: &'a KeyRange,
+    order: Order,
     others: impl Iterator<Item = (&'a [u8], T)>,
 ) -> impl Iterator<Item = (&'a [u8], Option<&'a Record>, Option<T>)> {
     let records: Box<dyn Iterator<Item = &Record>> = match order {

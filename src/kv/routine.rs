@@ -8,23 +8,28 @@ use bytes::Bytes;
 use raftkv_base::decimal::Decimal;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
-    FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, ROUTINE_TRIMMED_MAX,
-    SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
+    ETCD_LEVEL, FOUND_OVERHEAD_BYTES, LEASES_MAX, OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
+    ROUTINE_STORED_BYTES_MAX, ROUTINE_TRIMMED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX,
+    TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use raftkv_base::{
     Attribute, Comparison, Instruction, InstructionFault, InstructionResult, KeyRange, LeaseId, Lifetime, NewEnd,
-    Record, Revision, Routine, RoutineCondition, RoutineResult, Scan, whole_ms,
+    NodeId, Record, Revision, Routine, RoutineCondition, RoutineResult, Scan, whole_ms,
 };
 
 use super::draft::Draft;
 use super::expiry::tables::KeyEnd;
 use super::result::TransactionError;
+use super::retention::{DELETE_HOLD_S, READS_HOLD_S};
 use super::single_key::redis_sum;
 use super::store::Store;
 use super::view::{RevisionError, View};
 
 // A page decides whether a logged routine fails, so its limits are format constants here.
 const _: () = assert!(SCAN_VISITS_MAX == TRANSACTION_KEYS_MAX && SCAN_PAGE_BYTES_MAX == 192 * 1024);
+
+/// The share of [`TRANSACTION_KEYS_MAX`] that one [`Instruction::Clear`] takes. A format constant.
+const CLEAR_COST_KEYS: usize = 8;
 
 /// Why a routine has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,18 +72,43 @@ impl View<'_> {
 impl Store {
     pub(super) fn run_routine(&mut self, routine: &Routine) -> Result<RoutineResult, RoutineError> {
         let (began, now_ms) = (self.revision, self.time_ms);
-        let (returned, grants, trim) = self.drafted(|draft| {
+        let (returned, grants, trim, sequels) = self.drafted(|draft| {
             let mut runner = RoutineRunner::new(draft, now_ms);
-            let done = (runner.run(routine.root())?, runner.grants, runner.trim);
+            let done = (runner.run(routine.root())?, runner.grants, runner.trim, runner.sequels);
             let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
             if stored_bytes > ROUTINE_STORED_BYTES_MAX { Err(RoutineError::StoresTooMuch) } else { Ok(done) }
         })?;
         grants.into_iter().for_each(|(id, ttl_ms)| self.begin_lease(id, ttl_ms));
-        if let (Some(oldest), Some(history)) = (trim, &mut self.history) {
-            self.hidden_work += history.trim(oldest.min(history.trim_bound(ROUTINE_TRIMMED_MAX).unwrap_or(began)));
+        if !self.is_settled() {
+            self.retention.hold(began, now_ms, DELETE_HOLD_S);
+        }
+        sequels.into_iter().for_each(|sequel| self.run_sequel(sequel, began));
+        if let Some(oldest) = trim {
+            self.settle();
+            let bound = self.history.as_ref().and_then(|history| history.trim_bound(ROUTINE_TRIMMED_MAX));
+            self.trim(oldest.min(bound.unwrap_or(began)));
         }
         Ok(self.view().routine_result(began, returned))
     }
+
+    fn run_sequel(&mut self, sequel: Sequel, began: Revision) {
+        match sequel {
+            Sequel::HoldHistory => self.retention.hold(began, self.time_ms, READS_HOLD_S),
+            Sequel::Compact(revision) => self.retention.compacted = self.retention.compacted.max(Some(revision)),
+            Sequel::BeginRevisions => self.revision = self.revision.max(Revision(1)),
+            Sequel::ExtendLeases { now_ms } => self.extend_leases(now_ms),
+            Sequel::NoteUrl(node, url) => self.note_url(node, url),
+        }
+    }
+}
+
+/// The effect of an instruction that changes no key. It follows after the whole routine has succeeded.
+enum Sequel {
+    HoldHistory,
+    Compact(Revision),
+    BeginRevisions,
+    ExtendLeases { now_ms: u64 },
+    NoteUrl(NodeId, Bytes),
 }
 
 struct RoutineRunner<'d, 'a> {
@@ -87,11 +117,12 @@ struct RoutineRunner<'d, 'a> {
     /// The new leases, each with its time to live.
     grants: BTreeMap<LeaseId, u64>,
     trim: Option<Revision>,
+    sequels: Vec<Sequel>,
 }
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
     fn new(draft: &'d mut Draft<'a>, now_ms: u64) -> Self {
-        RoutineRunner { draft, now_ms, grants: BTreeMap::new(), trim: None }
+        RoutineRunner { draft, now_ms, grants: BTreeMap::new(), trim: None, sequels: Vec::new() }
     }
 
     fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
@@ -160,7 +191,38 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 self.trim = Some(*oldest);
                 InstructionResult::Done
             }
+            Clear(range) => number(self.clear(range)?),
+            RequireRevision(revision) => {
+                draft.stored.check_uncompacted(*revision).map_err(RoutineError::Revision)?;
+                InstructionResult::Done
+            }
+            Compact(revision) => self.compact(*revision).map_err(RoutineError::Revision)?,
+            HoldHistory => self.later(Sequel::HoldHistory),
+            BeginRevisions => self.later(Sequel::BeginRevisions),
+            ExtendLeases { now_ms } => self.later(Sequel::ExtendLeases { now_ms: *now_ms }),
+            NoteUrl { node, url } => self.later(Sequel::NoteUrl(*node, url.clone())),
         })
+    }
+
+    fn later(&mut self, sequel: Sequel) -> InstructionResult {
+        self.sequels.push(sequel);
+        InstructionResult::Done
+    }
+
+    /// Each later instruction looks at all cleared ranges, so their number needs a bound.
+    fn clear(&mut self, range: &KeyRange) -> Result<usize, TransactionError> {
+        self.draft.visit(CLEAR_COST_KEYS)?;
+        Ok(self.draft.clear(range))
+    }
+
+    /// It succeeds even if the leader has trimmed more. Otherwise a client that compacts late could never get a longer history.
+    fn compact(&mut self, asked: Revision) -> Result<InstructionResult, RevisionError> {
+        let stored = self.draft.stored;
+        match stored.compacted() {
+            _ if asked > stored.revision() => Err(RevisionError::Future { asked, current: stored.revision() }),
+            Some(oldest) if asked <= oldest => Err(RevisionError::Compacted { asked, oldest }),
+            _ => Ok(self.later(Sequel::Compact(asked))),
+        }
     }
 
     // ---- conditions --------------------------------------------------------------------------------------------
@@ -271,8 +333,8 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     fn splice(&mut self, key: &Bytes, offset: Option<u64>, bytes: &[u8]) -> Result<usize, InstructionFault> {
         let old = self.draft.get(key).map_or(&[][..], Record::value);
         let end = offset.unwrap_or(old.len() as u64).saturating_add(bytes.len() as u64);
-        let end =
-            usize::try_from(end).ok().filter(|end| *end <= VALUE_BYTES_MAX).ok_or(InstructionFault::ValueTooLarge)?;
+        let end_max = if self.draft.stored.store.level < ETCD_LEVEL { OLD_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
+        let end = usize::try_from(end).ok().filter(|end| *end <= end_max).ok_or(InstructionFault::ValueTooLarge)?;
         let mut value = vec![0; end.max(old.len())];
         value[..old.len()].copy_from_slice(old);
         value[end - bytes.len()..end].copy_from_slice(bytes);

@@ -11,10 +11,11 @@ use raftkv_base::{
     SimpleWrite, TransactionResult, Unmet, Written,
 };
 
-use super::history::Lineage;
+use super::expiry::tables::KeyEnd;
+use super::history::{Lineage, Replaced};
 use super::result::{CommandResult, TransactionError};
 use super::size::record_bytes;
-use super::store::Store;
+use super::store::{Store, noted_lease};
 use super::transaction::unmet_by;
 
 /// The result of a [`SimpleWrite`]. Unlike a [`CommandResult`], it needs no allocation if the write succeeds.
@@ -23,6 +24,14 @@ pub(super) enum SimpleResult {
     PutIf(Option<Box<Unmet>>),
     PutExpiring,
     Sum(Result<i64, InstructionFault>),
+}
+
+/// When a written key expires.
+#[derive(Clone, Copy)]
+enum NewLife {
+    Permanent,
+    Until(KeyEnd),
+    Kept,
 }
 
 impl Store {
@@ -69,19 +78,15 @@ impl Store {
 
     /// Puts a permanent value at a new revision.
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.expiries.detach(key);
-        self.change_value(key, |_| Some(value));
+        self.change_value(key, NewLife::Permanent, |_| Some(value));
     }
 
     fn put_if(&mut self, key: &[u8], value: &[u8], expected: &Expected) -> Option<Box<Unmet>> {
         let mut unmet = None;
-        self.change_value(key, |record| {
+        self.change_value(key, NewLife::Permanent, |record| {
             unmet = unmet_by(record, 0, expected).map(Box::new);
             unmet.is_none().then_some(value)
         });
-        if unmet.is_none() {
-            self.expiries.detach(key);
-        }
         unmet
     }
 
@@ -92,8 +97,7 @@ impl Store {
         lifetime: Lifetime,
     ) -> Result<(), TransactionError> {
         let end = self.expiries.end_for(lifetime, self.time_ms)?;
-        self.expiries.set_end(key, end);
-        self.change_value(key, |_| Some(value));
+        self.change_value(key, NewLife::Until(end), |_| Some(value));
         Ok(())
     }
 
@@ -107,7 +111,7 @@ impl Store {
     pub(super) fn add<E>(&mut self, key: &[u8], sum: impl FnOnce(&[u8]) -> Result<i64, E>) -> Result<i64, E> {
         let (mut digits, mut result) = (itoa::Buffer::new(), None);
         let digits = &mut digits;
-        self.change_value(key, |record| {
+        self.change_value(key, NewLife::Kept, |record| {
             let sum = result.insert(sum(record.map_or(b"0", Record::value))).as_ref().ok()?;
             // The closure runs once, so it can give the buffer away.
             Some({ digits }.format(*sum).as_bytes())
@@ -117,10 +121,33 @@ impl Store {
 
     /// Gives `key` the value that `new_value` makes of its present record, at a new revision. With `None`, nothing changes.
     #[inline(always)]
-    fn change_value<'v>(&mut self, key: &[u8], new_value: impl FnOnce(Option<&Record>) -> Option<&'v [u8]>) {
-        let Store { records, revision, digest, maker, bytes, history, time_ms, hidden_work, next_path, .. } = self;
+    fn change_value<'v>(
+        &mut self,
+        key: &[u8],
+        life: NewLife,
+        new_value: impl FnOnce(Option<&Record>) -> Option<&'v [u8]>,
+    ) {
+        let Store {
+            records,
+            revision,
+            digest,
+            maker,
+            bytes,
+            history,
+            time_ms,
+            hidden_work,
+            next_path,
+            expiries,
+            level,
+            ..
+        } = self;
         records.upsert_at(std::mem::take(next_path), key, |record| {
             let value = new_value(record.as_deref())?;
+            let old_end = match life {
+                NewLife::Permanent => expiries.detach(key),
+                NewLife::Until(end) => expiries.replace_end(key, end),
+                NewLife::Kept => expiries.end_of(key),
+            };
             *revision = revision.next();
             *bytes += record_bytes(key.len(), value.len());
             let Some(record) = record else {
@@ -135,7 +162,8 @@ impl Store {
             *bytes -= record_bytes(key.len(), record.value().len());
             *hidden_work += (record.value().len() / KEY_WORK_BYTES) as u64;
             if let Some(history) = history {
-                history.add(record, hash, Some(Lineage::of(record).next()), *revision, *time_ms);
+                let old = Replaced { record, hash, lease: noted_lease(old_end, *level) };
+                history.add(old, Some(Lineage::of(record).next()), *revision, *time_ms);
             }
             maker.change(record, value, *revision);
             digest.add(record.parts());

@@ -4,24 +4,33 @@
 //! into memory of their exact size: a slice of a network buffer would keep the whole buffer in memory for one small
 //! value.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTIONS_LEVEL};
+use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, TRANSACTIONS_LEVEL};
 use raftkv_base::protobuf::LoggedCommand;
 use raftkv_base::views::OperationView;
-use raftkv_base::{Action, Command, CommandKind, Operation, Record, RecordMaker, Revision, Written, prefetch};
+use raftkv_base::{
+    Action, Command, CommandKind, LeaseId, NodeId, Operation, Record, RecordMaker, Revision, Written, prefetch,
+};
 
-use super::annex::{Annex, Counters};
+use super::annex::{self, Annex, Counters};
+use super::backlog::Backlog;
 use super::digest::Digest;
-use super::expiry::tables::Expiries;
+use super::expiry::tables::{Expiries, KeyEnd};
 use super::frozen::Frozen;
-use super::history::{History, Lineage};
+use super::history::{History, Lineage, Replaced};
 use super::result::CommandResult;
+use super::retention::Retention;
 use super::sessions::Sessions;
 use super::size::record_bytes;
 use super::tree::{PREFETCHED_MAX, Path, Tree};
 use super::view::View;
+
+/// Most URLs of members that the state keeps. A format constant.
+const URLS_MAX: usize = 64;
 
 /// The current state. Starts empty, at revision 0.
 #[derive(Debug, Default)]
@@ -37,6 +46,14 @@ pub struct Store {
     pub(super) bytes: u64,
     /// `None` below [`TRANSACTIONS_LEVEL`], where the digest must equal that of older versions.
     pub(super) history: Option<History>,
+    pub(super) retention: Retention,
+    /// The URL of each member's HTTP port, so that all nodes know it while that member is down.
+    pub(super) urls: BTreeMap<NodeId, Bytes>,
+    /// The digest of `urls`.
+    urls_digest: Digest,
+    /// The applied feature level. It decides the limits of `apply`.
+    pub(super) level: u32,
+    pub(super) backlog: Option<Box<Backlog>>,
     pub(super) sessions: Sessions,
     pub(super) expiries: Expiries,
     /// The latest cluster time of the applied entries.
@@ -56,8 +73,10 @@ impl Store {
 
     /// Applies an entry that announces a feature level.
     pub fn on_level(&mut self, level: u32) {
+        self.level = self.level.max(level);
         if level >= TRANSACTIONS_LEVEL && self.history.is_none() {
-            self.history = Some(History::new(self.revision));
+            let is_new = self.revision == self.readable_from;
+            self.history = Some(if is_new { History::from_start(self.revision) } else { History::new(self.revision) });
         }
     }
 
@@ -74,6 +93,13 @@ impl Store {
 
     /// Runs a command, unless its session has run it before.
     pub fn apply(&mut self, command: &Command) -> CommandResult {
+        let result = self.begin(command);
+        self.settle();
+        result
+    }
+
+    /// Like [`Store::apply`], but may leave a backlog.
+    fn begin(&mut self, command: &Command) -> CommandResult {
         if command.session == 0 {
             return self.run(command);
         }
@@ -86,7 +112,8 @@ impl Store {
         result
     }
 
-    /// Applies the commands of an entry in order. Appends their results to `results`, if somebody waits for them.
+    /// Applies the commands of an entry in order. Appends their results to `results`, if somebody waits for them. The last
+    /// command may leave the store unsettled: see [`Store::settle_some`].
     ///
     /// The memory for several commands is prefetched together. In a store of 1,000,000 keys, 64 puts take half the time that
     /// way. A busy node gains with few keys too, because the history and the other threads empty the processor's cache. Doing
@@ -99,6 +126,7 @@ impl Store {
                 Default::default()
             };
             for (command, path) in chunk.iter().zip(paths) {
+                self.settle();
                 self.next_path = path;
                 match (command, &mut results) {
                     (LoggedCommand::Simple(write), results) => {
@@ -108,8 +136,8 @@ impl Store {
                             results.push(self.result_of(result, began));
                         }
                     }
-                    (LoggedCommand::Other(command), Some(results)) => results.push(self.apply(command)),
-                    (LoggedCommand::Other(command), None) => drop(self.apply(command)),
+                    (LoggedCommand::Other(command), Some(results)) => results.push(self.begin(command)),
+                    (LoggedCommand::Other(command), None) => drop(self.begin(command)),
                 }
             }
         }
@@ -153,11 +181,34 @@ impl Store {
                 CommandResult::Written { revision: self.revision, written: Default::default() }
             }
             CommandKind::Trim { oldest } => {
-                let oldest = self.revision.min(*oldest);
-                self.hidden_work += self.history.as_mut().map_or(0, |history| history.trim(oldest));
+                self.trim(self.revision.min(*oldest));
                 CommandResult::Written { revision: self.revision, written: Default::default() }
             }
         }
+    }
+
+    pub(super) fn trim(&mut self, oldest: Revision) {
+        self.settle();
+        if let Some(history) = &mut self.history {
+            history.begin_trim(oldest);
+            self.begin_backlog(Backlog::Trim);
+        }
+    }
+
+    pub(super) fn note_url(&mut self, node: NodeId, url: Bytes) {
+        self.urls.insert(node, url);
+        // Members mostly get ascending ids.
+        if self.urls.len() > URLS_MAX {
+            self.urls.pop_first();
+        }
+        let items = self.urls.iter().map(|(node, url)| annex::item_digest(&annex::url_item(*node, url)));
+        self.urls_digest = items.fold(Digest::default(), Digest::plus);
+    }
+
+    /// Makes `key` permanent. Returns the lease that the history notes for its present version.
+    #[inline]
+    pub(super) fn detach(&mut self, key: &[u8]) -> LeaseId {
+        noted_lease(self.expiries.detach(key), self.level)
     }
 
     /// Runs one operation at a new revision.
@@ -174,7 +225,12 @@ impl Store {
     /// Gives `key` a record of the current revision, or deletes it. Returns whether the key existed. The calls for one
     /// revision must come in ascending order of their keys, because the history relies on that order.
     pub(super) fn set(&mut self, key: &[u8], new: Option<&Record>) -> bool {
-        self.expiries.detach(key);
+        let lease = self.detach(key);
+        self.set_detached(key, new, lease)
+    }
+
+    /// Like [`Store::set`], after [`Store::detach`] has returned `lease`.
+    pub(super) fn set_detached(&mut self, key: &[u8], new: Option<&Record>, lease: LeaseId) -> bool {
         let old = match new {
             Some(new) => {
                 self.digest.add(new.parts());
@@ -193,7 +249,7 @@ impl Store {
         self.bytes -= record_bytes(key.len(), old.value().len());
         self.hidden_work += (old.value().len() / KEY_WORK_BYTES) as u64;
         if let Some(history) = &mut self.history {
-            history.add(&old, hash, new.map(Lineage::of), self.revision, self.time_ms);
+            history.add(Replaced { record: &old, hash, lease }, new.map(Lineage::of), self.revision, self.time_ms);
         }
         true
     }
@@ -206,16 +262,30 @@ impl Store {
     /// The part of the digest that covers everything except the current records.
     pub(super) fn annex_digest(&self) -> Digest {
         let history = self.history.as_ref().map(History::digest).unwrap_or_default();
-        history.plus(self.sessions.digest()).plus(self.counters().digest()).plus(self.expiries.digest())
+        let compaction =
+            self.retention.compacted.map(|compacted| annex::item_digest(&annex::compaction_item(compacted)));
+        let for_etcd = compaction.unwrap_or_default().plus(self.urls_digest).plus(self.expiries.extensions_digest());
+        history.plus(self.sessions.digest()).plus(self.counters().digest()).plus(self.expiries.digest()).plus(for_etcd)
+    }
+
+    /// The items of the annex that need [`ETCD_LEVEL`], and have no table of their own.
+    fn other_items(&self) -> Vec<Vec<u8>> {
+        let oldest_keys = self.history.as_ref().and_then(History::oldest_keys).filter(|_| self.level >= ETCD_LEVEL);
+        let urls = self.urls.iter().map(|(node, url)| annex::url_item(*node, url));
+        let compaction = self.retention.compacted.map(annex::compaction_item);
+        compaction.into_iter().chain(urls).chain(oldest_keys.map(annex::oldest_keys_item)).collect()
     }
 
     /// A copy of the current state that never changes. It costs next to nothing now; each later write copies the tree
     /// nodes that it changes.
     pub fn freeze(&self) -> Frozen {
+        assert!(self.is_settled(), "a part of a revision must not be frozen");
         let versions = self.history.as_ref().map(History::freeze).unwrap_or_default();
         let (counters, sessions, digest) = (self.counters(), self.sessions.freeze(), self.annex_digest());
         let expiries = self.expiries.freeze();
-        Frozen::new(self, Annex { counters, versions, sessions, expiries, digest }, Arc::clone(&self.copies))
+        let annex =
+            Annex { counters, versions, sessions, expiries, with_extensions: true, others: self.other_items(), digest };
+        Frozen::new(self, annex, Arc::clone(&self.copies))
     }
 
     /// Like [`Store::freeze`], without the history and the sessions. A backup has neither.
@@ -227,6 +297,11 @@ impl Store {
         Frozen::new(self, annex, Arc::clone(&self.copies))
     }
 
+    /// Whether a value may be too large for the versions before [`ETCD_LEVEL`].
+    pub fn may_pass_old_limit(&self) -> bool {
+        self.maker.has_passed_old_limit()
+    }
+
     /// Whether a frozen copy exists. Then every write needs memory, because the copy keeps the old record.
     pub fn has_copies(&self) -> bool {
         Arc::strong_count(&self.copies) > 1
@@ -236,6 +311,12 @@ impl Store {
     pub fn view(&self) -> View<'_> {
         View { store: self }
     }
+}
+
+/// The lease that the history notes for a version that had this `end`.
+#[inline]
+pub(super) fn noted_lease(end: Option<KeyEnd>, level: u32) -> LeaseId {
+    end.and_then(KeyEnd::lease).filter(|_| level >= ETCD_LEVEL).unwrap_or(LeaseId(0))
 }
 
 #[inline]

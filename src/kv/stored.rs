@@ -1,11 +1,25 @@
 //! A record as a read finds it: a current one, or a past version that may lie in the history's blocks. Pure.
 
-use raftkv_base::{Found, Record, RecordParts, Value};
+use raftkv_base::{Found, LeaseId, Record, RecordMaker, RecordParts, Value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredRecord<'a> {
     Shared(&'a Record),
     Copied(RecordParts<'a>),
+}
+
+/// One version of a key. [`View::lease_of_version`](super::View::lease_of_version) finds its lease.
+#[derive(Clone, Copy, Debug)]
+pub struct Version<'a> {
+    pub record: StoredRecord<'a>,
+    /// `None`: the version is the current one.
+    pub(super) past_lease: Option<LeaseId>,
+}
+
+impl<'a> Version<'a> {
+    pub(super) fn current(record: &'a Record) -> Version<'a> {
+        Version { record: StoredRecord::Shared(record), past_lease: None }
+    }
 }
 
 impl<'a> StoredRecord<'a> {
@@ -22,16 +36,19 @@ impl<'a> StoredRecord<'a> {
     pub fn found(self) -> Found {
         match self {
             StoredRecord::Shared(record) => record.found(),
-            StoredRecord::Copied(parts) => self.found_with(parts.value.into()),
+            StoredRecord::Copied(parts) => parts.found_with(parts.value.into()),
         }
     }
 
     pub fn found_without_value(self) -> Found {
-        self.found_with(Value::from(""))
+        self.parts().found_with(Value::from(""))
     }
 
-    fn found_with(self, value: Value) -> Found {
-        let RecordParts { create_revision, mod_revision, version, .. } = self.parts();
-        Found { value, create_revision, mod_revision, version }
+    /// A record that outlives the lock of the state.
+    pub fn to_record(self, maker: &mut RecordMaker) -> Record {
+        match self {
+            StoredRecord::Shared(record) => record.clone(),
+            StoredRecord::Copied(parts) => maker.restore(parts),
+        }
     }
 }

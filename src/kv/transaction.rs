@@ -4,7 +4,8 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use raftkv_base::limits::{
-    NUMBER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_REPLACED_BYTES_MAX, UNMET_VALUE_BYTES_MAX,
+    ETCD_LEVEL, NUMBER_BYTES_MAX, OLD_TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
+    TRANSACTION_REPLACED_BYTES_MAX, UNMET_VALUE_BYTES_MAX,
 };
 use raftkv_base::views::{ActionView, ExpectedView, OperationView};
 use raftkv_base::{
@@ -116,7 +117,8 @@ impl Draft<'_> {
             ActionView::Scan(scan) => ActionResult::Scanned(self.scan(scan)?),
         };
         self.read_bytes += result.read_bytes();
-        if self.read_bytes > TRANSACTION_ANSWER_BYTES_MAX {
+        let is_old = self.stored.store.level < ETCD_LEVEL;
+        if self.read_bytes > if is_old { OLD_TRANSACTION_ANSWER_BYTES_MAX } else { TRANSACTION_ANSWER_BYTES_MAX } {
             return Err(TransactionError::ReadsTooMuch);
         }
         if self.replaced_bytes > TRANSACTION_REPLACED_BYTES_MAX {

@@ -49,7 +49,6 @@ const MERGED_KEYS_MAX: usize = KEYS_MAX * 3 / 4;
 #[derive(Clone, Debug)]
 pub struct Tree<R> {
     root: Arc<Node<R>>,
-    len: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -62,6 +61,8 @@ enum Node<R> {
 struct Inner<R> {
     separators: Keys<Separator>,
     children: Vec<Arc<Node<R>>>,
+    /// The number of items below this node.
+    len: usize,
 }
 
 /// The part that a node with too many keys hands over to its parent.
@@ -72,17 +73,35 @@ struct Split<R> {
 
 impl<R: Keyed> Default for Tree<R> {
     fn default() -> Tree<R> {
-        Tree { root: Arc::new(Node::Leaf(Keys::new())), len: 0 }
+        Tree { root: Arc::new(Node::Leaf(Keys::new())) }
     }
 }
 
 impl<R: Keyed> Tree<R> {
     pub fn len(&self) -> usize {
-        self.len
+        self.root.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.len() == 0
+    }
+
+    /// The number of items with keys less than `key`. Its cost depends only on the height of the tree.
+    pub fn count_below(&self, key: &[u8]) -> usize {
+        let (mut node, mut count) = (&*self.root, 0);
+        loop {
+            match node {
+                Node::Inner(inner) => {
+                    let at = inner.child_of(key);
+                    count += len_of(&inner.children[..at]);
+                    node = &inner.children[at];
+                }
+                Node::Leaf(leaf) => {
+                    let (Ok(at) | Err(at)) = leaf.search(key);
+                    return count + at;
+                }
+            }
+        }
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&R> {
@@ -185,17 +204,10 @@ impl<R: Keyed + Clone> Tree<R> {
     /// return a new one. `write` must not change the item's key. Its change must not show in clones of the item,
     /// because a frozen tree may hold such a clone.
     pub fn upsert(&mut self, key: &[u8], write: impl FnOnce(Option<&mut R>) -> Option<R>) {
-        let mut is_new = false;
-        let write = |stored: Option<&mut R>| {
-            let made = write(stored);
-            is_new = made.is_some();
-            made
-        };
         if let Some(Split { separator, right }) = Node::upsert(&mut self.root, key, write) {
             let children = vec![Arc::clone(&self.root), right];
-            self.root = Arc::new(Node::Inner(Inner { separators: Keys::of(separator), children }));
+            self.root = Arc::new(Node::Inner(Inner::new(Keys::of(separator), children)));
         }
-        self.len += usize::from(is_new);
     }
 
     /// Like [`Tree::upsert`], but needs no search if `path` still leads to `key`. Any path gives the right result.
@@ -238,7 +250,6 @@ impl<R: Keyed + Clone> Tree<R> {
         {
             self.root = Arc::clone(only);
         }
-        self.len -= 1;
         Some(removed)
     }
 }
@@ -264,8 +275,10 @@ impl<R: Keyed + Clone> Node<R> {
             Node::Leaf(leaf) => upsert_in_leaf(leaf, key, write),
             Node::Inner(inner) => {
                 let at = inner.child_of(key);
-                let split = Node::upsert(&mut inner.children[at], key, write)?;
-                inner.insert(at, split)
+                let len_before = inner.children[at].len();
+                let split = Node::upsert(&mut inner.children[at], key, write);
+                inner.len += usize::from(split.is_some() || inner.children[at].len() > len_before);
+                inner.insert(at, split?)
             }
         }
     }
@@ -276,6 +289,7 @@ impl<R: Keyed + Clone> Node<R> {
             Node::Inner(inner) => {
                 let at = inner.child_of(key);
                 let removed = Node::remove(&mut inner.children[at], key);
+                inner.len -= usize::from(removed.is_some());
                 if inner.children[at].keys() < KEYS_MIN {
                     inner.level(at);
                 }
@@ -290,6 +304,14 @@ impl<R: Keyed> Node<R> {
         match self {
             Node::Leaf(leaf) => leaf.prefetch(),
             Node::Inner(inner) => inner.separators.prefetch(),
+        }
+    }
+
+    /// The number of items in this node, or below it.
+    fn len(&self) -> usize {
+        match self {
+            Node::Leaf(leaf) => leaf.len(),
+            Node::Inner(inner) => inner.len,
         }
     }
 
@@ -315,6 +337,7 @@ impl<R: Keyed> Node<R> {
                 left.separators.insert(left.separators.len(), separator);
                 left.separators.append(right.separators);
                 lists::append(&mut left.children, right.children);
+                left.len += right.len;
                 cut.map(|cut| left.split(cut))
             }
             _ => unreachable!("neighbours have the same depth"),
@@ -355,7 +378,15 @@ fn separator_between<R: Keyed>(last: &R, first: &R) -> Separator {
     Separator::new(&first.key()[..=shared_bytes(last.key(), first.key())])
 }
 
+fn len_of<R: Keyed>(nodes: &[Arc<Node<R>>]) -> usize {
+    nodes.iter().map(|node| node.len()).sum()
+}
+
 impl<R: Keyed> Inner<R> {
+    fn new(separators: Keys<Separator>, children: Vec<Arc<Node<R>>>) -> Inner<R> {
+        Inner { len: len_of(&children), separators, children }
+    }
+
     fn child_of(&self, key: &[u8]) -> usize {
         match self.separators.search(key) {
             Ok(at) => at + 1,
@@ -375,7 +406,9 @@ impl<R: Keyed> Inner<R> {
         let children = lists::split_off(&mut self.children, cut + 1);
         let mut separators = self.separators.split_off(cut);
         let separator = separators.remove(0);
-        Split { separator, right: Arc::new(Node::Inner(Inner { separators, children })) }
+        let right = Inner::new(separators, children);
+        self.len -= right.len;
+        Split { separator, right: Arc::new(Node::Inner(right)) }
     }
 }
 

@@ -4,13 +4,13 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use raftkv_base::{Record, Revision, Scan, ScanPage};
+use raftkv_base::{KeyRange, LeaseId, NodeId, Order, Record, Revision, Scan, ScanPage};
 
 use super::history::History;
 use super::keys::Sought;
 use super::ranges::{PageFiller, in_order, merged};
 use super::store::Store;
-use super::stored::StoredRecord;
+use super::stored::{StoredRecord, Version};
 
 /// An answer separates the keys of a page. So each key counts this much more than its own length.
 pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
@@ -37,6 +37,15 @@ pub enum RevisionError {
          revision {first}"
     )]
     ChangesCompacted { asked: Revision, first: Revision },
+}
+
+/// The keys that [`View::walk`] visits.
+#[derive(Clone, Copy, Debug)]
+pub struct Walk<'a> {
+    pub range: &'a KeyRange,
+    pub order: Order,
+    /// No key is read at an earlier revision.
+    pub earliest: Revision,
 }
 
 /// The state at one revision.
@@ -70,6 +79,11 @@ impl<'a> View<'a> {
     /// Equal states have equal digests (see `digest`).
     pub fn digest(self) -> u64 {
         self.store.digest.plus(self.store.annex_digest()).at(self.store.revision)
+    }
+
+    /// The URL that a member has announced for its HTTP port.
+    pub fn url_of(self, node: NodeId) -> Option<&'a Bytes> {
+        self.store.urls.get(&node)
     }
 
     /// The number of keys.
@@ -117,7 +131,9 @@ impl<'a> View<'a> {
             return Ok(stored);
         }
         self.check_revision(at)?;
-        Ok(self.history().map_or(stored, |history| history.record_at(key, current, at, &mut 0)))
+        Ok(self
+            .history()
+            .map_or(stored, |history| history.record_at(key, current, at, &mut 0).map(|found| found.record)))
     }
 
     /// One page of a scan as of revision `at`.
@@ -134,24 +150,63 @@ impl<'a> View<'a> {
         visits: &mut usize,
     ) -> Result<ScanPage, RevisionError> {
         self.check_revision(at)?;
-        let history = self.history().filter(|_| at < self.revision());
-        let indexed = history.map(|history| in_order(history.indexed_keys(&scan.range), scan.order));
-        let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
         let mut page = PageFiller::new(scan, bytes_max);
-        for (key, current, _) in merged(&self.store.records, scan, indexed) {
+        let walk = Walk { range: &scan.range, order: scan.order, earliest: at };
+        Ok(match self.walk(walk, |_| at, visits, |version| page.add(version.record)) {
+            Some(next) => page.end_before(next),
+            None => page.end(),
+        })
+    }
+
+    /// Offers each key of a range to `take`, in its version at the revision `at(key)`, which must be readable. Stops when `take`
+    /// declines a version, or when `visits` reaches [`SCAN_VISITS_MAX`]. Returns the key with which the walk goes on.
+    #[inline]
+    pub fn walk(
+        self,
+        Walk { range, order, earliest }: Walk<'a>,
+        at: impl Fn(&[u8]) -> Revision,
+        visits: &mut usize,
+        mut take: impl FnMut(Version<'a>) -> bool,
+    ) -> Option<&'a [u8]> {
+        let history = self.history().filter(|_| earliest < self.revision());
+        let indexed = history.map(|history| in_order(history.indexed_keys(range), order));
+        let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
+        for (key, current, _) in merged(&self.store.records, range, order, indexed) {
             if *visits >= SCAN_VISITS_MAX {
-                return Ok(page.end_before(key));
+                return Some(key);
             }
             *visits += 1;
-            let record = match history {
-                Some(history) => history.record_at(key, current, at, visits),
-                None => current.map(StoredRecord::Shared),
+            let version = match history {
+                Some(history) => history.record_at(key, current, at(key), visits),
+                None => current.map(Version::current),
             };
-            if record.is_some_and(|record| !page.add(record)) {
-                return Ok(page.end_before(key));
+            if version.is_some_and(|version| !take(version)) {
+                return Some(key);
             }
         }
-        Ok(page.end())
+        None
+    }
+
+    /// The version of `key` at the revision `at`, which must be readable. Adds its work to `visits`.
+    #[inline]
+    pub fn version_at(self, key: &[u8], at: Revision, visits: &mut usize) -> Option<Version<'a>> {
+        match self.history() {
+            Some(history) => history.record_at(key, self.get(key), at, visits),
+            None => self.get(key).map(Version::current),
+        }
+    }
+
+    /// 0: the version has no lease.
+    #[inline]
+    pub fn lease_of_version(self, version: Version<'_>) -> LeaseId {
+        let current = || self.store.expiries.end_of(version.record.parts().key)?.lease();
+        version.past_lease.or_else(current).unwrap_or(LeaseId(0))
+    }
+
+    /// The number of keys in `range`. Its cost does not depend on that number.
+    pub fn count(self, range: &KeyRange) -> usize {
+        let below_end = range.end.as_ref().map_or(self.len(), |end| self.store.records.count_below(end));
+        below_end.saturating_sub(self.store.records.count_below(&range.start))
     }
 
     /// The keys that start with `prefix` and are greater than `after`. A page has at most `limit` keys (0: no limit)

@@ -100,7 +100,10 @@ impl Trust {
             is_revoked: false,
             expired: None,
             dialing: dialing(&provider, &own, verifier.clone()),
-            accepting: [verifier.clone(), lenient].map(|verifier| accepting(&provider, &own, verifier)),
+            accepting: [
+                accepting(&provider, &own, verifier.clone(), &[]),
+                accepting(&provider, &own, lenient, &HTTP_PROTOCOLS),
+            ],
             expires: expires.expect("the own certificate has a lifetime"),
             own,
             verifier,
@@ -218,12 +221,21 @@ fn dialing(provider: &Arc<CryptoProvider>, own: &Arc<CertifiedKey>, nodes: Arc<V
     Arc::new(config)
 }
 
-fn accepting(provider: &Arc<CryptoProvider>, own: &Arc<CertifiedKey>, clients: Arc<Verifier>) -> Arc<ServerConfig> {
+/// The choices for ALPN on the HTTP port, the preferred one first. Only gRPC's clients offer nothing but HTTP/2.
+const HTTP_PROTOCOLS: [&str; 3] = ["http/1.1", "h2", "http/1.0"];
+
+fn accepting(
+    provider: &Arc<CryptoProvider>,
+    own: &Arc<CertifiedKey>,
+    clients: Arc<Verifier>,
+    protocols: &[&str],
+) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13, &TLS12])
         .expect("the provider has ciphers for both versions");
     let mut config =
         builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
     (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Arc::new(config)
 }

@@ -1,19 +1,55 @@
-//! Checks that `src/base/protobuf/generated.rs` matches `proto/raftkv.proto`.
+//! Checks that the generated code matches the files in `proto`.
 //!
-//! The generated code is checked in, so that a user's build needs no protoc. This test generates the code again, with a
-//! compiler written in Rust, and compares both.
+//! The generated code is checked in, so that a user's build needs no protoc. These tests generate the code again, with a
+//! compiler written in Rust, and compare both.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-const HEADER: &str = "\
-//! The messages of `proto/raftkv.proto`, as prost makes them. Not written by hand: after a change of that file run
-//! `RAFTKV_REGENERATE=1 cargo test --test repository generated_code`.
+use protox::Compiler;
 
-";
+const ETCD_FILES: [&str; 6] = [
+    "etcd/kv.proto",
+    "etcd/rpc.proto",
+    "etcd/lock.proto",
+    "etcd/election.proto",
+    "grpc/health.proto",
+    "grpc/reflection.proto",
+];
+/// The package of each of these files.
+const ETCD_PACKAGES: [&str; 6] =
+    ["mvccpb", "etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1", "grpc.reflection.v1"];
 
-fn generate(root: &Path) -> String {
-    let proto = root.join("proto");
-    let files = protox::compile([proto.join("raftkv.proto")], [&proto]).unwrap();
+fn root() -> PathBuf {
+    env!("CARGO_MANIFEST_DIR").into()
+}
+
+fn compile(files: &[&str], with_comments: bool) -> Compiler {
+    let mut compiler = Compiler::new([root().join("proto")]).unwrap();
+    compiler.include_source_info(with_comments).open_files(files).unwrap();
+    compiler
+}
+
+/// The code that prost has written for `package`, with a head that names its `source`.
+fn code_of(out: &Path, package: &str, source: &str) -> String {
+    let head = format!(
+        "//! The messages of `proto/{source}`, as prost makes them. Not written by hand: after a change of that file run\n\
+         //! `RAFTKV_REGENERATE=1 cargo test --test repository generated_code`.\n\n"
+    );
+    let made = std::fs::read_to_string(out.join(format!("{package}.rs"))).unwrap();
+    let code = made.lines().filter(|line| !line.starts_with("// This file is @generated"));
+    code.fold(head, |all, line| all + line + "\n")
+}
+
+fn assert_checked_in(path: &str, made: &[u8]) {
+    if std::env::var_os("RAFTKV_REGENERATE").is_some_and(|value| value == "1") {
+        std::fs::write(root().join(path), made).unwrap();
+    }
+    let is_current = std::fs::read(root().join(path)).unwrap() == made;
+    assert!(is_current, "{path} is out of date; run RAFTKV_REGENERATE=1 cargo test --test repository generated_code");
+}
+
+#[test]
+fn the_checked_in_code_is_what_the_proto_file_makes() {
     let out = tempfile::tempdir().unwrap();
     let mut config = prost_build::Config::new();
     // These answers are large and rare. In a box, they do not enlarge all others.
@@ -22,23 +58,18 @@ fn generate(root: &Path) -> String {
     }
     config.boxed(".raftkv.Command.kind.transaction");
     config.bytes(["."]);
-    config.out_dir(out.path()).compile_fds(files).unwrap();
-    let made = std::fs::read_to_string(out.path().join("raftkv.rs")).unwrap();
-    let code = made.lines().filter(|line| !line.starts_with("// This file is @generated"));
-    code.fold(HEADER.to_string(), |all, line| all + line + "\n")
+    config.out_dir(out.path()).compile_fds(compile(&["raftkv.proto"], true).file_descriptor_set()).unwrap();
+    assert_checked_in("src/base/protobuf/generated.rs", code_of(out.path(), "raftkv", "raftkv.proto").as_bytes());
 }
 
 #[test]
-fn the_checked_in_code_is_what_the_proto_file_makes() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = root.join("src/base/protobuf/generated.rs");
-    let made = generate(root);
-    if std::env::var_os("RAFTKV_REGENERATE").is_some_and(|value| value == "1") {
-        std::fs::write(&path, &made).unwrap();
+fn the_checked_in_messages_of_etcd_are_what_their_proto_files_make() {
+    let out = tempfile::tempdir().unwrap();
+    let mut config = prost_build::Config::new();
+    config.bytes(["."]).out_dir(out.path()).compile_fds(compile(&ETCD_FILES, true).file_descriptor_set()).unwrap();
+    for (package, source) in ETCD_PACKAGES.into_iter().zip(ETCD_FILES) {
+        let path = format!("src/etcd/messages/{}.rs", package.replace('.', "_"));
+        assert_checked_in(&path, code_of(out.path(), package, source).as_bytes());
     }
-    let checked_in = std::fs::read_to_string(&path).unwrap();
-    assert!(
-        made == checked_in,
-        "proto/raftkv.proto has changed; the head of src/base/protobuf/generated.rs says what to run"
-    );
+    assert_checked_in("src/etcd/messages/descriptors.bin", &compile(&ETCD_FILES, false).encode_file_descriptor_set());
 }

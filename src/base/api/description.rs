@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::{Action, Request, Scan, Transaction, WatchPoll};
 use crate::limits::{
-    EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, ROUTINES_LEVEL, RUNS_LEVEL, SHORT_READ_KEYS_MAX,
+    ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, ROUTINES_LEVEL, RUNS_LEVEL, SHORT_READ_KEYS_MAX,
     TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX,
     VALUE_BYTES_MAX,
 };
 use crate::routine::Demands;
-use crate::{Instruction, Operation, Revision, Routine, WriteRun};
+use crate::{Envelope, Instruction, Operation, Revision, Routine, WriteRun};
 
 /// The memory of a waiting request without its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
@@ -174,7 +174,25 @@ impl<'a> Description<'a> {
     /// The feature level that a node needs for the request. 0 stands for all levels before transactions.
     #[inline]
     pub fn level(self) -> u32 {
-        if self.transaction().is_some_and(Transaction::has_lifetimes) { EXPIRY_LEVEL } else { self.level }
+        match self.subject {
+            Subject::Operation(operation) if operation.needs_etcd_level() => ETCD_LEVEL,
+            Subject::Operations(operations) if operations.iter().any(Operation::needs_etcd_level) => ETCD_LEVEL,
+            Subject::Transaction(transaction) if transaction.needs_etcd_level() => ETCD_LEVEL,
+            Subject::Transaction(transaction) if transaction.has_lifetimes() => EXPIRY_LEVEL,
+            Subject::Routine(routine) if routine.demands().needs_etcd_level => ETCD_LEVEL,
+            Subject::Run(run) => self.level.max(Envelope::level_of(run.version())),
+            Subject::NoKey
+            | Subject::Value(_)
+            | Subject::Key(_)
+            | Subject::Prefix(_)
+            | Subject::List { .. }
+            | Subject::Scan(_)
+            | Subject::Changes(_)
+            | Subject::Operation(_)
+            | Subject::Operations(_)
+            | Subject::Transaction(_)
+            | Subject::Routine(_) => self.level,
+        }
     }
 
     #[inline]

@@ -148,8 +148,8 @@ fn usual_commands<'a>(
     // Counting the elements of the whole envelope is slow. So it is done only if an upper estimate passes their limit.
     let (mut elements_max, mut are_counts_checked) = (count, false);
     while let Some(fields) = message.message(3)? {
-        if let Some(write) = fast::simple::command(fields) {
-            (write.is_valid() && write.version() <= version).then_some(())?;
+        if let Some(write) = fast::simple::command(fields).filter(SimpleWrite::is_valid) {
+            (write.version() <= version).then_some(())?;
             commands.push(LoggedCommand::Simple(write));
             continue;
         }

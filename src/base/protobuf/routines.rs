@@ -9,7 +9,9 @@
 //!              | 6 scan, 7 page | scan | option: revision |      | 8 put | key | value | end |      | 9 retime | key | end |
 //!              | 10 copy, 20 move | from | to |      | 11 splice | key | option: offset | bytes |      | 12 add | key | amount |
 //!              | 13 add decimal | key | i128 |      | 15 delete range | range |      | 16 grant | id | ms |
-//!              | 17 lease | id | with keys, one byte |      | 19 trim | revision |
+//!              | 17 lease | id | with keys, one byte |      | 19 trim, 23 require, 24 compact | revision |
+//!              | 21 clear | range |      | 22 hold history, 25 begin revisions |      | 26 extend leases | ms |
+//!              | 27 note URL | node | URL |
 //! end          | 0 never, 1 kept |      | 2 | ms |      | 3 | lease |
 //! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
@@ -30,8 +32,8 @@ use crate::decimal::Decimal;
 use crate::limits::{FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX};
 use crate::packing::{Pack, Unpacker};
 use crate::{
-    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Revision, Routine,
-    RoutineCondition, RoutineResult, SimpleWrite,
+    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, NodeId, Revision,
+    Routine, RoutineCondition, RoutineResult, SimpleWrite,
 };
 
 pub fn encode(routine: &Routine) -> Bytes {
@@ -133,6 +135,13 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         Move { from, to } => out.tag(20).sized(from).sized(to),
         Leases => out.tag(18),
         Trim(oldest) => out.tag(19).number(oldest.0),
+        Clear(range) => out.tag(21).range(range),
+        HoldHistory => out.tag(22),
+        RequireRevision(revision) => out.tag(23).number(revision.0),
+        Compact(revision) => out.tag(24).number(revision.0),
+        BeginRevisions => out.tag(25),
+        ExtendLeases { now_ms } => out.tag(26).number(*now_ms),
+        NoteUrl { node, url } => out.tag(27).number(node.get().into()).sized(url),
     }
 }
 
@@ -222,6 +231,13 @@ impl Allowance {
             18 => Leases,
             19 => Trim(from.revision()?),
             20 => Move { from: from.bytes()?, to: from.bytes()? },
+            21 => Clear(from.range()?),
+            22 => HoldHistory,
+            23 => RequireRevision(from.revision()?),
+            24 => Compact(from.revision()?),
+            25 => BeginRevisions,
+            26 => ExtendLeases { now_ms: from.number()? },
+            27 => NoteUrl { node: NodeId::new(from.number()?.try_into().ok()?)?, url: from.bytes()? },
             _ => return None,
         })
     }

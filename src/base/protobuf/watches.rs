@@ -9,8 +9,13 @@ use super::transactions::{found_from_proto, found_to_proto};
 use crate::{Change, ChangePage, KeyRange, LeaseId, Revision, Watch, WatchPoll, whole_ms};
 
 pub fn poll_to_proto(poll: &WatchPoll) -> proto::WatchPoll {
-    let WatchPoll { watch: Watch { range: KeyRange { start, end }, from, with_previous }, from_key, wait, with_leases } =
-        poll.clone();
+    let WatchPoll {
+        watch: Watch { range: KeyRange { start, end }, from, with_previous },
+        from_key,
+        wait,
+        with_leases,
+        ..
+    } = poll.clone();
     let (range, from) = (Some(proto::KeyRange { start, end }), from.map(|from| from.0));
     proto::WatchPoll { range, from, from_key, with_previous, with_leases, wait_ms: whole_ms(wait) }
 }
@@ -23,6 +28,7 @@ pub fn poll_from_proto(poll: proto::WatchPoll) -> WatchPoll {
     WatchPoll {
         watch,
         with_leases: poll.with_leases,
+        only_signals: false,
         from_key: Bytes::copy_from_slice(&poll.from_key),
         wait: Duration::from_millis(poll.wait_ms),
     }

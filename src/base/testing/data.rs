@@ -162,6 +162,15 @@ pub fn instruction(random: &mut Random) -> Instruction {
         7 => Add { key, amount },
         8 => AddDecimal { key, amount: Decimal(i128::from(amount) << 40) },
         9 => one_of([Grant { id, ttl_ms: number(random) }, Lease { id, with_keys: flag(random) }, Leases], random),
+        10 if flag(random) => {
+            let (at, url) = (revision(random), key);
+            let extend = ExtendLeases { now_ms: number(random) };
+            let note = NoteUrl { node: super::node(3), url };
+            one_of(
+                [Clear(range(random)), HoldHistory, RequireRevision(at), Compact(at), BeginRevisions, extend, note],
+                random,
+            )
+        }
         10 => one_of([CountKeys, DeleteRange(range(random)), Trim(revision(random))], random),
         _ => one_of([Refuse, Get, Length, TimeLeft, Delete], random)(key),
     }

@@ -3,18 +3,18 @@
 use clap::Args;
 use raftkv_args::addresses::{Address, Servers};
 use raftkv_base::limits::HTTP_CONNECTIONS_MAX;
-use raftkv_http::{HttpServer, HttpSettings};
+use raftkv_http::HttpSettings;
 use raftkv_server::node::host::descriptors::effective_connections;
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::{Node, NodeError, listen};
 use raftkv_tls::TlsMode;
 
-/// An HTTP connection has its own socket, and a pair of sockets to the node.
-const DESCRIPTORS_EACH: usize = 3;
+/// The HTTP port takes at most this part of the open files.
+const PARTS_OF_DESCRIPTORS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
 pub struct HttpArgs {
-    /// Serve the page, the metrics, the keys and etcd's JSON gateway at this address, such as 127.0.0.1:8001 [default: no port]
+    /// Serve the page, the metrics, the keys and etcd's gRPC and JSON interfaces at this address, such as 127.0.0.1:8001 [default: no port]
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<Address>,
 
@@ -54,8 +54,8 @@ impl HttpArgs {
     pub fn bind(&self, settings: &mut Settings) -> Result<Option<HttpSettings>, NodeError> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
         let descriptors = effective_connections(usize::MAX, &mut Vec::new())?;
-        let connections_max = (descriptors / 2 / DESCRIPTORS_EACH).clamp(1, HTTP_CONNECTIONS_MAX);
-        let left = descriptors.saturating_sub(connections_max * DESCRIPTORS_EACH);
+        let connections_max = (descriptors / PARTS_OF_DESCRIPTORS).clamp(1, HTTP_CONNECTIONS_MAX);
+        let left = descriptors.saturating_sub(connections_max);
         if left < settings.net.connections_max {
             settings.warnings.push(format!(
                 "with --http, the limit on open files leaves {left} connections for other clients; raise it (ulimit -n)"
@@ -74,12 +74,12 @@ impl HttpArgs {
     }
 }
 
-pub fn serve(settings: HttpSettings, node: &Node) -> Result<HttpServer, NodeError> {
+pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let failed = |source| NodeError::Io { what: "the HTTP thread can't be started".to_string(), source };
     let (bound, tls) = (settings.listener.local_addr().map_err(failed)?, node.access.tls.as_ref());
     if let Some(warning) = listen::about_open_port("--http", &bound.to_string(), bound, tls) {
         log::warn!("{warning}");
     }
     log::info!("the page is at {}://{bound}/", if tls.is_some() { "https" } else { "http" });
-    HttpServer::start(settings, node.access.clone()).map_err(failed)
+    raftkv_http::serve(settings, node)
 }

@@ -1,87 +1,198 @@
-//! etcd's JSON gateway: `/version` and `/v3/`. It follows etcd 3.4; `raftkv manual etcd` lists the differences.
+//! etcd's JSON gateway: `/version` and `/v3/`. It translates between JSON and the messages of a [`Call`].
 //!
 //! | file | content |
 //! |---|---|
-//! | `message`, `object`, `error` | the JSON of requests, of answers, and of errors |
-//! | `range` | reads in pages, with etcd's filters and orders |
-//! | `txn` | puts, deletes and transactions, each as one routine |
-//! | `history` | compaction, and etcd's view of the oldest revision |
-//! | `lease`, `watch`, `cluster` | the other services |
-//! | `stream` | the body of a watch, with or without chunks |
+//! | `requests`, `answers` | JSON to protobuf, and back; both follow the descriptors |
+//! | `error` | the JSON of errors |
+//!
+//! An answer has a `Content-Length` unless it is very large. A stream has one chunk for each message, because some clients parse
+//! each chunk by itself. HTTP/1.0 has no chunks: there, the body ends with the connection.
 
-mod cluster;
+mod answers;
 mod error;
-mod history;
-mod lease;
-mod message;
-mod object;
-mod range;
-mod stream;
-mod txn;
-mod watch;
+mod requests;
 
-pub use cluster::version;
-use error::{GatewayError, GrpcCode};
-use message::JsonMessage;
-use raftkv_base::api::{Error, Outcome, Request};
-use raftkv_base::{Instruction, RoutineResult};
+use std::fmt::Write;
 
-use super::request::HttpRequest;
-use super::routes::{HttpStep, Site};
+use answers::JsonWriter;
+use bytes::BytesMut;
+use raftkv_base::Moment;
+use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_WATCHES_MAX};
+use raftkv_etcd::schema::SCHEMA;
+use raftkv_etcd::{Answer, Call, CallOptions, Dialect, GATEWAY_VERSION, Method, Node, Progress, Shape, Status};
+use raftkv_server::net::Circumstances;
 
-type GatewayStep = Result<HttpStep, GatewayError>;
+use super::events::{check_room, stream_head};
+use super::port::{PAUSE, SWEEP_INTERVAL};
+use super::request::{HttpRequest, HttpVersion};
+use super::response::HttpResponse;
+use super::routes::HttpStep;
+
+const JSON: &str = "application/json";
+/// The longest answer that is gathered for its `Content-Length`, while the port has memory. It holds 16 MiB in base64.
+const GATHERED_BYTES_MAX: usize = 24 * 1024 * 1024;
+
+pub struct GatewayCall {
+    call: Call,
+    shape: Shape,
+    version: HttpVersion,
+    writer: JsonWriter,
+    /// The JSON that is not in the connection's output yet.
+    text: String,
+    /// The head of the answer is in the output.
+    is_streaming: bool,
+    pauses_until: Option<Moment>,
+    sweep_at: Option<Moment>,
+    end: Option<Result<(), Status>>,
+}
+
+pub enum GatewayProgress {
+    Works,
+    /// For an answer of the node, or until this time.
+    Waits(Moment),
+    Responds(HttpResponse),
+    /// The body is complete, and the connection must end.
+    Streamed,
+}
 
 /// The rest of a path that belongs to the gateway.
 pub fn method_of(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/"))
 }
 
-pub fn serve(request: &HttpRequest, site: &Site) -> HttpStep {
-    dispatch(request, site).unwrap_or_else(GatewayError::step)
+pub fn version() -> HttpResponse {
+    HttpResponse::json(200, &serde_json::json!({ "etcdserver": GATEWAY_VERSION, "etcdcluster": "3.4.0" }))
 }
 
-fn dispatch(request: &HttpRequest, site: &Site) -> GatewayStep {
-    let message = || JsonMessage::only(&request.body);
-    match method_of(&request.path).unwrap_or_default() {
-        "kv/range" => range::serve(message()?, site),
-        "kv/put" => txn::serve_put(message()?),
-        "kv/deleterange" => txn::serve_delete(message()?),
-        "kv/txn" => txn::serve_txn(message()?),
-        "kv/compaction" => history::compact(message()?),
-        "lease/grant" => lease::grant(message()?),
-        "lease/keepalive" => lease::keep_alive(&request.body),
-        "lease/revoke" | "kv/lease/revoke" => lease::revoke(message()?),
-        "lease/timetolive" | "kv/lease/timetolive" => lease::time_to_live(message()?),
-        "lease/leases" | "kv/lease/leases" => lease::list(),
-        "watch" => watch::serve(request, site),
-        "cluster/member/list" => cluster::members(site),
-        "maintenance/status" => cluster::status(),
-        // Clients go on without a token after this sentence.
-        "auth/authenticate" => {
-            Err(GatewayError::of_etcd(GrpcCode::FailedPrecondition, "authentication is not enabled"))
-        }
-        _ => {
-            Err(GatewayError::new(GrpcCode::Unimplemented, "raftkv does not have this method; see raftkv manual etcd"))
-        }
+pub fn serve(request: &HttpRequest, port: &Circumstances) -> HttpStep {
+    match GatewayCall::new(request, port) {
+        Ok(call) => HttpStep::Call(Box::new(call)),
+        Err(status) => HttpStep::Respond(error::response(&status)),
     }
 }
 
-fn ask(request: Request, then: impl FnOnce(Result<Outcome, Error>, &Site) -> GatewayStep + 'static) -> GatewayStep {
-    request.check()?;
-    Ok(HttpStep::Ask(request, Box::new(|outcome, site| Ok(then(outcome, site).unwrap_or_else(GatewayError::step)))))
-}
-
-fn run(root: Instruction, then: impl FnOnce(RoutineResult, &Site) -> GatewayStep + 'static) -> GatewayStep {
-    ask(root.into(), |outcome, site| then(routine_result(outcome)?, site))
-}
-
-fn routine_result(outcome: Result<Outcome, Error>) -> Result<RoutineResult, GatewayError> {
-    match outcome? {
-        Outcome::Routine(result) => Ok(*result),
-        _ => Err(GatewayError::unexpected()),
+impl GatewayCall {
+    fn new(request: &HttpRequest, port: &Circumstances) -> Result<GatewayCall, Status> {
+        let method = Method::in_gateway(method_of(&request.path).unwrap_or_default())?;
+        let [asked, answered] = SCHEMA.messages_of(method.path()).expect("a test finds each method in the schema");
+        let shape = method.shape();
+        if shape.is_endless() {
+            check_room(port)?;
+        }
+        let count_max = match shape {
+            Shape::Watch => GATEWAY_WATCHES_MAX,
+            Shape::Dialogue => GATEWAY_OPERATIONS_MAX,
+            _ => 1,
+        };
+        let mut messages = requests::encode_all(&request.body, asked, count_max)?;
+        if messages.is_empty() && shape != Shape::Dialogue {
+            messages.push(Default::default());
+        }
+        let requires_leader = request.header("grpc-metadata-hasleader") == Some("true");
+        let mut call = Call::new(method, CallOptions { dialect: Dialect::Gateway, requires_leader });
+        messages.into_iter().for_each(|message| call.on_message(message));
+        call.on_input_end();
+        Ok(GatewayCall {
+            call,
+            shape,
+            version: request.version,
+            writer: JsonWriter::new(answered, shape.has_output_stream()),
+            text: String::new(),
+            is_streaming: false,
+            pauses_until: None,
+            sweep_at: None,
+            end: None,
+        })
     }
-}
 
-fn read_revisions(then: impl FnOnce(RoutineResult, &Site) -> GatewayStep + 'static) -> GatewayStep {
-    run(Instruction::nothing(), then)
+    pub fn is_endless(&self) -> bool {
+        self.shape.is_endless()
+    }
+
+    pub fn is_queued(&self) -> bool {
+        self.shape == Shape::Queued
+    }
+
+    pub fn is_streaming(&self) -> bool {
+        self.is_streaming
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.call.held_bytes() + self.text.capacity()
+    }
+
+    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+        self.call.on_answer(part, answer);
+    }
+
+    pub fn cancel(self, node: &mut dyn Node) {
+        self.call.cancel(node);
+    }
+
+    /// Does a bounded amount of work.
+    pub fn advance(&mut self, out: &mut BytesMut, node: &mut dyn Node) -> GatewayProgress {
+        let wakes_at = self.run(node);
+        while self.writer.write_some(self.call.output(), &mut self.text) {
+            if self.shape.is_endless() && self.shape.has_output_stream() {
+                self.send_text(out);
+            }
+        }
+        let has_messages = self.is_streaming && self.shape.has_output_stream();
+        let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && node.has_memory();
+        match self.end.take() {
+            Some(Ok(())) if !self.is_streaming => {
+                GatewayProgress::Responds(HttpResponse::new(200, JSON, std::mem::take(&mut self.text)))
+            }
+            Some(Err(status)) if !self.is_streaming => GatewayProgress::Responds(error::response(&status)),
+            // Without its last chunk, the client sees that the answer is incomplete.
+            Some(Err(_)) if !has_messages || self.writer.is_within_message() => GatewayProgress::Streamed,
+            Some(end) => {
+                self.text.extend(end.err().map(|status| error::in_stream(&status)));
+                self.send_text(out);
+                if self.version == HttpVersion::Http11 {
+                    out.extend_from_slice(b"0\r\n\r\n");
+                }
+                GatewayProgress::Streamed
+            }
+            None => {
+                if self.text.len() >= ENCODED_BYTES_TARGET && !may_gather && !self.shape.has_output_stream() {
+                    self.send_text(out);
+                }
+                if self.call.is_ready() { GatewayProgress::Works } else { GatewayProgress::Waits(wakes_at) }
+            }
+        }
+    }
+
+    /// Runs the call, and returns the time for its next pause or sweep.
+    fn run(&mut self, node: &mut dyn Node) -> Moment {
+        let now = node.now();
+        if self.pauses_until.take_if(|until| *until <= now).is_some() {
+            self.call.on_pause_end();
+        }
+        if self.sweep_at.take_if(|at| *at <= now).is_some() {
+            self.call.on_sweep(node);
+        }
+        match self.call.run(node) {
+            Progress::Waits => {}
+            Progress::Pauses => _ = self.pauses_until.get_or_insert(now + PAUSE),
+            Progress::Ended(end) => self.end = Some(end),
+        }
+        let sweep_at = *self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
+        self.pauses_until.unwrap_or(sweep_at)
+    }
+
+    /// Moves the text into the output, as one chunk.
+    fn send_text(&mut self, out: &mut BytesMut) {
+        let has_chunks = self.version == HttpVersion::Http11;
+        if !std::mem::replace(&mut self.is_streaming, true) {
+            let head = stream_head(JSON);
+            if has_chunks { head.with("Transfer-Encoding", "chunked") } else { head }.write_head(out);
+        }
+        let text = std::mem::take(&mut self.text);
+        if has_chunks && !text.is_empty() {
+            write!(out, "{:x}\r\n{text}\r\n", text.len()).expect("the buffer grows");
+        } else {
+            out.extend_from_slice(text.as_bytes());
+        }
+    }
 }

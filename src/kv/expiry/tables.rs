@@ -3,6 +3,7 @@
 //! Snapshots hold the two trees. The ordered sets follow from them.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use raftkv_base::LeaseId;
@@ -40,6 +41,8 @@ pub struct LeaseHead {
     pub ttl_ms: u64,
     /// In cluster time. 0: the lease has ended, and only waits for the deletion of its last keys.
     pub deadline_ms: u64,
+    /// A new leader has raised the deadline since the last keep-alive.
+    pub is_extended: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -76,11 +79,17 @@ pub struct Expiries {
     /// The length of all keys together.
     keys_bytes: usize,
     digest: Digest,
+    /// Covers [`LeaseHead::is_extended`], which backups leave out.
+    extensions_digest: Digest,
 }
 
 impl Expiries {
     pub fn digest(&self) -> Digest {
         self.digest
+    }
+
+    pub fn extensions_digest(&self) -> Digest {
+        self.extensions_digest
     }
 
     pub fn freeze(&self) -> ExpiryTrees {
@@ -105,7 +114,17 @@ impl Expiries {
         self.leases_by_deadline.range((time_ms.saturating_add(1), LeaseId(0))..).map(|(_, id)| *id)
     }
 
+    /// The lease that follows this deadline and id in the order of deadlines.
+    pub fn lease_after(&self, after: (u64, LeaseId)) -> Option<LeaseHead> {
+        let (_, id) = self.leases_by_deadline.range((Bound::Excluded(after), Bound::Unbounded)).next()?;
+        self.lease(*id).map(|lease| lease.head)
+    }
+
+    #[inline]
     pub fn end_of(&self, key: &[u8]) -> Option<KeyEnd> {
+        if self.keys_by_end.is_empty() {
+            return None;
+        }
         self.trees.keys.get(key).map(|expiring| expiring.end)
     }
 
@@ -130,6 +149,7 @@ impl Expiries {
     pub fn set_lease(&mut self, head: LeaseHead) {
         let keys = self.remove_lease(head.id).map_or(0, |old| old.keys);
         self.digest = self.digest.plus(annex::lease_digest(head));
+        self.extensions_digest = self.extensions_digest.plus(annex::extension_digest(head));
         self.leases_by_deadline.insert((head.deadline_ms, head.id));
         self.trees.leases.insert(&StoredLease { key: head.id.0.to_be_bytes(), head, keys });
     }
@@ -137,38 +157,44 @@ impl Expiries {
     pub fn remove_lease(&mut self, id: LeaseId) -> Option<StoredLease> {
         let lease = self.trees.leases.remove(&id.0.to_be_bytes())?;
         self.digest = self.digest.minus(annex::lease_digest(lease.head));
+        self.extensions_digest = self.extensions_digest.minus(annex::extension_digest(lease.head));
         self.leases_by_deadline.remove(&(lease.head.deadline_ms, id));
         Some(lease)
     }
 
     /// Gives `key` this end, in place of any other. The lease in `end` must exist.
     pub fn set_end(&mut self, key: &[u8], end: KeyEnd) {
+        self.replace_end(key, end);
+    }
+
+    /// Like [`Expiries::set_end`]. Returns the end that the key had.
+    pub fn replace_end(&mut self, key: &[u8], end: KeyEnd) -> Option<KeyEnd> {
         let new = Arc::new(ExpiringKey { end, key: key.into() });
-        if let Some(old) = self.trees.keys.insert(&new) {
-            self.forget(old);
-        }
+        let old = self.trees.keys.insert(&new).map(|old| self.forget(old));
         self.digest = self.digest.plus(annex::expiring_digest(end, key));
         self.keys_bytes += key.len();
         self.count_key(end, 1);
         self.keys_by_end.insert(new);
+        old
     }
 
-    /// Makes `key` permanent. Every write calls this.
+    /// Makes `key` permanent, and returns the end that it had. Every write calls this.
     #[inline]
-    pub fn detach(&mut self, key: &[u8]) {
-        if !self.keys_by_end.is_empty()
-            && let Some(expiring) = self.trees.keys.remove(key)
-        {
-            self.forget(expiring);
+    pub fn detach(&mut self, key: &[u8]) -> Option<KeyEnd> {
+        if self.keys_by_end.is_empty() {
+            return None;
         }
+        self.trees.keys.remove(key).map(|expiring| self.forget(expiring))
     }
 
-    /// Updates all other tables after the tree has lost `expiring`.
-    fn forget(&mut self, expiring: Arc<ExpiringKey>) {
+    /// Updates all other tables after the tree has lost `expiring`. Returns its end.
+    fn forget(&mut self, expiring: Arc<ExpiringKey>) -> KeyEnd {
+        let end = expiring.end;
         self.digest = self.digest.minus(annex::expiring_digest(expiring.end, &expiring.key));
         self.keys_bytes -= expiring.key.len();
         self.count_key(expiring.end, -1);
         self.keys_by_end.remove(expiring);
+        end
     }
 
     fn count_key(&mut self, end: KeyEnd, change: i64) {

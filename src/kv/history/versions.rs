@@ -6,17 +6,17 @@
 //!
 //! Each slot holds running sums, so a trim needs only the slot at which it ends.
 
-use raftkv_base::{ChunkedQueue, Record, RecordParts, Revision};
+use raftkv_base::{ChunkedQueue, LeaseId, Record, RecordParts, Revision};
 
 use super::blocks::Blocks;
 use crate::annex;
 use crate::digest::Digest;
 use crate::size::allocation_bytes;
-use crate::stored::StoredRecord;
+use crate::stored::{StoredRecord, Version};
 
 /// The longest key and value that are copied.
 const COPIED_BYTES_MAX: usize = 1024;
-/// A copied version counts as a record of its own with this overhead. That is up to a fifth more than it takes.
+/// A copied version counts as a record of its own with this overhead. That is up to a sixth more than it takes.
 const COPIED_OVERHEAD_BYTES: u64 = 40;
 /// An estimate of the memory of one key in the history's index, without the key's bytes.
 const INDEX_BYTES: u64 = 128;
@@ -28,6 +28,8 @@ pub(crate) struct Replacement {
     /// Cluster time, in whole seconds.
     pub time_s: u32,
     pub is_indexed: bool,
+    /// The lease that the record had, or 0. It is 0 for all records that were replaced below `ETCD_LEVEL`.
+    pub lease: LeaseId,
 }
 
 /// A clone shares nearly all memory.
@@ -84,6 +86,10 @@ impl<'a> PastVersion<'a> {
                 StoredRecord::Copied(RecordParts { key, value, create_revision, mod_revision, version })
             }
         }
+    }
+
+    pub fn to_version(self) -> Version<'a> {
+        Version { record: self.record(), past_lease: Some(self.replacement().lease) }
     }
 
     /// The order of the queue. It reads the key only within one revision, which saves most cache misses.
@@ -189,7 +195,8 @@ mod tests {
     }
 
     fn push(versions: &mut PastVersions, record: &Record) {
-        let replacement = Replacement { revision: record.mod_revision().next(), time_s: 0, is_indexed: false };
+        let replacement =
+            Replacement { revision: record.mod_revision().next(), time_s: 0, is_indexed: false, lease: LeaseId(0) };
         versions.push(record.parts(), digest::hash(record.parts()), replacement, || record.clone());
     }
 

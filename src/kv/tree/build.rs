@@ -14,7 +14,6 @@ pub struct TreeBuilder<R> {
     level: Level<R>,
     /// The items after the last finished leaf.
     pending: Vec<R>,
-    len: usize,
 }
 
 /// Nodes of the same depth, in order. Separator n is between node n and node n + 1.
@@ -27,7 +26,7 @@ struct Level<R> {
 impl<R> Default for TreeBuilder<R> {
     fn default() -> TreeBuilder<R> {
         let level = Level { nodes: Vec::new(), separators: Vec::new() };
-        TreeBuilder { level, pending: Vec::with_capacity(PENDING_MAX), len: 0 }
+        TreeBuilder { level, pending: Vec::with_capacity(PENDING_MAX) }
     }
 }
 
@@ -44,7 +43,6 @@ impl<R: Keyed> TreeBuilder<R> {
             self.finish_leaf(KEYS_MAX);
         }
         self.pending.push(item);
-        self.len += 1;
     }
 
     /// Makes a leaf of the first pending items.
@@ -64,11 +62,11 @@ impl<R: Keyed> TreeBuilder<R> {
         while level.nodes.len() > 1 {
             level = level.parents();
         }
-        Tree { root: level.nodes.remove(0), len: self.len }
+        Tree { root: level.nodes.remove(0) }
     }
 }
 
-impl<R> Level<R> {
+impl<R: Keyed> Level<R> {
     /// As few nodes as can hold all nodes of this level as children.
     fn parents(self) -> Level<R> {
         let children = self.nodes.len();
@@ -78,7 +76,7 @@ impl<R> Level<R> {
         for parent in 0..parents {
             let count = children * (parent + 1) / parents - children * parent / parents;
             let separators_within = separators.by_ref().take(count - 1).collect();
-            let inner = Inner { separators: separators_within, children: nodes.by_ref().take(count).collect() };
+            let inner = Inner::new(separators_within, nodes.by_ref().take(count).collect());
             above.nodes.push(Arc::new(Node::Inner(inner)));
             above.separators.extend(separators.next());
         }

@@ -49,7 +49,7 @@ fn remove(tree: &mut Tree<Row>, key: &[u8]) -> Option<u64> {
 fn check(tree: &Tree<Row>) {
     let mut depths = Vec::new();
     let keys = check_node(&tree.root, None, None, 0, &mut depths);
-    assert_eq!(keys, tree.len, "wrong number of keys");
+    assert_eq!(keys, tree.len(), "wrong number of keys");
     assert_eq!(tree.is_empty(), keys == 0);
     assert!(depths.windows(2).all(|pair| pair[0] == pair[1]), "leaves at different depths: {depths:?}");
     let inner_without_keys = matches!(&*tree.root, Node::Inner(inner) if inner.separators.len() == 0);

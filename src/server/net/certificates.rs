@@ -26,9 +26,8 @@ impl Net {
 
     /// A link falls back to plain TCP after any failure of TLS. Required TLS would then split the cluster.
     fn about_optional_mode(&self) -> String {
-        let is_plain = |id| self.connections.get(id).is_some_and(|connection| !connection.transport.is_encrypted());
-        let plain = self.links.iter().find(|(_, link)| link.up_connection().is_some_and(is_plain));
-        let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |(peer, _)| {
+        let plain = self.roster.get().plain_links.first().copied();
+        let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |peer| {
             format!("its link to node {peer} has no TLS yet, so check the certificates of both")
         });
         format!("TLS is optional, which keeps nobody out: {next}")

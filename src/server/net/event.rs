@@ -128,8 +128,8 @@ pub enum Letter {
     Event(ToNet),
     /// The result of looking up a peer's name.
     Resolved(Resolved),
-    /// The connection of a client in this process. It needs no certificate.
-    Local(mio::net::UnixStream),
+    /// The node is about to stop. See [`super::sessions`].
+    Drain,
 }
 
 /// The sending end of the net thread's inbox. Its waker ends the thread's poll.
@@ -205,6 +205,11 @@ pub enum FromNet {
         /// The reason, which names neither the peer nor its address. The code that logs it adds both.
         why: String,
     },
+    /// This node or a peer has an HTTP port.
+    HttpUrl {
+        node: NodeId,
+        url: String,
+    },
     /// `peer` answers at another address than until now, because it has moved. `LinkUp` follows.
     Moved {
         peer: NodeId,
@@ -253,7 +258,8 @@ pub(in crate::net) fn reply_cost_bytes(reply: &Reply) -> usize {
     result_cost_bytes(&reply.result)
 }
 
-fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
+/// Memory of a waiting result, in bytes.
+pub fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
     let held = match result {
         Ok(Outcome::Run(results)) => {
             let large = results.iter().filter(|result| matches!(result, Ok(Outcome::Transaction(_)) | Err(_)));

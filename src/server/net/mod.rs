@@ -1,4 +1,4 @@
-//! All sockets of a node and all limits on connections, on one thread.
+//! The sockets of a port and all limits on its connections, on one thread.
 //!
 //! One port serves clients and peers. The first byte of a connection decides its protocol: frames, lines or RESP. A peer
 //! sends frames too, and its first frame is a hello. Clients' requests go to consensus through one callback
@@ -16,7 +16,8 @@
 //! | `clients` | reading requests and writing answers. `conversation` and `request_queue` do so without a socket. `dispatch` answers reads by lease, and delivers all other requests |
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
-//! | `local`, `roster` | connections from the HTTP thread; the members for it |
+//! | `sessions` | the same loop for the HTTP port, on a thread of its own |
+//! | `local`, `roster` | what other threads may know; the members for them |
 //! | `limits` | the limits of this thread, so that tests can lower them |
 //!
 //! **Limits.** No connection can make this thread wait. A turn does a limited amount of each kind of work, peers' work
@@ -41,6 +42,7 @@ mod limits;
 mod local;
 mod peers;
 mod roster;
+mod sessions;
 #[cfg(test)]
 mod tests;
 
@@ -55,14 +57,13 @@ pub use clients::resp_host::resp_host;
 pub type Session = Conversation;
 pub use event::{
     ClusterSign, ConnectionId, Deliver, FromNet, KnownMembers, Mailbox, Origin, OtherCluster, Outbox, PeerCredit,
-    ToNet, no_link_to_leader,
+    ToNet, no_link_to_leader, result_cost_bytes,
 };
-pub use event_loop::gate::{Gate, NodeTls};
-pub use event_loop::listener::{Accepted, Listener};
-pub use event_loop::slots::Slots;
-pub use event_loop::socket::Socket;
-pub use event_loop::transport::Transport;
-pub use event_loop::{Net, id_of, token_of};
+pub use event_loop::Net;
+use event_loop::gate::Gate;
+pub use event_loop::gate::NodeTls;
+use event_loop::slots::Slots;
+use event_loop::socket::Socket;
 pub use limits::NetLimits;
 pub use local::LocalAccess;
 pub use peers::addresses::PeerAddresses;
@@ -71,6 +72,7 @@ pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 use raftkv_base::{Moment, NodeId};
 pub use roster::SharedRoster;
+pub use sessions::{Answer, Circumstances, ClientSession, Desk, SessionSettings, Standing, Tag, Visit, is_ticket};
 
 use crate::metrics::Stages;
 use crate::reads::Served;

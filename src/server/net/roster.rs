@@ -3,7 +3,7 @@
 //! Peers name their port in each handshake. So the roster needs no leader, but lacks the port of a peer that has been down since
 //! this node started.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -17,6 +17,8 @@ pub struct Roster {
     pub known: KnownMembers,
     /// An empty URL stands for a node without an HTTP port.
     pub http_urls: BTreeMap<NodeId, String>,
+    /// The peers whose last link had no TLS.
+    pub plain_links: BTreeSet<NodeId>,
 }
 
 /// A reader holds the lock only to clone the pointer.
@@ -25,8 +27,8 @@ pub struct SharedRoster(Arc<Mutex<Arc<Roster>>>);
 
 impl SharedRoster {
     pub(super) fn of(me: &Me) -> SharedRoster {
-        let roster =
-            Roster { own: Some(me.id), known: me.known.clone(), http_urls: [(me.id, me.http_url.clone())].into() };
+        let http_urls = [(me.id, me.http_url.clone())].into();
+        let roster = Roster { own: Some(me.id), known: me.known.clone(), http_urls, plain_links: BTreeSet::new() };
         SharedRoster(Arc::new(Mutex::new(Arc::new(roster))))
     }
 

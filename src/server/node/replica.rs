@@ -40,6 +40,7 @@ use members::PendingChange;
 use members::handover::{PendingTransfer, Stopping};
 use members::levels::Levels;
 use members::peers::PeerLink;
+use members::urls::Urls;
 pub(crate) use members::wrong_cluster::PEERS_AWAITED;
 use raftkv_base::api::{ErrorCode, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
@@ -53,11 +54,13 @@ use requests::about_node::NodeRequests;
 use snapshots::SnapshotRequests;
 use time::cluster_clock::ClusterClock;
 use time::expiry::Expiring;
+use time::outage::Outage;
 use time::trimming::Trimming;
 use watches::watched_entries::WatchedEntries;
 use writes::budget::Budget;
 pub use writes::budget::MemoryUse;
 use writes::copies::UnappliedCopies;
+use writes::{StateSummary, UnsettledEntry};
 
 use super::background::NodeRequest;
 use super::background::snapshotting::FrozenState;
@@ -130,6 +133,10 @@ pub struct Replica {
     raft: Raft,
     served: Arc<Served>,
     applied: LogIndex,
+    unsettled: Option<Box<UnsettledEntry>>,
+    settled: StateSummary,
+    /// The state must be frozen for a snapshot as soon as it is settled.
+    owes_snapshot: bool,
     clock: ClusterClock,
     /// The latest time stamp in the applied entries.
     applied_time_ms: u64,
@@ -163,6 +170,8 @@ pub struct Replica {
     copies: UnappliedCopies,
     trimming: Trimming,
     expiring: Expiring,
+    outage: Outage,
+    urls: Urls,
     polls: Polls,
     watched: WatchedEntries,
     /// The node ids under which two processes run, each with the time and text of the last report. The net thread
@@ -201,6 +210,9 @@ impl Replica {
             raft,
             served: config.served,
             applied: LogIndex::ZERO,
+            unsettled: None,
+            settled: StateSummary::default(),
+            owes_snapshot: false,
             clock: ClusterClock::default(),
             applied_time_ms: 0,
             admitted: Admitted::default(),
@@ -224,6 +236,8 @@ impl Replica {
             copies: UnappliedCopies::default(),
             trimming: Trimming::default(),
             expiring: Expiring::default(),
+            outage: Outage::at_start(),
+            urls: Urls::default(),
             polls: Polls::default(),
             watched: WatchedEntries::default(),
             rivals: BTreeMap::new(),
@@ -259,6 +273,7 @@ impl Replica {
         self.announce_members(effects);
         self.hold_stale(now, effects);
         self.maybe_release(now, effects);
+        self.maybe_extend_leases(now, effects);
         self.retry_trim(now, effects);
         self.retry_expiry(now, effects);
         self.propose_writes(now, effects);
@@ -312,6 +327,8 @@ impl Replica {
         }
         self.served.publish_term(self.raft.term_and_leader().0);
         self.served.publish_level(self.level());
+        self.served.publish_soundness(self.raft.diverged().is_none() && !self.raft.lacks_state());
+        self.served.publish_leaderless(self.leaderless_since.filter(|_| self.raft.term_and_leader().1.is_none()));
         if until.is_some() || holds(Guard::LeaseGivenUp) {
             self.served.publish(until);
         }
@@ -337,7 +354,7 @@ impl Replica {
 
     /// Whether the turn had no time for some committed entries. The next tick applies more of them.
     pub fn has_more_to_apply(&self) -> bool {
-        self.raft.has_undelivered()
+        self.raft.has_undelivered() || self.unsettled.is_some()
     }
 
     /// Answers all waiting requests, because the node stops.
@@ -354,6 +371,8 @@ impl Replica {
         Self::give_up_transfers(std::mem::take(&mut self.transfers), "this node is stopping", effects);
         self.give_up_changes(effects);
         self.polls.end_all_waits();
+        self.served.write().store.settle();
+        self.unsettled = None;
         while self.polls.has_due() {
             self.answer_polls(now, effects);
         }
@@ -450,6 +469,7 @@ impl Replica {
                 self.on_link_up(now, peer, level, (instance, is_new));
                 self.on_budget(peer, data_bytes_max);
             }
+            FromNet::HttpUrl { node, url } => self.urls.on_announced(node, url),
             FromNet::Moved { peer, address, is_announced } => self.on_moved(peer, address, is_announced),
             FromNet::Removed { at } => self.raft.step(now, Input::Removed { at }, &mut effects.raft),
             FromNet::OtherCluster(other) => self.on_other_cluster(now, &other, effects),
@@ -467,7 +487,9 @@ impl Replica {
         self.update_budget(now);
         self.maybe_trim(now, effects);
         self.maybe_expire(now, effects);
+        self.maybe_note_urls(now, effects);
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
+        self.outage.on_tick(now, self.leaderless_since, self.raft.term_and_leader().1.is_some_and(|id| id != self.id));
         self.tend_held(now, effects);
         self.tend_polls(now);
         self.tend_transfers(now, effects);

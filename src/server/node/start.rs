@@ -12,6 +12,7 @@ pub(crate) mod certificate_reload;
 pub(crate) mod joining;
 #[doc(hidden)]
 pub mod listen;
+mod loops;
 mod peer_check;
 mod warnings;
 
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use certificate_reload::Reloading;
 use joining::Joining;
+use loops::{Mailboxes, spawn_loop};
 use peer_check::{CheckedNode, PeerCheck};
 use raftkv_base::api::MemberChange;
 use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
@@ -34,13 +36,15 @@ use super::background::FULL_RETRY;
 use super::background::report::settings_of_network;
 use super::consensus::ConsensusEvent;
 use super::core::{Core, CoreParts, OpenedCore};
-use super::end::{End, spawn};
+use super::end::End;
 use super::host::descriptors::effective_connections;
 use super::host::memory;
 use super::replica::PEERS_AWAITED;
 use super::settings::{MoreSettings, Settings, checks};
 use crate::metrics::NetCounters;
-use crate::net::{Deliver, FromNet, LocalAccess, Me, Net, NetConfig, NodeTls, Outbox, PeerCredit, ToNet};
+use crate::net::event::Letter;
+use crate::net::{Deliver, FromNet, LocalAccess, Me, Net, NetConfig, NodeTls, PeerCredit};
+use crate::reads::Served;
 use crate::threads::InboxSender;
 
 /// Why a node did not start, with the way out.
@@ -61,7 +65,10 @@ pub struct Node {
     core: Core,
     #[doc(hidden)]
     pub access: LocalAccess,
-    net: JoinHandle<std::io::Result<()>>,
+    me: Me,
+    served: Arc<Served>,
+    mailboxes: Arc<Mailboxes>,
+    loops: Vec<JoinHandle<std::io::Result<()>>>,
     address: SocketAddr,
     /// `None`: the node needs no cluster to take it in.
     joining: Option<Joining>,
@@ -71,7 +78,10 @@ pub struct Node {
 
 /// Asks a running node to stop. Any thread may use it, any number of times.
 #[derive(Clone)]
-pub struct Stopper(InboxSender<ConsensusEvent>);
+pub struct Stopper {
+    entrance: InboxSender<ConsensusEvent>,
+    mailboxes: Arc<Mailboxes>,
+}
 
 /// Delivers the events of the net thread to consensus.
 struct ToConsensus {
@@ -96,7 +106,10 @@ impl Deliver for ToConsensus {
 
 impl Stopper {
     pub fn stop(&self) {
-        self.0.send(ConsensusEvent::Stop);
+        match self.mailboxes.sessions.get() {
+            Some(sessions) => sessions.send(Letter::Drain),
+            None => self.entrance.send(ConsensusEvent::Stop),
+        };
     }
 }
 
@@ -210,7 +223,7 @@ impl Node {
     }
 
     fn start_threads(opened: OpenedCore, config: NetConfig, address: SocketAddr) -> Result<Node, NodeError> {
-        let (id, peer_credit) = (config.me.id, PeerCredit::default());
+        let (me, peer_credit) = (config.me.clone(), PeerCredit::default());
         let tls = config.tls.clone();
         let reloading = tls.as_ref().map(|tls| Reloading::begin(tls.certificates.clone())).transpose();
         let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
@@ -218,18 +231,17 @@ impl Node {
         let (net, mailbox) = Net::new(config, inbox, peer_credit.clone())
             .map_err(|source| io("the network loop can't be set up", source))?;
         let (counters, roster, served) = (net.counters(), net.roster(), opened.served.clone());
-        let core = opened
-            .start(Arc::new(mailbox.clone()), peer_credit)
-            .map_err(|source| io("a thread can't be started", source))?;
-        let ender = core.ender.clone();
-        let run = move || {
-            // Without its network thread, the node must end.
-            net.run().inspect_err(|error| ender.end(End::Io(format!("the network loop failed: {error}"))))
-        };
-        let net = spawn(format!("net-{id}"), core.ender.clone(), run)
+        let mailboxes = Arc::new(Mailboxes { first: mailbox, sessions: Default::default() });
+        let core =
+            opened.start(mailboxes.clone(), peer_credit).map_err(|source| io("a thread can't be started", source))?;
+        if !me.http_url.is_empty() {
+            core.inbox.send(ConsensusEvent::FromNet(FromNet::HttpUrl { node: me.id, url: me.http_url.clone() }));
+        }
+        let net = spawn_loop(format!("net-{}", me.id), net, &core.ender)
             .map_err(|source| io("the network thread can't be started", source))?;
-        let access = LocalAccess { mailbox, counters, stages: core.stages.clone(), tls, roster, served };
-        Ok(Node { core, access, net, address, joining: None, peer_check: None, _reloading })
+        let access = LocalAccess { counters, stages: core.stages.clone(), tls, roster };
+        let (loops, joining, peer_check) = (vec![net], None, None);
+        Ok(Node { core, access, me, served, mailboxes, loops, address, joining, peer_check, _reloading })
     }
 
     fn check_peers(&mut self, cluster_name: &str, addresses: Vec<Arc<str>>) -> Result<(), NodeError> {
@@ -246,7 +258,7 @@ impl Node {
     }
 
     pub fn stopper(&self) -> Stopper {
-        Stopper(self.core.inbox.clone())
+        Stopper { entrance: self.core.inbox.clone(), mailboxes: Arc::clone(&self.mailboxes) }
     }
 
     /// The listening address. It shows the real port if the settings have port 0.
@@ -267,12 +279,12 @@ impl Node {
         if let Some(check) = self.peer_check.take() {
             check.end();
         }
-        self.access.mailbox.send_all(&mut vec![ToNet::Stop]);
-        match self.net.join() {
+        self.mailboxes.stop_all();
+        self.loops.into_iter().fold(end, |end, thread| match thread.join() {
             Ok(Ok(())) => end,
             Ok(Err(error)) => End::Io(format!("the network loop failed: {error}")),
             Err(_) => End::Io("the network thread has panicked".to_string()),
-        }
+        })
     }
 }
 

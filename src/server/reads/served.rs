@@ -54,6 +54,10 @@ pub struct Served {
     level: AtomicU32,
     /// The node refuses new requests, because it is about to stop.
     is_stopping: AtomicBool,
+    /// The state is complete, and not known to be wrong. It may lag.
+    is_sound: AtomicBool,
+    /// The time in nanoseconds since which this node knows no leader, or 0.
+    leaderless_since: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +110,18 @@ impl Served {
         }
     }
 
+    pub fn publish_soundness(&self, is_sound: bool) {
+        if self.is_sound.load(Ordering::Relaxed) != is_sound {
+            self.is_sound.store(is_sound, Ordering::Relaxed);
+        }
+    }
+
+    pub fn publish_leaderless(&self, since: Option<Moment>) {
+        if self.leaderless_since() != since {
+            self.leaderless_since.store(since.unwrap_or(Moment::ZERO).0, Ordering::Relaxed);
+        }
+    }
+
     /// The inbox of a reader orders this store before the answers of the turn.
     pub fn publish_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
@@ -115,6 +131,16 @@ impl Served {
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub fn leaderless_since(&self) -> Option<Moment> {
+        Some(Moment(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Moment::ZERO)
+    }
+
+    /// The state for a reader that knows which revision it needs, or needs none. `None`: the state is incomplete, wrong or
+    /// unsettled.
+    pub fn sound_store(&self) -> Option<MappedRwLockReadGuard<'_, Store>> {
+        Some(self.store()).filter(|store| store.is_settled() && self.is_sound.load(Ordering::Relaxed))
     }
 
     pub fn term(&self) -> Term {
@@ -138,7 +164,8 @@ impl Served {
     /// Runs `read` under the lock, if a lease is published. Consensus waits meanwhile, so `read` must be short.
     pub fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> Option<Unconfirmed<T>> {
         let until = self.published()?;
-        Some(Unconfirmed { read: read(&self.state.read()), until })
+        let state = self.state.read();
+        state.store.is_settled().then(|| Unconfirmed { read: read(&state), until })
     }
 
     /// The published end of the lease, if there is one.
@@ -174,7 +201,7 @@ impl Served {
         read: impl FnOnce(Option<&Record>) -> T,
     ) -> Option<T> {
         let until = self.published()?;
-        let state = self.state.read();
+        let state = Some(self.state.read()).filter(|state| state.store.is_settled())?;
         let sought = state.store.view().seek(key);
         sought.prefetch();
         let confirmed = self.confirm(Unconfirmed { read: sought, until }, clock());

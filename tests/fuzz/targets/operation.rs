@@ -4,9 +4,10 @@ use std::path::Path;
 
 use bytes::BytesMut;
 use raftkv::api::IfNotLeading;
+use raftkv::http::Site;
 use raftkv::http::request::{HttpRequest, RequestParser};
 use raftkv::http::response::HttpError;
-use raftkv::http::routes::{Caller, HttpStep, Site, route};
+use raftkv::http::routes::{Caller, HttpStep, route};
 use raftkv::wire;
 
 use super::within_memory;
@@ -23,7 +24,8 @@ fn first_request(bytes: &[u8], piece_bytes: usize) -> Option<Result<HttpRequest,
 pub fn http_request(bytes: &[u8]) -> bool {
     let whole = within_memory(bytes, || first_request(bytes, usize::MAX));
     assert_eq!(whole, first_request(bytes, 1));
-    let handled = within_memory(bytes, || route(whole?.ok()?, Caller::Trusted, &Site::default()).ok());
+    let handled =
+        within_memory(bytes, || route(whole?.ok()?, Caller::Trusted, &Default::default(), &Site::default()).ok());
     let Some(HttpStep::Ask(request, _)) = handled else { return false };
     let mut frame = BytesMut::new();
     wire::encode_request(1, &request, IfNotLeading::Forward, &mut frame);

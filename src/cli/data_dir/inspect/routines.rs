@@ -42,11 +42,17 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         Add { key, amount } => format!("ADD {} {amount}", word(key)),
         AddDecimal { key, amount } => format!("ADD {} {amount}", word(key)),
         Delete(key) => format!("DELETE {}", word(key)),
-        DeleteRange(range) => format!("RANGE DELETE {}", bounds(range)),
+        DeleteRange(range) | Clear(range) => format!("RANGE DELETE {}", bounds(range)),
         Grant { id, ttl_ms } => format!("LEASE GRANT {ttl_ms}ms (as {id})"),
         Lease { id, .. } => format!("LEASE SHOW {id}"),
         Leases => "LEASE LIST".into(),
         Trim(oldest) => format!("(trim the history before revision {oldest})"),
+        HoldHistory => "(hold the history for some seconds)".into(),
+        RequireRevision(revision) => format!("(require the history of revision {revision})"),
+        Compact(revision) => format!("(compact the history before revision {revision})"),
+        BeginRevisions => "(begin at revision 1)".into(),
+        ExtendLeases { .. } => "(extend the leases after an outage)".into(),
+        NoteUrl { node, url } => format!("(node {node} has the HTTP port {})", word(url)),
     }]
 }
 

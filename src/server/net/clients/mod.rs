@@ -27,7 +27,7 @@ use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
 use crate::net::event_loop::listener::Accepted;
 use crate::net::event_loop::transport::Transport;
 use crate::net::event_loop::{Net, token_of};
-use crate::net::{ConnectionId, FromNet, Origin, Socket};
+use crate::net::{ConnectionId, FromNet, Origin};
 
 impl Net {
     // ---- accepting -----------------------------------------------------------------------------------------
@@ -36,14 +36,23 @@ impl Net {
     /// so that clients never keep a cluster from forming. The node answers `busy` to a client in the reserve. Each peer
     /// may need two connections: one that it has abandoned, and a newer one. A node without peers keeps a reserve too,
     /// because only an accepted client can get this answer.
-    pub(in crate::net) fn may_take_another(&self) -> bool {
+    ///
+    /// A port of sessions has no reserve. There, the longest idle connection gives way.
+    fn may_take_another(&self) -> bool {
+        if self.sessions.is_some() {
+            return self.clients_open < self.limits.connections_max || self.longest_idle_session().is_some();
+        }
         let reserve = 2 * self.links.len().max(1);
         self.clients_open < self.limits.connections_max + reserve
     }
 
+    pub(in crate::net) fn may_accept(&self) -> bool {
+        self.listener.may_accept(self.now) && self.may_take_another()
+    }
+
     pub(in crate::net) fn maybe_accept(&mut self) {
         for _ in 0..self.limits.turn_accepts_max {
-            if !self.listener.may_accept(self.now, self.may_take_another()) {
+            if !self.may_accept() {
                 break;
             }
             match self.listener.accept(self.now, self.limits.accept_retry) {
@@ -63,18 +72,22 @@ impl Net {
         }
     }
 
-    pub(in crate::net) fn on_local(&mut self, stream: mio::net::UnixStream) {
-        if let Err(error) = self.on_accepted(Transport::plain(Socket::Local(stream)), ([127, 0, 0, 1], 0).into()) {
-            log::debug!("net: a client in this process was lost: {error}");
-        }
-    }
-
     fn on_accepted(&mut self, transport: Transport, remote: std::net::SocketAddr) -> std::io::Result<()> {
+        let is_full = self.sessions.is_some() && self.clients_open >= self.limits.connections_max;
+        if let Some(idle) = is_full.then(|| self.longest_idle_session()).flatten() {
+            self.close(idle, CloseReason::TooManyConnections);
+        }
         transport.socket.register(self.poll.registry(), token_of(self.connections.next_id()))?;
-        let conversation = Box::new(Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone()));
-        let mut connection = OpenConnection::new(transport, remote, ConnectionRole::Client(conversation));
-        self.clients_open += usize::from(connection.counts_as_client());
-        if connection.counts_as_client() && self.clients_open > self.limits.connections_max {
+        let role = match &mut self.sessions {
+            Some(port) => port.open(),
+            None => {
+                let conversation = Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone());
+                ConnectionRole::Client(Box::new(conversation))
+            }
+        };
+        let mut connection = OpenConnection::new(transport, remote, role);
+        self.clients_open += 1;
+        if self.clients_open > self.limits.connections_max {
             connection.must_be_peer_by = Some(self.now + self.limits.reserve_hello_deadline);
             self.report_full();
         }
@@ -104,11 +117,7 @@ impl Net {
     pub(in crate::net) fn serve_client(&mut self, id: ConnectionId) {
         for _ in 0..self.limits.turn_reads_max {
             let Some(connection) = self.connections.get_mut(id) else { return };
-            let ConnectionRole::Client(conversation) = &connection.role else { return };
-            if !connection.readable || !conversation.wants_input() {
-                return;
-            }
-            if self.memory.must_client_wait(id, connection, &self.limits) {
+            if !connection.has_wanted_input() || self.memory.must_client_wait(id, connection, &self.limits) {
                 return;
             }
             if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
@@ -116,6 +125,7 @@ impl Net {
             }
             match connection.read(&mut self.chunk) {
                 Ok(None) => return,
+                Ok(Some(length)) if self.sessions.is_some() => self.on_session_input(id, length),
                 Ok(Some(length)) => self.on_input(id, length),
                 Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                     self.gate.report(connection.remote, &error);
@@ -231,6 +241,9 @@ impl Net {
 
     pub(in crate::net) fn on_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
         self.add_certificate_facts(&mut reply);
+        if self.sessions.is_some() {
+            return self.on_ticket_reply(origin, reply);
+        }
         self.counters.count_reply(&reply, origin.requests);
         // Consensus has finished the request, even if the connection is closed.
         self.admission.give_back(origin.admitted as usize);
@@ -310,13 +323,18 @@ impl Net {
         if has_work {
             self.make_ready(id);
         } else if has_unread_input {
-            // The memory that the client holds now decides. The last count may be older.
-            self.account(id);
-            if let Some(connection) = self.connections.get_mut(id)
-                && !self.memory.must_client_wait(id, connection, &self.limits)
-            {
-                self.make_ready(id);
-            }
+            self.read_on_if_memory(id);
+        }
+    }
+
+    /// Makes a client with unread input ready, or lets it wait for memory.
+    pub(in crate::net) fn read_on_if_memory(&mut self, id: ConnectionId) {
+        // The memory that the client holds now decides. The last count may be older.
+        self.account(id);
+        if let Some(connection) = self.connections.get_mut(id)
+            && !self.memory.must_client_wait(id, connection, &self.limits)
+        {
+            self.make_ready(id);
         }
     }
 

@@ -10,10 +10,11 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{CloseReason, ClusterId, NodeId, Step};
 
 use crate::metrics::Unwritten;
+use crate::net::NetLimits;
 use crate::net::clients::conversation::Conversation;
 use crate::net::event_loop::transport::Transport;
 use crate::net::peers::rivals::ProcessIdentity;
-use crate::net::{NetLimits, Socket};
+use crate::net::sessions::OpenSession;
 
 #[derive(Debug)]
 pub struct OpenConnection {
@@ -54,6 +55,8 @@ pub struct OpenConnection {
 pub enum ConnectionRole {
     /// A client. Every accepted connection starts with this role, since its first frame shows whether it is a peer.
     Client(Box<Conversation>),
+    /// A client of a port of sessions.
+    Session(Box<OpenSession>),
     /// A peer connected to this node. Its messages go to consensus.
     Peer(PeerInput),
     /// This node connected to `peer`. The connection carries this node's messages. The peer sends only its answer to
@@ -110,11 +113,19 @@ impl OpenConnection {
         }
     }
 
-    /// Whether the connection counts towards the limit on client connections. The HTTP port has its own limit, so monitoring
-    /// works while clients take all slots.
+    /// Whether the connection counts towards the limit on client connections.
     pub fn counts_as_client(&self) -> bool {
-        matches!(self.role, ConnectionRole::Client(_) | ConnectionRole::Lingering { .. })
-            && matches!(self.transport.socket, Socket::Tcp(_))
+        !self.is_peer()
+    }
+
+    /// Whether the socket of a client may have input that the client's protocol can take now.
+    pub fn has_wanted_input(&self) -> bool {
+        self.readable
+            && match &self.role {
+                ConnectionRole::Client(conversation) => conversation.wants_input(),
+                ConnectionRole::Session(open) => open.session.wants_input(),
+                _ => false,
+            }
     }
 
     /// Whether the connection belongs to the peers' lane.
@@ -131,6 +142,7 @@ impl OpenConnection {
         self.transport.held_bytes()
             + match &self.role {
                 ConnectionRole::Client(conversation) => conversation.buffered_bytes(),
+                ConnectionRole::Session(open) => open.buffered_bytes(),
                 ConnectionRole::Peer(peer) => peer.input.capacity() + peer.output.capacity(),
                 ConnectionRole::Dialed { input, .. } => input.capacity(),
                 ConnectionRole::Lingering { output, .. } => output.capacity(),
@@ -145,6 +157,7 @@ impl OpenConnection {
     pub fn has_output(&self) -> bool {
         match &self.role {
             ConnectionRole::Client(conversation) => conversation.has_output(),
+            ConnectionRole::Session(open) => !open.output.is_empty(),
             ConnectionRole::Peer(peer) => !peer.output.is_empty(),
             ConnectionRole::Dialed { .. } => false,
             ConnectionRole::Lingering { output, .. } => !output.is_empty(),
@@ -182,6 +195,7 @@ impl OpenConnection {
     pub fn flush(&mut self, bytes_max: usize) -> io::Result<usize> {
         let output = match &mut self.role {
             ConnectionRole::Client(conversation) => conversation.requests().output(),
+            ConnectionRole::Session(open) => &mut open.output,
             ConnectionRole::Peer(peer) => &mut peer.output,
             ConnectionRole::Lingering { output, .. } => output,
             ConnectionRole::Dialed { .. } => return Ok(0),
@@ -211,6 +225,7 @@ impl OpenConnection {
             // A slow watcher holds one page. It must stay connected to learn where to resume.
             ConnectionRole::Client(conversation) if conversation.is_watching() => (conversation.unit_begun(), 0),
             ConnectionRole::Client(conversation) => (conversation.unit_begun(), conversation.requests().output().len()),
+            ConnectionRole::Session(open) => (None, open.output.len()),
             ConnectionRole::Peer(peer) => (None, peer.output.len()),
             ConnectionRole::Lingering { output, .. } => (None, output.len()),
             ConnectionRole::Dialed { .. } => (None, 0),
@@ -227,6 +242,12 @@ impl OpenConnection {
         } else if drained {
             backlog.due = Some((backlog.written + output_bytes as u64, now + limits.write_deadline));
         }
+    }
+
+    /// The next time at which the loop must look at this connection, even if no event comes.
+    pub fn next_look(&self, limits: &NetLimits) -> Option<Instant> {
+        let wake = if let ConnectionRole::Session(open) = &self.role { open.wakes_at() } else { None };
+        self.deadline(limits).map(|(by, _)| by).into_iter().chain(wake).min()
     }
 
     /// The next deadline of this connection, and the reason for which the loop closes the connection then.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::net::ConnectionId;
 use crate::net::event_loop::Net;
+use crate::net::event_loop::connection::ConnectionRole;
 
 impl Net {
     /// Time until the next deadline. The poll may sleep slightly longer, since it counts in milliseconds.
@@ -24,12 +25,13 @@ impl Net {
             self.listener.retry_at(),
             self.gate.deadline(self.now),
             self.stopping,
+            self.sessions.as_ref().and_then(|port| port.deadline()),
         ];
         let next = deadlines.into_iter().flatten().min()?;
         Some(next.saturating_duration_since(Instant::now()))
     }
 
-    /// Closes the connections whose deadline has passed.
+    /// Closes the connections whose deadline has passed, and wakes the sessions whose time has come.
     pub(super) fn close_overdue(&mut self) {
         while let Some(&Reverse((by, id))) = self.deadlines.peek()
             && by <= self.now
@@ -39,8 +41,13 @@ impl Net {
             if connection.armed == Some(by) {
                 connection.armed = None;
             }
+            let is_woken = match &mut connection.role {
+                ConnectionRole::Session(open) => open.wake_if_due(self.now),
+                _ => false,
+            };
             match connection.deadline(&self.limits) {
                 Some((due, reason)) if due <= self.now => self.end_overdue(id, reason),
+                _ if is_woken => self.touch(id),
                 _ => self.arm(id),
             }
         }
@@ -58,7 +65,7 @@ impl Net {
     /// Notes the next deadline of this connection, unless an earlier one is noted already.
     fn arm(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
-        if let Some((by, _)) = connection.deadline(&self.limits)
+        if let Some(by) = connection.next_look(&self.limits)
             && connection.armed.is_none_or(|armed| by < armed)
         {
             connection.armed = Some(by);

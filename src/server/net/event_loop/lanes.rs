@@ -111,7 +111,7 @@ impl Net {
             return;
         }
         match self.connections.get(id).map(|connection| &connection.role) {
-            Some(ConnectionRole::Client(_)) => self.serve_client(id),
+            Some(ConnectionRole::Client(_) | ConnectionRole::Session(_)) => self.serve_client(id),
             Some(ConnectionRole::Lingering { .. }) => self.serve_lingering(id),
             Some(ConnectionRole::Peer(_)) => self.serve_peer(id),
             Some(&ConnectionRole::Dialed { peer, .. }) => self.serve_dialed(id, peer),
@@ -124,6 +124,7 @@ impl Net {
         connection.is_touched = false;
         match connection.role {
             ConnectionRole::Client(_) => self.finish_client(id),
+            ConnectionRole::Session(_) => self.finish_session(id),
             ConnectionRole::Lingering { .. } => self.finish_lingering(id),
             ConnectionRole::Peer(_) => self.finish_peer(id),
             ConnectionRole::Dialed { peer, .. } => self.finish_dialed(id, peer),

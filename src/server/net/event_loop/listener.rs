@@ -56,9 +56,9 @@ impl Listener {
         self.paused_until.filter(|_| self.ready && self.socket.is_some())
     }
 
-    /// Whether a connection may wait and can be accepted. `room`: the limit on connections allows another one.
-    pub fn may_accept(&self, now: Instant, room: bool) -> bool {
-        room && self.ready && self.socket.is_some() && self.paused_until.is_none_or(|until| until <= now)
+    /// Whether a connection may wait and can be accepted.
+    pub fn may_accept(&self, now: Instant) -> bool {
+        self.ready && self.socket.is_some() && self.paused_until.is_none_or(|until| until <= now)
     }
 
     pub fn accept(&mut self, now: Instant, retry: Duration) -> Accepted {

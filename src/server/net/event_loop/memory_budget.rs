@@ -155,7 +155,7 @@ impl Net {
         let mut holders: Vec<_> = self.connections.ids().iter().filter_map(held_by).collect();
         holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
         let (held, mut closed) = (self.memory.buffered_bytes, 0);
-        // No close frees the buffers of peers and of the HTTP port. If these counted, even idle clients would be closed.
+        // No close frees the buffers of peers. If these counted, even idle clients would be closed.
         let others_bytes = held - holders.iter().map(|(bytes, _)| bytes).sum::<usize>();
         for (_, id) in holders {
             if self.memory.buffered_bytes - others_bytes <= self.limits.scarce_from_bytes() / 4 * 3 {

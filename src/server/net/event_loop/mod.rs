@@ -12,8 +12,8 @@
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
 //!            clients: encode answers and write; deliver waiting requests     bounded for all clients together
-//!            wake consensus, if anything was delivered since
 //!            close the largest clients, if the buffers were nearly full for too long
+//!            wake consensus, if anything was delivered since
 //!            make connections ready that waited for memory or credit, if there is enough now
 //! ```
 //!
@@ -77,6 +77,7 @@ use crate::net::event_loop::warning_limit::WarningLimit;
 use crate::net::peers::handshake::Me;
 use crate::net::peers::links::Link;
 use crate::net::peers::rivals::Rivalry;
+use crate::net::sessions::SessionPort;
 use crate::net::{
     ConnectionId, Deliver, FromNet, Gate, NetConfig, NetLimits, PeerCredit, SharedRoster, ToNet, resp_host,
 };
@@ -132,6 +133,8 @@ pub struct Net {
     /// The buffer for one read. All connections share it.
     pub(in crate::net) chunk: Vec<u8>,
     pub(in crate::net) asked: Vec<Asked>,
+    /// `None`: the port speaks the node's own protocols.
+    pub(in crate::net) sessions: Option<Box<SessionPort>>,
     pub(in crate::net) links: BTreeMap<NodeId, Link>,
     /// Identifies the last hello that this node has sent.
     pub(in crate::net) attempt: Attempt,
@@ -200,6 +203,7 @@ impl Net {
             to_consensus,
             chunk: vec![0; limits.read_chunk_bytes],
             asked: Vec::new(),
+            sessions: None,
             links,
             attempt: Attempt { process: NonZeroU64::MIN | RandomState::new().hash_one(config.seed), number: 0 },
             inbound: BTreeMap::new(),
@@ -247,6 +251,7 @@ impl Net {
             self.clock_at_turn = (self.clock)();
         }
         self.stopwatch.begin_turn();
+        self.begin_sessions_turn();
         self.note_events();
         self.take_letters();
         self.serve_peers();
@@ -255,19 +260,22 @@ impl Net {
         self.recheck_certificates();
         self.maybe_accept();
         self.serve_clients();
+        self.deliver_from_desk();
         self.to_consensus.turn_ends();
         self.close_overdue();
         self.finish_clients();
+        self.maybe_close_largest();
+        self.deliver_from_desk();
         // Some requests waited for an answer that came in this turn. `finish_clients` has delivered them just now.
         self.to_consensus.turn_ends();
         self.stopwatch.end_turn();
-        self.maybe_close_largest();
         // This step comes last, so that it sees all memory that this turn freed. Otherwise, the thread could sleep
         // although these connections have work.
         self.resume_waiting();
         self.resume_pages();
         self.counters.watchers.store(self.admission.waiting_polls, Ordering::Relaxed);
         self.counters.set_buffered(self.memory.buffered_bytes());
+        self.end_sessions_turn();
         Ok(())
     }
 
@@ -275,7 +283,7 @@ impl Net {
         if self.spin()? {
             return Ok(());
         }
-        let idle = self.lanes.are_idle() && !self.listener.may_accept(self.now, self.may_take_another());
+        let idle = self.lanes.are_idle() && !self.may_accept();
         // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
         let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };
         let polled = self.poll.poll(&mut self.events, timeout);
@@ -347,7 +355,7 @@ impl Net {
             let Some(letter) = self.inbox.drain().next() else { return };
             self.letters_taken += 1;
             match letter {
-                Letter::Local(stream) => self.on_local(stream),
+                Letter::Drain => self.on_drain(),
                 Letter::Resolved(resolved) => self.on_resolved(resolved),
                 Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
                 Letter::Event(ToNet::Send { message }) => self.on_send(message),
@@ -363,6 +371,7 @@ impl Net {
     /// Closes a connection at once. To close the connection of a link, call `lose_link`, which also updates the link.
     pub(in crate::net) fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         self.end_wait(id);
+        self.leave_session(id);
         let Some(connection) = self.connections.remove(id) else { return };
         log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
         self.counters.count_closed(reason);
@@ -378,7 +387,7 @@ impl Net {
                 self.inbound.remove(&peer.from);
                 self.to_consensus.deliver(FromNet::InboundDown { peer: peer.from });
             }
-            ConnectionRole::Peer(_) | ConnectionRole::Dialed { .. } | ConnectionRole::Lingering { .. } => {}
+            _ => {}
         }
         // The listener may have waited for a free descriptor.
         self.listener.retry_now();
@@ -388,6 +397,7 @@ impl Net {
         log::debug!("net: stopping");
         self.listener.stop(self.poll.registry());
         self.stopping.get_or_insert(self.now + self.limits.linger_deadline);
+        self.stop_sessions();
         for id in self.connections.ids() {
             self.touch(id);
         }

@@ -8,7 +8,7 @@ use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
-use mio::net::{TcpStream, UnixStream};
+use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::net::RecvFlags;
@@ -28,11 +28,7 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
 const PEER_UNSENT_BYTES: u32 = 128 * 1024;
 
 #[derive(Debug)]
-pub enum Socket {
-    Tcp(TcpStream),
-    /// Leads to another thread of this process.
-    Local(UnixStream),
-}
+pub struct Socket(TcpStream);
 
 impl Socket {
     /// Sets the options of an accepted connection.
@@ -43,13 +39,13 @@ impl Socket {
         socket.set_tcp_keepalive(&KEEPALIVE)?;
         #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
-        Ok(Socket::Tcp(stream))
+        Ok(Socket(stream))
     }
 
     /// Begins to connect to a peer. The socket becomes writable when the attempt has ended. [`Socket::connected`]
     /// then returns the result.
     pub fn connect(address: SocketAddr) -> io::Result<Socket> {
-        Ok(Socket::Tcp(TcpStream::connect(address)?))
+        Ok(Socket(TcpStream::connect(address)?))
     }
 
     /// Whether the attempt to connect has succeeded. Returns `Ok(false)` while it continues.
@@ -57,7 +53,7 @@ impl Socket {
     /// The connection breaks when the peer does not acknowledge data within `silence`. Without that limit, TCP could
     /// wait a minute before it repeats data after a partition, although a new connection would work at once.
     pub fn connected(&self, silence: Duration) -> io::Result<bool> {
-        let Socket::Tcp(stream) = self else { return Ok(true) };
+        let Socket(stream) = self;
         if let Some(error) = stream.take_error()? {
             return Err(error);
         }
@@ -102,10 +98,7 @@ impl Socket {
 
 impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Socket::Tcp(stream) => stream.as_fd(),
-            Socket::Local(stream) => stream.as_fd(),
-        }
+        self.0.as_fd()
     }
 }
 
@@ -122,11 +115,9 @@ impl Write for Socket {
 
     /// `send` is faster than `writev`, which passes through the kernel's layer for files.
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match (self, slices) {
-            (Socket::Tcp(stream), [only]) => stream.write(only),
-            (Socket::Tcp(stream), _) => stream.write_vectored(slices),
-            (Socket::Local(stream), [only]) => stream.write(only),
-            (Socket::Local(stream), _) => stream.write_vectored(slices),
+        match slices {
+            [only] => self.0.write(only),
+            _ => self.0.write_vectored(slices),
         }
     }
 
@@ -145,7 +136,7 @@ mod tests {
 
     /// How long the kernel waits for a silent side, according to the options of the socket.
     fn patience(socket: &Socket) -> Duration {
-        let Socket::Tcp(stream) = socket else { panic!("{socket:?}") };
+        let Socket(stream) = socket;
         let socket = SockRef::from(stream);
         assert!(socket.keepalive().unwrap(), "no probes are sent");
         let probes = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
@@ -169,7 +160,7 @@ mod tests {
         assert!(patience(&accepted) <= two_minutes && patience(&dialed) <= two_minutes);
         #[cfg(target_os = "linux")]
         for (socket, longest) in [(&accepted, two_minutes), (&dialed, silence)] {
-            let Socket::Tcp(stream) = socket else { panic!("{socket:?}") };
+            let Socket(stream) = socket;
             let unacknowledged = SockRef::from(stream).tcp_user_timeout().unwrap();
             assert!(unacknowledged.is_some_and(|time| time <= longest), "{unacknowledged:?}");
         }

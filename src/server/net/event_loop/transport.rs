@@ -1,4 +1,4 @@
-//! A socket with or without TLS. The protocols above it see no difference. The net thread and the HTTP thread use it.
+//! A socket with or without TLS. The protocols above it see no difference.
 //!
 //! | accepted connection | event | next state |
 //! |---|---|---|

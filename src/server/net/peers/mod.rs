@@ -258,7 +258,10 @@ impl Net {
         for id in strangers.copied().collect::<Vec<_>>() {
             self.lose_link(id, CloseReason::NotAPeer, "it is no longer a peer");
             self.links.remove(&id);
-            self.roster.change(|roster| _ = roster.http_urls.remove(&id));
+            self.roster.change(|roster| {
+                roster.http_urls.remove(&id);
+                roster.plain_links.remove(&id);
+            });
             if let Some(&inbound) = self.inbound.get(&id)
                 && holds(Guard::FormerPeerIgnored)
             {

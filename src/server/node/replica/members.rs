@@ -16,6 +16,7 @@
 //! | `change` | the members after a change |
 //! | `peers` | the addresses and connections of the other members |
 //! | `levels` | which new features all members can read |
+//! | `urls` | the members' HTTP ports in the state |
 //! | `handover` | how this node hands over the lead |
 //! | `wrong_cluster` | how a cluster of one notices that it exists by mistake |
 
@@ -23,6 +24,7 @@ pub(crate) mod change;
 pub(crate) mod handover;
 pub(crate) mod levels;
 pub(crate) mod peers;
+pub(crate) mod urls;
 pub(crate) mod wrong_cluster;
 
 use std::sync::Arc;

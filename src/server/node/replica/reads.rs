@@ -101,6 +101,9 @@ impl Replica {
                 self.on_reads_failed(now, reads, effects);
             }
         }
+        if self.unsettled.is_some() {
+            return;
+        }
         let readable_to = if !holds(Guard::ReadAfterApplied) { self.raft.view().commit } else { self.applied };
         let readable = self.waiting.take_readable(readable_to);
         if readable.is_empty() {

@@ -66,6 +66,10 @@ impl Replica {
 
     /// Freezes the state for the background thread. If that is impossible, no request gets a snapshot.
     pub fn on_snapshot_due(&mut self, effects: &mut Effects) {
+        if self.unsettled.is_some() {
+            self.owes_snapshot = true;
+            return;
+        }
         effects.frozen = self.freeze();
         if effects.frozen.is_none()
             && let Some(why) = self.why_no_snapshot()

@@ -5,10 +5,9 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `polls`, `index` | keeps the waiting polls; finds the polls of a changed key |
+//! | `polls` | keeps the waiting polls |
 //! | `watched_entries` | how a follower learns early of the changes that its watchers wait for |
 
-pub(crate) mod index;
 pub(crate) mod polls;
 pub(crate) mod watched_entries;
 
@@ -59,12 +58,12 @@ impl Replica {
     }
 
     pub(super) fn answer_polls(&mut self, now: Moment, effects: &mut Effects) {
-        if !self.polls.has_due() {
+        if !self.polls.has_due() || self.unsettled.is_some() {
             return;
         }
         let (leader, is_wrong) = (self.leader(), self.raft.diverged().is_some());
         self.polls.serve_due(now, self.served.store().view(), |origin, result| {
-            if matches!(&result, Ok(Outcome::Changes { page, .. }) if !page.changes.is_empty()) {
+            if matches!(&result, Ok(Outcome::Changes { page, revision }) if !page.changes.is_empty() || page.next <= *revision) {
                 self.watched.on_page(now);
             }
             let leader = leader.clone();

@@ -20,15 +20,18 @@ use bytes::Bytes;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
-use raftkv_base::{Command, CommandKind, Entry, EntryKind, Envelope, LogIndex, Moment, NodeId, Space, Term};
+use raftkv_base::{
+    Command, CommandKind, Entry, EntryId, EntryKind, Envelope, LogIndex, Moment, NodeId, Revision, Space, Term,
+};
+use raftkv_kv::{Store, View};
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, StateDigest};
 
-use self::apply::Results;
+use self::apply::{AppliedEntry, Results};
 use super::requests::admit::NewEntry;
 use super::requests::in_progress::PendingWrite;
 use super::requests::reply;
 use super::{Effects, Replica};
-use crate::reads::{self, Served};
+use crate::reads::Served;
 
 impl Replica {
     pub(super) fn on_truncated(&mut self, from: LogIndex, effects: &mut Effects) {
@@ -120,25 +123,29 @@ impl Replica {
     }
 
     /// Lets the readers on other threads read the state after each slice of `APPLY_SLICE_BYTES`. After
-    /// `TURN_APPLIED_KEYS_MAX`, it leaves the other entries to the next turn.
+    /// `TURN_APPLIED_KEYS_MAX`, or within a long entry, it leaves the rest to the next turn.
     pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
-        if effects.raft.committed.is_empty() {
+        if effects.raft.committed.is_empty() && self.unsettled.is_none() {
             return;
         }
         let mut committed = std::mem::take(&mut effects.raft.committed);
         let served = Arc::clone(&self.served);
         let mut state = served.write();
         let (mut bytes, work_max) = (0, state.store.hidden_work() + TURN_APPLIED_KEYS_MAX);
-        for entry in &committed {
-            if effects.fatal.is_some() {
+        // Consensus hands out no entry again after it has adopted a snapshot.
+        let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
+        let mut entries = committed.iter();
+        while effects.fatal.is_none() && (self.unsettled.is_some() || entries.len() > 0) {
+            if state.store.hidden_work() >= work_max && may_stop {
+                self.raft.take_back(self.unsettled.as_ref().map_or(self.applied, |unsettled| unsettled.id.index));
                 break;
             }
-            if state.store.hidden_work() >= work_max && effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded)
-            {
-                self.raft.take_back(self.applied);
-                break;
+            if self.unsettled.is_some() {
+                self.settle_some(now, &mut state.store, effects);
+                continue;
             }
-            self.apply(now, &mut state, entry, effects);
+            let entry = entries.next().expect("the loop has seen one");
+            self.apply(now, &mut state.store, entry, effects);
             bytes += entry.cost_bytes();
             if bytes >= APPLY_SLICE_BYTES {
                 bytes = 0;
@@ -150,42 +157,75 @@ impl Replica {
         effects.raft.committed = committed;
     }
 
-    /// Step 7: applies an entry, and answers the requests that waited for it.
-    fn apply(&mut self, now: Moment, state: &mut reads::AppliedState, entry: &Entry, effects: &mut Effects) {
+    /// Step 7: applies an entry, or begins to.
+    fn apply(&mut self, now: Moment, store: &mut Store, entry: &Entry, effects: &mut Effects) {
         assert_eq!(entry.index, self.applied.next(), "entries are applied in order, each once");
         let results = if self.waiting.awaits(entry.index) { Results::Wanted } else { Results::Unwanted };
-        match apply::apply(&mut state.store, entry, results) {
-            Ok(applied) => {
-                self.applied = entry.index;
-                self.raft.note_applied(StateDigest { index: entry.index, digest: state.store.view().digest() });
-                if let Some(stamp_ms) = applied.cluster_time_ms {
-                    self.on_stamp(now, entry.term, stamp_ms);
-                }
-                self.polls.on_applied(state.store.view());
-                if let Some(members) = applied.members {
-                    self.take_cluster(entry.index, &members);
-                    self.note_directories(&members);
-                    effects.members = Some(members);
-                }
-                if let Some(level) = applied.level {
-                    self.levels.applied = self.levels.applied.max(level);
-                }
-                let leader = self.leader();
-                let (count, mut results) = (applied.results.len(), applied.results.into_iter());
-                while results.len() > 0 {
-                    let place = count - results.len();
-                    let Some((waiter, share)) = self.waiting.take_write(entry.index, entry.term, place) else {
-                        results.next();
-                        continue;
-                    };
-                    let result = reply::of_write(share, &mut results);
-                    reply::answer(waiter, Reply { result, leader: leader.clone() }, &mut effects.net);
-                }
-                for waiter in self.waiting.take_superseded(entry.index, entry.term) {
-                    reply::answer(waiter, reply::write_replaced(self.id, leader.clone()), &mut effects.net);
-                }
-            }
+        match apply::begin(store, entry, results) {
+            Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, effects),
+            Ok(applied) => self.unsettled = Some(Box::new(UnsettledEntry { id: entry.id(), applied })),
             Err(error) => effects.fatal = Some(error),
         }
+    }
+
+    fn settle_some(&mut self, now: Moment, store: &mut Store, effects: &mut Effects) {
+        store.settle_some();
+        if let Some(entry) = self.unsettled.take_if(|_| store.is_settled()) {
+            self.on_applied(now, store, entry.id, entry.applied, effects);
+        }
+    }
+
+    /// Answers the requests that waited for the entry `id`.
+    fn on_applied(&mut self, now: Moment, store: &Store, id: EntryId, applied: AppliedEntry, effects: &mut Effects) {
+        self.applied = id.index;
+        self.settled = StateSummary::of(store.view());
+        self.raft.note_applied(StateDigest { index: id.index, digest: self.settled.digest });
+        if let Some(stamp_ms) = applied.cluster_time_ms {
+            self.on_stamp(now, id.term, stamp_ms);
+        }
+        self.polls.on_applied(store.view());
+        if let Some(members) = applied.members {
+            self.take_cluster(id.index, &members);
+            self.note_directories(&members);
+            effects.members = Some(members);
+        }
+        if let Some(level) = applied.level {
+            self.levels.applied = self.levels.applied.max(level);
+        }
+        let leader = self.leader();
+        let (count, mut results) = (applied.results.len(), applied.results.into_iter());
+        while results.len() > 0 {
+            let place = count - results.len();
+            let Some((waiter, share)) = self.waiting.take_write(id.index, id.term, place) else {
+                results.next();
+                continue;
+            };
+            let result = reply::of_write(share, &mut results);
+            reply::answer(waiter, Reply { result, leader: leader.clone() }, &mut effects.net);
+        }
+        for waiter in self.waiting.take_superseded(id.index, id.term) {
+            reply::answer(waiter, reply::write_replaced(self.id, leader.clone()), &mut effects.net);
+        }
+    }
+}
+
+/// An entry whose last command takes several turns. It counts as applied only after them, and nobody reads the store meanwhile.
+#[derive(Debug)]
+pub(super) struct UnsettledEntry {
+    id: EntryId,
+    applied: AppliedEntry,
+}
+
+/// The figures of the state after the last applied entry. The status shows them while the store is unsettled.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StateSummary {
+    pub revision: Revision,
+    pub keys: u64,
+    pub digest: u64,
+}
+
+impl StateSummary {
+    pub fn of(view: View<'_>) -> StateSummary {
+        StateSummary { revision: view.revision(), keys: view.len() as u64, digest: view.digest() }
     }
 }

@@ -311,7 +311,16 @@ impl Net {
             self.to_consensus.deliver(FromNet::Moved { peer, address: link.dialed.clone(), is_announced });
         }
         let (level, data_bytes_max, instance) = (from.level, from.data_bytes_max, from.instance);
-        self.roster.change(|roster| _ = roster.http_urls.insert(peer, from.http_url.clone()));
+        let connection = self.links.get(&peer).and_then(|link| self.connections.get(link.up_connection()?));
+        let is_plain = connection.is_some_and(|connection| !connection.transport.is_encrypted());
+        self.roster.change(|roster| {
+            roster.http_urls.insert(peer, from.http_url.clone());
+            roster.plain_links.remove(&peer);
+            roster.plain_links.extend(is_plain.then_some(peer));
+        });
+        if !from.http_url.is_empty() {
+            self.to_consensus.deliver(FromNet::HttpUrl { node: peer, url: from.http_url.clone() });
+        }
         let is_new = from.cluster.is_none();
         self.to_consensus.deliver(FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new });
         if !self.inbound.contains_key(&peer) {

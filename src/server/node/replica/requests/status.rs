@@ -4,6 +4,7 @@ use raftkv_base::Moment;
 use raftkv_base::api::{PeerStatus, Status};
 
 use crate::node::replica::Replica;
+use crate::node::replica::writes::StateSummary;
 
 impl Replica {
     pub(crate) fn status(&self, now: Moment) -> Status {
@@ -20,7 +21,8 @@ impl Replica {
                 counted: progress.is_none_or(|progress| progress.counted),
             }
         });
-        let store = self.served.store();
+        let StateSummary { revision, keys, digest } =
+            if self.unsettled.is_some() { self.settled } else { StateSummary::of(self.served.store().view()) };
         Status {
             id: self.id,
             cluster: match self.cluster {
@@ -33,14 +35,15 @@ impl Replica {
             commit: view.commit,
             applied: self.applied,
             last: view.last,
-            revision: store.view().revision(),
-            keys: store.view().len() as u64,
-            digest: store.view().digest(),
+            revision,
+            keys,
+            digest,
             peers: peers.collect(),
             problems: self
                 .problems(now)
                 .into_iter()
                 .chain(self.data_problem())
+                .chain(self.history_problem())
                 .chain(self.incompleteness())
                 .chain(self.awaits_a_cluster().then(|| self.why_no_leader()))
                 .chain(self.silences(now))

@@ -11,6 +11,7 @@ use raftkv_raft::{DiskEvent, Input, StateDigest};
 
 use crate::node::background::snapshotting::FrozenState;
 use crate::node::replica::requests::reply;
+use crate::node::replica::writes::StateSummary;
 use crate::node::replica::{Effects, Replica};
 
 impl Replica {
@@ -20,15 +21,21 @@ impl Replica {
         self.freeze_with(if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_for_backup })
     }
 
-    /// The state for a client's image. An image has no sessions, so the versions before routines in sessions can restore it.
+    /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large.
     pub(crate) fn freeze_for_image(&self) -> Option<FrozenState> {
         let mut state = self.freeze_with(Store::freeze_for_backup)?;
-        state.about.level = state.about.level.min(ROUTINES_LEVEL);
+        if !self.served.store().may_pass_old_limit() {
+            state.about.level = state.about.level.min(ROUTINES_LEVEL);
+        }
         Some(state)
     }
 
     fn freeze_with(&self, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
-        if self.level() < SNAPSHOTS_LEVEL || self.raft.diverged().is_some() || self.raft.lacks_state() {
+        if self.level() < SNAPSHOTS_LEVEL
+            || self.raft.diverged().is_some()
+            || self.raft.lacks_state()
+            || self.unsettled.is_some()
+        {
             return None;
         }
         let records = freeze(&self.served.store());
@@ -41,7 +48,8 @@ impl Replica {
 
     /// Freezes the state if it is time for a snapshot. Gives the state away if another node's snapshot replaces it.
     pub(crate) fn replace_state(&mut self, effects: &mut Effects) {
-        if std::mem::take(&mut effects.raft.snapshot_is_due) {
+        self.owes_snapshot |= std::mem::take(&mut effects.raft.snapshot_is_due);
+        if self.unsettled.is_none() && std::mem::take(&mut self.owes_snapshot) {
             effects.frozen = self.freeze();
         }
         if effects.raft.adopted.take().is_some() {
@@ -98,6 +106,7 @@ impl Replica {
             self.levels.applied = about.level;
         }
         self.polls.on_replaced(store.view().revision());
+        self.settled = StateSummary::of(store.view());
         self.served.write().store = store;
     }
 }

@@ -54,7 +54,8 @@ impl ClusterClock {
 impl Replica {
     /// Whether this node leads, and may stamp entries.
     pub(crate) fn knows_time(&self) -> bool {
-        self.has_applied_own_entry() || (!holds(Guard::StampAfterOwnEntry) && self.raft.view().role == Role::Leader)
+        (self.has_applied_own_entry() && !self.outage.is_open())
+            || (!holds(Guard::StampAfterOwnEntry) && self.raft.view().role == Role::Leader)
     }
 
     /// The stamp for an entry that this leader proposes now.

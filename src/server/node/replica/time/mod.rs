@@ -4,8 +4,10 @@
 //! |---|---|
 //! | `cluster_clock` | the time in log entries |
 //! | `expiry` | when keys and leases end |
+//! | `outage` | more time for leases after a time without a leader |
 //! | `trimming` | how much history stays |
 
 pub(crate) mod cluster_clock;
 pub(crate) mod expiry;
+pub(crate) mod outage;
 pub(crate) mod trimming;

@@ -3,13 +3,20 @@
 //! Only the leader's settings count. The leader proposes the oldest revision to keep as an entry, so all members trim at the
 //! same place. The history gives way to the data: it is small where the budget for the data is small, and it is dropped
 //! while a member is short of memory.
+//!
+//! etcd's clients can ask for more (`kv::retention`). The history that they need has a larger budget, and no limit on its age.
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{HISTORY_DATA_PERCENT, TICK_TRIMS_MAX};
-use raftkv_base::{CommandKind, Moment, Revision, Term};
+use raftkv_base::limits::{DATA_REPORT_INTERVAL, DATA_WARNING_PERCENT, HISTORY_DATA_PERCENT, TICK_TRIMS_MAX};
+use raftkv_base::{CommandKind, Moment, Revision, Term, mebibytes};
 
 use crate::node::replica::{Effects, Replica};
 use crate::node::settings::HistoryBudget;
+
+/// The budget for etcd's clients while a member is short of memory. The answer to a delete may need the deleted version.
+const RETAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
+/// The same in a cluster whose data have no limit.
+const RETAINED_BYTES_WITHOUT_LIMIT: u64 = 1024 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Trimming {
@@ -18,6 +25,7 @@ pub(crate) struct Trimming {
     proposed: (Term, Revision),
     /// The log had no room for the last trim.
     was_refused: bool,
+    warned_at: Option<Moment>,
 }
 
 impl Replica {
@@ -38,6 +46,10 @@ impl Replica {
         if !self.has_applied_own_entry() && holds(Guard::TrimByEntry) {
             return;
         }
+        if self.unsettled.is_some() {
+            return;
+        }
+        self.maybe_warn_about_history(now);
         let (term, _) = self.raft.term_and_leader();
         for _ in 0..TICK_TRIMS_MAX {
             let Some(oldest) = self.next_trim(term) else { return };
@@ -62,10 +74,50 @@ impl Replica {
         }
     }
 
+    /// The budget for the history that etcd's clients need.
+    fn retained_bytes_max(&self) -> u64 {
+        match self.data_bytes_max() {
+            _ if !self.has_memory() => RETAINED_BYTES_MIN,
+            0 => self.trimming.budget.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT),
+            data_bytes_max => data_bytes_max / 100 * HISTORY_DATA_PERCENT,
+        }
+    }
+
     fn next_trim(&self, term: Term) -> Option<Revision> {
         let Trimming { budget: HistoryBudget { age_max, .. }, proposed: (proposed_in, proposed), .. } = self.trimming;
         let expired_ms = self.clock.now_ms().saturating_sub(age_max.as_millis().try_into().unwrap_or(u64::MAX));
         let proposed = if proposed_in == term { proposed } else { Revision::ZERO };
-        self.served.store().view().history()?.trim_for(self.history_bytes_max(), expired_ms, proposed)
+        let store = self.served.store();
+        let (view, history) = (store.view(), store.view().history()?);
+        let usual = history.trim_for(self.history_bytes_max(), expired_ms, proposed)?;
+        let Some(kept) = view.kept_for_compaction().into_iter().chain(view.held_from(self.clock.now_ms())).min() else {
+            return Some(usual);
+        };
+        let unneeded = Some(usual.min(kept)).filter(|oldest| *oldest > proposed.max(history.oldest()));
+        unneeded.or_else(|| history.trim_for(self.retained_bytes_max(), 0, proposed))
+    }
+
+    /// Warns while the leader must soon drop revisions that a client has not compacted yet.
+    pub(crate) fn history_problem(&self) -> Option<String> {
+        let store = self.served.store();
+        let (compacted, bytes) = (store.view().compacted()?, store.view().history()?.bytes());
+        let bytes_max = self.retained_bytes_max();
+        (self.has_applied_own_entry() && bytes >= bytes_max / 100 * DATA_WARNING_PERCENT).then(|| {
+            format!(
+                "the history since the compaction at revision {compacted} takes {} of {}, and beyond that the oldest \
+                 revisions are dropped early: compact more often, or raise --data-mib",
+                mebibytes(bytes),
+                mebibytes(bytes_max)
+            )
+        })
+    }
+
+    fn maybe_warn_about_history(&mut self, now: Moment) {
+        if self.trimming.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
+            && let Some(problem) = self.history_problem()
+        {
+            log::warn!("{problem}");
+            self.trimming.warned_at = Some(now);
+        }
     }
 }

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use raftkv_base::api::{Error, Outcome, WatchPoll};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TURN_POLL_VISITS_MAX, TURN_POLLS_MAX};
+use raftkv_base::range_index::RangeIndex;
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
 
-use super::index::WatchIndex;
 use crate::net::{ConnectionId, Origin};
 use crate::reads;
 
@@ -35,7 +35,7 @@ pub struct Polls {
     /// The sequence of the only poll that each connection may park.
     may_park: BTreeMap<ConnectionId, u64>,
     parked: BTreeMap<ConnectionId, PendingPoll>,
-    index: WatchIndex,
+    index: RangeIndex<ConnectionId>,
     deadlines: BTreeSet<(Moment, ConnectionId)>,
     /// No parked poll has a change up to this revision.
     seen: Revision,

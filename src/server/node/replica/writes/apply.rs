@@ -36,6 +36,11 @@ pub enum Results {
 }
 
 pub fn apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
+    begin(store, entry, results).inspect(|_| store.settle())
+}
+
+/// Like [`apply`], but may leave the store unsettled.
+pub fn begin(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
     let fail = |why| ApplyError { index: entry.index, why };
     match entry.kind {
         EntryKind::Noop => Ok(AppliedEntry::default()),

@@ -1,23 +1,22 @@
-//! Finds the waiting polls whose range holds a changed key. Pure.
+//! Finds the watchers whose range holds a changed key. Pure.
 //!
 //! Each range is filed under its *stem*: a prefix of all its keys. A look-up visits only the stems that are prefixes of the
-//! changed key. So polls for other keys cost a write next to nothing.
+//! changed key. So watchers of other keys cost a write next to nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_base::api::KeyRange;
 
-use crate::net::ConnectionId;
+use crate::KeyRange;
 
-/// A look-up compares this many ranges, and returns the others unseen. Comparing each with every changed key could stall
+/// [`RangeIndex::take_matching`] compares this many ranges, and returns the others unseen. Comparing each with every changed key could stall
 /// consensus, and the later search of the history is bounded for each turn.
 const COMPARED_RANGES_MAX: usize = 256;
 
-#[derive(Debug, Default)]
-pub struct WatchIndex {
-    stems: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<ConnectionId>>>,
+#[derive(Debug)]
+pub struct RangeIndex<Id> {
+    stems: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<Id>>>,
 }
 
 fn common_length(one: &[u8], other: &[u8]) -> usize {
@@ -32,21 +31,27 @@ fn stem(KeyRange { start, end }: &KeyRange) -> Bytes {
     start.slice(..common + usize::from(is_prefix))
 }
 
-impl WatchIndex {
+impl<Id> Default for RangeIndex<Id> {
+    fn default() -> RangeIndex<Id> {
+        RangeIndex { stems: BTreeMap::new() }
+    }
+}
+
+impl<Id: Copy + Ord> RangeIndex<Id> {
     pub fn is_empty(&self) -> bool {
         self.stems.is_empty()
     }
 
-    pub fn add(&mut self, range: &KeyRange, connection: ConnectionId) {
-        self.stems.entry(stem(range)).or_default().entry(range.clone()).or_default().insert(connection);
+    pub fn add(&mut self, range: &KeyRange, id: Id) {
+        self.stems.entry(stem(range)).or_default().entry(range.clone()).or_default().insert(id);
     }
 
-    pub fn remove(&mut self, range: &KeyRange, connection: ConnectionId) {
+    pub fn remove(&mut self, range: &KeyRange, id: Id) {
         let stem = stem(range);
         let Some(ranges) = self.stems.get_mut(&stem) else { return };
-        let Some(connections) = ranges.get_mut(range) else { return };
-        connections.remove(&connection);
-        if connections.is_empty() {
+        let Some(ids) = ranges.get_mut(range) else { return };
+        ids.remove(&id);
+        if ids.is_empty() {
             ranges.remove(range);
         }
         if ranges.is_empty() {
@@ -70,7 +75,7 @@ impl WatchIndex {
         })
     }
 
-    /// Whether [`WatchIndex::take_matching`] would find a poll.
+    /// Whether [`RangeIndex::take_matching`] would find a watcher.
     pub fn has_matching(&self, key: &[u8]) -> bool {
         let mut filed = self.stems_of(key).map(|stem| &self.stems[stem]);
         let mut compared = 0;
@@ -80,31 +85,42 @@ impl WatchIndex {
         })
     }
 
-    /// Moves all polls whose range holds `key` to `found`, and perhaps some others.
-    pub fn take_matching(&mut self, key: &[u8], found: &mut Vec<ConnectionId>) {
+    /// Calls `found` for exactly the watchers whose range holds `key`. Returns the number of ranges that it has compared.
+    pub fn for_each_matching(&self, key: &[u8], mut found: impl FnMut(Id)) -> usize {
+        let mut compared = 0;
+        for (range, ids) in self.stems_of(key).flat_map(|stem| &self.stems[stem]) {
+            compared += 1;
+            if range.contains(key) {
+                ids.iter().copied().for_each(&mut found);
+            }
+        }
+        compared
+    }
+
+    /// Moves all watchers whose range holds `key` to `found`, and perhaps some others.
+    pub fn take_matching(&mut self, key: &[u8], found: &mut Vec<Id>) {
         let mut compared = 0;
         for stem in self.stems_of(key).collect::<Vec<_>>() {
             let ranges = self.stems.get_mut(stem).expect("the stem was found");
             compared += ranges.len();
             let takes_all = compared > COMPARED_RANGES_MAX;
             let matching = ranges.extract_if(.., |range, _| takes_all || range.contains(key));
-            found.extend(matching.flat_map(|(_, connections)| connections));
+            found.extend(matching.flat_map(|(_, ids)| ids));
             if ranges.is_empty() {
                 self.stems.remove(stem);
             }
         }
     }
 
-    pub fn take_all(&mut self) -> Vec<ConnectionId> {
+    pub fn take_all(&mut self) -> Vec<Id> {
         std::mem::take(&mut self.stems).into_values().flat_map(BTreeMap::into_values).flatten().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::Random;
-
     use super::*;
+    use crate::Random;
 
     fn key(random: &mut Random) -> Vec<u8> {
         (0..random.below(4)).map(|_| [0, 1, 2, 254, 255][random.below(5) as usize]).collect()
@@ -112,13 +128,10 @@ mod tests {
 
     #[test]
     fn a_look_up_leaves_few_ranges_for_the_next_key_to_compare() {
-        let (mut index, mut found) = (WatchIndex::default(), Vec::new());
-        for slot in 0..2000 {
-            let stem = "z".repeat(slot as usize % 20);
-            index.add(
-                &KeyRange::between(format!("{stem}a{slot}"), format!("{stem}c")),
-                ConnectionId { slot, generation: 0 },
-            );
+        let (mut index, mut found) = (RangeIndex::default(), Vec::new());
+        for id in 0..2000 {
+            let stem = "z".repeat(id as usize % 20);
+            index.add(&KeyRange::between(format!("{stem}a{id}"), format!("{stem}c")), id);
         }
         index.take_matching(&[b'z'; 30], &mut found);
         assert!(index.take_all().len() <= COMPARED_RANGES_MAX);
@@ -127,21 +140,23 @@ mod tests {
     #[test]
     fn a_key_finds_exactly_the_ranges_that_hold_it() {
         for seed in 0..300 {
-            let (random, mut index, mut ranges) = (&mut Random::new(seed), WatchIndex::default(), BTreeMap::new());
-            for slot in 0..40 {
+            let (random, mut index, mut ranges) = (&mut Random::new(seed), RangeIndex::default(), BTreeMap::new());
+            for id in 0..40 {
                 let range = match random.below(3) {
                     0 => KeyRange::key(key(random)),
                     1 => KeyRange::prefix(key(random)),
                     _ => KeyRange::between(key(random), key(random)),
                 };
-                let connection = ConnectionId { slot, generation: 0 };
-                index.add(&range, connection);
-                ranges.insert(connection, range);
+                index.add(&range, id);
+                ranges.insert(id, range);
             }
             for _ in 0..10 {
                 let (key, mut found) = (key(random), Vec::new());
                 let has_matching = index.has_matching(&key);
+                let mut shown = BTreeSet::new();
+                index.for_each_matching(&key, |id| assert!(shown.insert(id)));
                 index.take_matching(&key, &mut found);
+                assert_eq!(shown, found.iter().copied().collect(), "seed {seed}");
                 assert_eq!(has_matching, !found.is_empty(), "seed {seed}");
                 found.sort();
                 let expected: Vec<_> =

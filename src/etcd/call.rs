@@ -1,0 +1,333 @@
+//! Runs the steps of one call.
+//!
+//! | state | event | next state |
+//! |---|---|---|
+//! | waiting | what it waits for | any, as the handler decides |
+//! | asking | all answers | the same; resting, if the node has done nothing for a passing reason |
+//! | asking | no answer in time | ended |
+//! | resting | the end of a pause | asking, with the same requests |
+//! | any | [`Call::cancel`] | ended |
+//!
+//! etcd's clients repeat no write, and nothing after `too many requests`. So a call of gRPC rests through an election and through
+//! an overload, unless its client asks for a leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_base::api::{ErrorCode, Request};
+use raftkv_base::limits::ELECTION_TAKES_MAX;
+use raftkv_base::{Members, Moment, NodeId};
+use raftkv_kv::View;
+
+use crate::messages::etcdserverpb::ResponseHeader;
+use crate::methods::{self, Method};
+use crate::status::Status;
+use crate::step::{Answer, Context, Exchange, Flow, Step, Then, Until};
+
+/// A handler goes on only while the output holds less.
+pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
+/// How long a call repeats a request that the node has refused for a passing reason. etcd waits about as long.
+const REPEATING_MAX: Duration = Duration::from_secs(5);
+/// Most steps of a call in one run.
+const RUN_STEPS_MAX: usize = 8;
+
+/// The node, as one call sees it.
+pub trait Node {
+    fn now(&self) -> Moment;
+    /// The time of day.
+    fn unix_ms(&self) -> u64;
+    /// A header without a revision.
+    fn header(&self) -> ResponseHeader;
+    fn members(&self) -> Arc<Members>;
+    /// The URL of a member's HTTP port, from its last handshake. Empty: it has no such port.
+    fn url_of(&self, member: NodeId) -> Option<String>;
+    fn leaderless_since(&self) -> Option<Moment>;
+    /// The node answers each request within this time, unless it hangs.
+    fn answers_within(&self) -> Duration;
+    /// Whether the store is known to have a revision. A store begins at 0, and etcd at 1.
+    fn has_revisions(&self) -> bool;
+    fn note_revisions(&self);
+    /// Whether the port has memory for further large answers.
+    fn has_memory(&self) -> bool;
+    /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command.
+    fn read(&self, read: &mut dyn FnMut(View<'_>));
+    /// Returns the answer if it is there at once. Otherwise [`Call::on_answer`] gets it, with the same `part`.
+    fn ask(&mut self, part: u16, request: Request) -> Option<Answer>;
+    /// Makes the node answer the waiting poll of this call now.
+    fn end_wait(&mut self);
+}
+
+/// The gateway keeps some behaviour of its released versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    Grpc,
+    Gateway,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct CallOptions {
+    pub dialect: Dialect,
+    /// The client has sent the metadata `hasleader`.
+    pub requires_leader: bool,
+}
+
+/// What the transport does after [`Call::run`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It runs the call again when [`Call::is_ready`] says so, and calls [`Call::on_sweep`] about twice a second.
+    Waits,
+    /// The same, and it calls [`Call::on_pause_end`] after about 10 ms.
+    Pauses,
+    /// It sends the rest of the output, and then this status.
+    Ended(Result<(), Status>),
+}
+
+pub struct Call {
+    state: CallState,
+    exchange: Exchange,
+    /// The memory of the client's messages in the inbox, and of the last one that the handler has taken.
+    input_bytes: usize,
+}
+
+enum CallState {
+    Waiting {
+        until: Until,
+        is_due: bool,
+        next: Then<()>,
+    },
+    Asking(Questions),
+    Resting {
+        questions: Questions,
+        is_due: bool,
+    },
+    /// `None` after the transport has taken the status.
+    Ended(Option<Result<(), Status>>),
+}
+
+/// The requests of one step.
+struct Questions {
+    parts: Vec<Question>,
+    open: usize,
+    then: Resumption,
+    since: Moment,
+    deadline: Moment,
+    /// The only request is a poll that still waits.
+    is_waiting: bool,
+}
+
+struct Question {
+    request: Request,
+    answer: Option<Answer>,
+}
+
+enum Resumption {
+    One(Then<Answer>),
+    All(Then<Vec<Answer>>),
+}
+
+impl Call {
+    pub fn new(method: Method, options: CallOptions) -> Call {
+        let next: Then<()> = Box::new(move |(), cx| methods::begin(method, cx));
+        let (inbox, out, if_canceled) = Default::default();
+        let until = if method.shape().has_input_stream() { Until::Turn } else { Until::Input };
+        Call {
+            state: CallState::Waiting { until, is_due: false, next },
+            exchange: Exchange { options, inbox, input_ended: false, out, gathered_bytes: 0, if_canceled },
+            input_bytes: 0,
+        }
+    }
+
+    /// A call that has failed before its handler.
+    pub fn refused(status: Status, options: CallOptions) -> Call {
+        Call { state: CallState::Ended(Some(Err(status))), ..Call::new(Method::PUT, options) }
+    }
+
+    /// Takes a message without its prefix.
+    pub fn on_message(&mut self, message: Bytes) {
+        if !matches!(self.state, CallState::Ended(_)) {
+            self.input_bytes = self.unread_bytes() + message.len() + size_of::<Bytes>();
+            self.exchange.inbox.push_back(message);
+        }
+    }
+
+    pub fn on_input_end(&mut self) {
+        self.exchange.input_ended = true;
+    }
+
+    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+        if let CallState::Asking(questions) = &mut self.state
+            && let Some(Question { answer: place @ None, .. }) = questions.parts.get_mut(usize::from(part))
+        {
+            *place = Some(answer);
+            questions.open -= 1;
+        }
+    }
+
+    pub fn on_pause_end(&mut self) {
+        if let CallState::Resting { is_due, .. } | CallState::Waiting { until: Until::Pause, is_due, .. } =
+            &mut self.state
+        {
+            *is_due = true;
+        }
+    }
+
+    /// Ends the call if the node hangs, or lacks the leader that the client requires.
+    pub fn on_sweep(&mut self, node: &mut dyn Node) {
+        let now = node.now();
+        let has_lost_leader = self.exchange.options.requires_leader
+            && node.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX);
+        match &mut self.state {
+            CallState::Asking(questions) if questions.open > 0 && now >= questions.deadline => {
+                self.fail(node, Status::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
+            }
+            CallState::Waiting { until: Until::Input, .. } if has_lost_leader => {
+                self.fail(node, Status::of(ErrorCode::NoLeader, "this node knows no leader"));
+            }
+            CallState::Waiting { until: Until::Sweep, is_due, .. } => *is_due = true,
+            _ => {}
+        }
+    }
+
+    /// Ends the call with `status`, unless it has ended.
+    pub fn fail(&mut self, node: &mut dyn Node, status: Status) {
+        if let CallState::Asking(Questions { is_waiting: true, .. }) = self.state {
+            node.end_wait();
+        }
+        if !matches!(self.state, CallState::Ended(_)) {
+            self.end(Err(status));
+        }
+    }
+
+    /// The client has given up, or is gone.
+    pub fn cancel(mut self, node: &mut dyn Node) {
+        if let Some(request) = self.exchange.if_canceled.take() {
+            node.ask(u16::MAX, request);
+        }
+        self.fail(node, Status::unexpected());
+    }
+
+    /// Encoded messages with their prefixes. The transport removes the bytes that it has sent.
+    pub fn output(&mut self) -> &mut BytesMut {
+        &mut self.exchange.out
+    }
+
+    /// The memory of the messages that the handler has not taken yet.
+    pub fn unread_bytes(&self) -> usize {
+        if self.exchange.inbox.is_empty() { 0 } else { self.input_bytes }
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        size_of::<Call>() + self.input_bytes + self.exchange.gathered_bytes + self.exchange.out.capacity()
+    }
+
+    /// Whether [`Call::run`] would do something.
+    pub fn is_ready(&self) -> bool {
+        let has_message = !self.exchange.inbox.is_empty();
+        match &self.state {
+            CallState::Waiting { until: Until::Turn, .. } => self.exchange.out.len() < OUTPUT_BYTES_TARGET,
+            CallState::Waiting { until: Until::Input, .. } => has_message || self.exchange.input_ended,
+            CallState::Waiting { until: Until::Sweep, is_due, .. } => *is_due || has_message,
+            CallState::Waiting { until: Until::Pause, is_due, .. } | CallState::Resting { is_due, .. } => *is_due,
+            CallState::Asking(questions) => questions.open == 0 || (questions.is_waiting && has_message),
+            CallState::Ended(status) => status.is_some(),
+        }
+    }
+
+    /// Does a bounded amount of work.
+    pub fn run(&mut self, node: &mut dyn Node) -> Progress {
+        for _ in 0..RUN_STEPS_MAX {
+            if !self.is_ready() {
+                break;
+            }
+            match std::mem::replace(&mut self.state, CallState::Ended(None)) {
+                CallState::Waiting { next, .. } => self.resume(node, |cx| next((), cx)),
+                CallState::Asking(questions) => self.on_questions(questions, node),
+                CallState::Resting { questions, .. } => self.send(questions, node),
+                CallState::Ended(status) => return Progress::Ended(status.expect("an ended call is ready once")),
+            }
+            if let CallState::Waiting { until: Until::Turn, .. } = self.state {
+                break;
+            }
+        }
+        match self.state {
+            CallState::Resting { .. } | CallState::Waiting { until: Until::Pause, .. } => Progress::Pauses,
+            _ => Progress::Waits,
+        }
+    }
+
+    fn resume(&mut self, node: &mut dyn Node, next: impl FnOnce(&mut Context<'_>) -> Flow) {
+        let flow = next(&mut Context { node, call: &mut self.exchange });
+        let question = |request| Question { request, answer: None };
+        let (parts, then) = match flow {
+            Ok(Step::Ask(request, then)) => (vec![question(request)], Resumption::One(then)),
+            Ok(Step::AskAll(requests, then)) => (requests.into_iter().map(question).collect(), Resumption::All(then)),
+            Ok(Step::Wait(until, next)) => {
+                self.state = CallState::Waiting { until, is_due: false, next };
+                return;
+            }
+            Ok(Step::Done) => return self.end(Ok(())),
+            Err(status) => return self.end(Err(status)),
+        };
+        let now = node.now();
+        self.send(Questions { parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
+    }
+
+    fn end(&mut self, status: Result<(), Status>) {
+        self.state = CallState::Ended(Some(status));
+        self.exchange.inbox.clear();
+        self.exchange.if_canceled = None;
+        self.exchange.gathered_bytes = 0;
+    }
+
+    /// Asks the requests that have no answer.
+    fn send(&mut self, mut questions: Questions, node: &mut dyn Node) {
+        let wait = questions.parts.first().and_then(|first| first.request.describe().wait());
+        for (part, question) in (0..).zip(&mut questions.parts).filter(|(_, question)| question.answer.is_none()) {
+            question.answer = node.ask(part, question.request.clone());
+            questions.open += usize::from(question.answer.is_none());
+        }
+        questions.is_waiting = wait.is_some();
+        questions.deadline = node.now() + node.answers_within() + wait.unwrap_or_default();
+        self.state = CallState::Asking(questions);
+    }
+
+    fn on_questions(&mut self, mut questions: Questions, node: &mut dyn Node) {
+        if questions.open > 0 {
+            node.end_wait();
+            self.state = CallState::Asking(Questions { is_waiting: false, ..questions });
+            return;
+        }
+        if self.forget_passing_refusals(&mut questions, node.now()) {
+            self.state = CallState::Resting { questions, is_due: false };
+            return;
+        }
+        let mut answers = questions.parts.into_iter().filter_map(|question| question.answer);
+        match questions.then {
+            Resumption::One(then) => self.resume(node, |cx| then(answers.next().expect("it has one part"), cx)),
+            Resumption::All(then) => self.resume(node, |cx| then(answers.collect(), cx)),
+        }
+    }
+
+    /// Returns whether a request must be asked again. These errors say that the node has done nothing.
+    fn forget_passing_refusals(&self, questions: &mut Questions, now: Moment) -> bool {
+        let CallOptions { dialect, requires_leader } = self.exchange.options;
+        let is_passing = |code| match code {
+            ErrorCode::NoLeader | ErrorCode::NotLeader => !requires_leader,
+            other => other == ErrorCode::Busy,
+        };
+        let mut has_forgotten = false;
+        for Question { request, answer } in &mut questions.parts {
+            if let Some(Err(error)) = answer
+                && is_passing(error.code)
+                && dialect == Dialect::Grpc
+                && request.describe().wait().is_none()
+                && now.since(questions.since) < REPEATING_MAX
+            {
+                *answer = None;
+                has_forgotten = true;
+            }
+        }
+        has_forgotten
+    }
+}

@@ -1,0 +1,131 @@
+//! The service Election. `queue` has the keys and the wait.
+
+use raftkv_base::api::{KeyRange, Order};
+use raftkv_base::limits::POLL_WAIT_MAX;
+use raftkv_base::{Instruction, RecordMaker, Revision};
+use raftkv_kv::View;
+
+use crate::answer::Pair;
+use crate::messages::v3electionpb::{
+    CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
+    ResignRequest, ResignResponse,
+};
+use crate::methods::request;
+use crate::queue::{Place, Waiter, find, has_held, keys_of};
+use crate::range::read::RangeRead;
+use crate::range::require_key;
+use crate::state::{await_change, confirm, glance};
+use crate::status::{Code, Status};
+use crate::step::{Context, Flow, Until, run, wait};
+use crate::txn::end_of_lease;
+
+fn not_leader() -> Status {
+    Status::new(Code::Unknown, "election: not leader")
+}
+
+fn place_of(leader: Option<LeaderKey>) -> Result<Place, Status> {
+    let leader = leader.ok_or_else(|| Status::new(Code::Unknown, "\"leader\" field must be provided"))?;
+    require_key(&leader.key)?;
+    Ok(Place { key: leader.key, created: Revision(leader.rev.cast_unsigned()), lease: leader.lease })
+}
+
+pub(crate) fn campaign(cx: &mut Context<'_>) -> Flow {
+    let CampaignRequest { name, lease, value } = request(cx)?;
+    Waiter::join(name.clone(), lease, value, |won, cx| {
+        let (Place { key, created, lease }, revision) = won.ok_or_else(not_leader)?;
+        let leader = LeaderKey { name, key, rev: created.0.cast_signed(), lease };
+        cx.finish(&CampaignResponse { header: cx.header(revision), leader: Some(leader) })
+    })
+}
+
+pub(crate) fn proclaim(cx: &mut Context<'_>) -> Flow {
+    let ProclaimRequest { leader, value } = request(cx)?;
+    let place = place_of(leader)?;
+    let put = Instruction::Put { key: place.key.clone(), value, end: end_of_lease(place.lease) };
+    run(place.if_held(put), |result, cx| {
+        if !has_held(&result) {
+            return Err(not_leader());
+        }
+        cx.finish(&ProclaimResponse { header: cx.header(result.revision) })
+    })
+}
+
+pub(crate) fn resign(cx: &mut Context<'_>) -> Flow {
+    let ResignRequest { leader } = request(cx)?;
+    run(place_of(leader)?.leave(), |result, cx| cx.finish(&ResignResponse { header: cx.header(result.revision) }))
+}
+
+fn first_of(keys: &KeyRange) -> RangeRead {
+    RangeRead::by_creation(keys.clone(), Order::Ascending, None)
+}
+
+fn answer(leader: &Pair, revision: Revision, cx: &Context<'_>) -> LeaderResponse {
+    LeaderResponse { header: cx.header(revision), kv: Some(leader.to_message()) }
+}
+
+pub(crate) fn leader(cx: &mut Context<'_>) -> Flow {
+    let LeaderRequest { name } = request(cx)?;
+    confirm(move |needed, cx| {
+        find(first_of(&keys_of(&name)), needed, cx, |(leader, revision), cx| {
+            let leader = leader.ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
+            cx.finish(&answer(&leader, revision, cx))
+        })
+    })
+}
+
+pub(crate) fn observe(cx: &mut Context<'_>) -> Flow {
+    let LeaderRequest { name } = request(cx)?;
+    confirm(move |needed, cx| find_leader(keys_of(&name), needed, cx))
+}
+
+fn find_leader(keys: KeyRange, needed: Revision, cx: &mut Context<'_>) -> Flow {
+    find(first_of(&keys), needed, cx, |(leader, revision), cx| match leader {
+        Some(leader) => announce(keys, leader, revision, cx),
+        None => {
+            await_change(keys.clone(), revision.next(), POLL_WAIT_MAX, move |_, cx| find_leader(keys, revision, cx))
+        }
+    })
+}
+
+fn announce(keys: KeyRange, leader: Pair, revision: Revision, cx: &mut Context<'_>) -> Flow {
+    cx.send(&answer(&leader, revision, cx));
+    wait(Until::Turn, move |_| follow(keys, leader, revision.next()))
+}
+
+/// What has happened to the leader's key first.
+enum News {
+    /// Nothing, before this revision.
+    None(Revision),
+    Value(Pair, Revision),
+    /// The key is gone, or the history does not tell.
+    End(Revision),
+}
+
+/// Sends each new value of `leader` from the revision `from` on.
+fn follow(keys: KeyRange, leader: Pair, from: Revision) -> Flow {
+    let key = leader.record.clone();
+    await_change(KeyRange::key(key.key()), from, POLL_WAIT_MAX, move |signal, cx| {
+        let next = signal.quiet_before;
+        let look = move |view: View<'_>| {
+            if next < view.first_watchable() {
+                return News::End(view.revision());
+            }
+            if signal.revision.is_none_or(|revision| next > revision) {
+                return News::None(next);
+            }
+            match view.version_at(key.key(), next, &mut 0) {
+                None => News::End(next),
+                Some(version) if version.record.parts().mod_revision < next => News::None(next.next()),
+                Some(version) => {
+                    let record = version.record.to_record(&mut RecordMaker::default());
+                    News::Value(Pair { record, lease: view.lease_of_version(version) }, next)
+                }
+            }
+        };
+        glance(signal.revision.unwrap_or(from.prev()), cx, look, |news, cx| match news {
+            News::None(from) => follow(keys, leader, from),
+            News::Value(leader, revision) => announce(keys, leader, revision, cx),
+            News::End(revision) => find_leader(keys, revision, cx),
+        })
+    })
+}

@@ -1,0 +1,111 @@
+//! The service Lease. These are the same leases as those of `raftkv lease`.
+
+use std::time::Duration;
+
+use raftkv_base::api::{ErrorCode, LeaseCommand, LeaseResult, Outcome, Request};
+use raftkv_base::limits::TTL_MAX;
+use raftkv_base::{Instruction, InstructionResult, LeaseId, RUN_WRITES_MAX, Revision, whole_ms};
+
+use crate::messages::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use crate::methods::request;
+use crate::status::{Code, Status};
+use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, run, wait};
+
+/// etcd raises a shorter time to live to this one.
+const TTL_MIN_S: i64 = 2;
+
+fn lease_of(id: i64) -> LeaseId {
+    LeaseId(id.cast_unsigned())
+}
+
+pub(crate) fn grant(cx: &mut Context<'_>) -> Flow {
+    let asked: LeaseGrantRequest = request(cx)?;
+    let ttl_s = asked.ttl.max(TTL_MIN_S);
+    let ttl = Duration::from_secs(ttl_s.unsigned_abs());
+    if ttl > TTL_MAX {
+        return Err(Status::of_etcd(Code::OutOfRange, "too large lease TTL"));
+    }
+    let granted = move |(revision, id), cx: &mut Context<'_>| {
+        cx.finish(&LeaseGrantResponse { header: cx.header(revision), id, ttl: ttl_s, error: String::new() })
+    };
+    if asked.id == 0 {
+        return grant_any(ttl, granted);
+    }
+    run(Instruction::Grant { id: lease_of(asked.id), ttl_ms: whole_ms(ttl) }, move |result, cx| match result.returned {
+        InstructionResult::Number(1) => granted((result.revision, asked.id), cx),
+        _ => Err(Status::of_etcd(Code::FailedPrecondition, "lease already exists")),
+    })
+}
+
+/// Goes on with the revision of the store, and the id that the cluster has chosen.
+pub(crate) fn grant_any(ttl: Duration, then: impl Continuation<(Revision, i64)>) -> Flow {
+    ask(Request::Lease(LeaseCommand::Grant { ttl }), |answer, cx| match answer? {
+        Outcome::Lease { revision, result: LeaseResult::Granted(id) } => then((revision, id.0.cast_signed()), cx),
+        _ => Err(Status::unexpected()),
+    })
+}
+
+pub(crate) fn revoke(cx: &mut Context<'_>) -> Flow {
+    let asked: LeaseRevokeRequest = request(cx)?;
+    ask(Request::Lease(LeaseCommand::End(lease_of(asked.id))), |answer, cx| match answer? {
+        Outcome::Lease { revision, .. } => cx.finish(&LeaseRevokeResponse { header: cx.header(revision) }),
+        _ => Err(Status::unexpected()),
+    })
+}
+
+/// All keep-alives that have come share one log entry.
+pub(crate) fn keep_alive(cx: &mut Context<'_>) -> Flow {
+    let mut ids = Vec::new();
+    while ids.len() < RUN_WRITES_MAX
+        && let Some(LeaseKeepAliveRequest { id }) = cx.next_message()?
+    {
+        ids.push(id);
+    }
+    if ids.is_empty() {
+        return if cx.call.input_ended { Ok(Step::Done) } else { wait(Until::Input, keep_alive) };
+    }
+    let requests = ids.iter().map(|id| Request::Lease(LeaseCommand::Keep(lease_of(*id)))).collect();
+    let on_answers = |answers: Vec<Answer>, cx: &mut Context<'_>| {
+        for (id, answer) in ids.into_iter().zip(answers) {
+            let (revision, ttl) = kept(answer, cx)?;
+            cx.send(&LeaseKeepAliveResponse { header: cx.header(revision), id, ttl });
+        }
+        wait(Until::Turn, keep_alive)
+    };
+    Ok(Step::AskAll(requests, Box::new(on_answers)))
+}
+
+/// The answer for a lease that has ended is no error, but has no time to live.
+fn kept(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), Status> {
+    match answer {
+        Ok(Outcome::Lease { revision, result: LeaseResult::Kept { ttl } }) => {
+            Ok((revision, ttl.as_secs().max(1).cast_signed()))
+        }
+        Ok(_) => Err(Status::unexpected()),
+        Err(error) if error.code == ErrorCode::LeaseExpired => Ok((cx.local_revision().max(Revision(1)), 0)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(crate) fn time_to_live(cx: &mut Context<'_>) -> Flow {
+    let LeaseTimeToLiveRequest { id, keys } = request(cx)?;
+    run(Instruction::Lease { id: lease_of(id), with_keys: keys }, move |result, cx| {
+        let ended = LeaseTimeToLiveResponse { header: cx.header(result.revision), id, ttl: -1, ..Default::default() };
+        let InstructionResult::Lease { left_ms, ttl_ms, keys } = result.returned else { return cx.finish(&ended) };
+        let [ttl, granted_ttl] = [left_ms, ttl_ms].map(|ms| (ms / 1000).cast_signed());
+        cx.finish(&LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..ended })
+    })
+}
+
+pub(crate) fn list(cx: &mut Context<'_>) -> Flow {
+    let LeaseLeasesRequest {} = request(cx)?;
+    run(Instruction::Leases, |result, cx| {
+        let InstructionResult::Leases(ids) = result.returned else { return Err(Status::unexpected()) };
+        let leases = ids.iter().map(|id| LeaseStatus { id: id.0.cast_signed() }).collect();
+        cx.finish(&LeaseLeasesResponse { header: cx.header(result.revision), leases })
+    })
+}

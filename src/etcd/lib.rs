@@ -1,0 +1,50 @@
+//! The meaning of etcd's services. gRPC and the JSON gateway only carry the messages. `raftkv manual etcd` is for users.
+//!
+//! A [`Call`] takes encoded messages, asks its [`Node`], and writes encoded messages. It uses no socket, thread or clock.
+//!
+//! **Only writes enter the log.** A read first learns a revision that is new enough, and then reads the node's own state in short
+//! slices. The history keeps that revision readable meanwhile. The reads of a transaction work in the same way, after its
+//! writes. So no read is too large for consensus, and a follower shares one ReadIndex request among many reads.
+//!
+//! **Handlers return steps.** A handler never waits. It returns a `Step` with the closure that goes on after the event.
+//!
+//! | file | content |
+//! |---|---|
+//! | `call`, `step`, `methods` | runs the steps of a call; the steps; the table of methods |
+//! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
+//! | `status`, `answer` | errors; messages that are written in pieces |
+//! | `state` | how a handler gets at a state that is new enough |
+//! | `range`, `txn`, `compaction` | the service KV |
+//! | `watch`, `lease` | the services Watch and Lease |
+//! | `queue`, `election` | the services Lock and Election |
+//! | `cluster`, `maintenance`, `snapshot` | the services for operators, and the probe |
+//! | `reflection` | gRPC's reflection |
+
+mod answer;
+mod call;
+mod cluster;
+mod compaction;
+mod election;
+mod lease;
+mod maintenance;
+pub mod messages;
+mod methods;
+mod queue;
+mod range;
+mod reflection;
+pub mod schema;
+mod snapshot;
+mod state;
+mod status;
+mod step;
+#[cfg(test)]
+mod tests;
+mod txn;
+mod watch;
+
+pub use answer::PREFIX_BYTES;
+pub use call::{Call, CallOptions, Dialect, Node, Progress};
+pub use maintenance::GATEWAY_VERSION;
+pub use methods::{Method, Shape};
+pub use status::{Code, Status};
+pub use step::Answer;

@@ -1,0 +1,178 @@
+//! The short methods of the services Maintenance and Auth, and gRPC's probe. As in etcd, they need no leader.
+
+use bytes::Bytes;
+use raftkv_base::Revision;
+use raftkv_base::api::{KeyRange, Order, Outcome, Request, StoredData};
+use raftkv_kv::{Version, View, Walk};
+
+use crate::messages::etcdserverpb::alarm_request::AlarmAction;
+use crate::messages::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse, DefragmentResponse, HashKvRequest,
+    HashKvResponse, HashResponse, StatusResponse,
+};
+use crate::messages::grpc_health_v1::health_check_response::ServingStatus;
+use crate::messages::grpc_health_v1::{HealthCheckRequest, HealthCheckResponse};
+use crate::methods::request;
+use crate::state::Reading;
+use crate::status::{Code, Status};
+use crate::step::{Context, Continuation, Flow, Until, ask, revision_of, wait};
+
+/// The version of etcd whose answers gRPC gives. Kubernetes turns features on by it.
+pub(crate) const GRPC_VERSION: &str = "3.6.0";
+/// The same for the gateway. Its clients choose their paths by it.
+pub const GATEWAY_VERSION: &str = "3.4.23";
+/// A slice of a hash ends after this many bytes of values.
+const HASHED_BYTES_MAX: usize = 1024 * 1024;
+
+/// A node that can't report its storage still reports the rest.
+fn with_storage(then: impl Continuation<StoredData>) -> Flow {
+    ask(Request::Storage, |answer, cx| match answer {
+        Ok(Outcome::Storage(stored)) => then(*stored, cx),
+        _ => then(StoredData::default(), cx),
+    })
+}
+
+pub(crate) fn status(_: &mut Context<'_>) -> Flow {
+    with_storage(|stored, _| {
+        ask(Request::Status, move |answer, cx| {
+            let Outcome::Status(status) = answer? else { return Err(Status::unexpected()) };
+            let leaderless = status.leader.is_none().then(|| "etcdserver: no leader".to_string());
+            // etcd's database is never empty, so its clients rely on these fields.
+            let size = stored.data_bytes.max(1).cast_signed();
+            let for_gateway = StatusResponse {
+                header: cx.header(status.revision),
+                version: GATEWAY_VERSION.to_string(),
+                db_size: size,
+                leader: status.leader.as_ref().map_or(0, |leader| leader.id.get().into()),
+                raft_index: status.commit.0,
+                raft_term: status.term.0,
+                raft_applied_index: status.applied.0,
+                errors: leaderless.into_iter().chain(status.problems).collect(),
+                db_size_in_use: size,
+                is_learner: !cx.node.members().is_voter(status.id),
+                ..StatusResponse::default()
+            };
+            if cx.is_gateway() {
+                return cx.finish(&for_gateway);
+            }
+            let (version, storage_version) = (GRPC_VERSION.to_string(), GRPC_VERSION.to_string());
+            let db_size_quota = stored.data_bytes_max.cast_signed();
+            cx.finish(&StatusResponse { version, storage_version, db_size_quota, ..for_gateway })
+        })
+    })
+}
+
+/// An alarm follows the state of the node, so nobody needs to raise or clear it.
+pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
+    let asked: AlarmRequest = request(cx)?;
+    if asked.action == AlarmAction::Activate as i32 {
+        let message = "raftkv raises and clears its alarms by itself; raftkv status shows the problems of all nodes";
+        return Err(Status::new(Code::Unimplemented, message));
+    }
+    with_storage(move |stored, cx| {
+        let is_full = stored.data_bytes_max > 0 && stored.data_bytes >= stored.data_bytes_max;
+        let no_space = AlarmMember { member_id: cx.node.header().member_id, alarm: AlarmType::Nospace.into() };
+        let alarms = Vec::from_iter((is_full && asked.action == AlarmAction::Get as i32).then_some(no_space));
+        cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
+    })
+}
+
+pub(crate) fn defragment(cx: &mut Context<'_>) -> Flow {
+    cx.finish(&DefragmentResponse { header: cx.header(cx.local_revision()) })
+}
+
+/// A checksum of all keys at one revision.
+struct Hashing {
+    at: Option<Revision>,
+    /// The current revision and the last compaction, at the first slice.
+    begun: Option<(Revision, Option<Revision>)>,
+    rest: KeyRange,
+    hasher: crc32fast::Hasher,
+}
+
+impl Hashing {
+    fn at(at: Option<Revision>) -> Hashing {
+        Hashing { at, begun: None, rest: KeyRange::default(), hasher: crc32fast::Hasher::new() }
+    }
+}
+
+impl Reading for Hashing {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+        let at = *self.at.get_or_insert(view.revision());
+        self.begun.get_or_insert((view.revision(), view.compacted()));
+        view.check_uncompacted(at)?;
+        let (hasher, mut bytes) = (&mut self.hasher, 0);
+        let add = |version: Version<'_>| {
+            let parts = version.record.parts();
+            if bytes >= HASHED_BYTES_MAX {
+                return false;
+            }
+            bytes += parts.value.len();
+            let [key_bytes, value_bytes] = [parts.key, parts.value].map(|bytes| bytes.len() as u64);
+            for number in [key_bytes, value_bytes, parts.create_revision.0, parts.mod_revision.0, parts.version] {
+                hasher.update(&number.to_be_bytes());
+            }
+            hasher.update(parts.key);
+            hasher.update(parts.value);
+            true
+        };
+        let walk = Walk { range: &self.rest, order: Order::Ascending, earliest: at };
+        let Some(next) = view.walk(walk, |_| at, &mut 0, add) else { return Ok(true) };
+        self.rest.start = Bytes::copy_from_slice(next);
+        Ok(false)
+    }
+}
+
+pub(crate) fn hash(cx: &mut Context<'_>) -> Flow {
+    Hashing::at(None).run(Revision::ZERO, cx, |hashing, cx| {
+        let Hashing { at, hasher, .. } = hashing?;
+        cx.finish(&HashResponse { header: cx.header(at.unwrap_or_default()), hash: hasher.finalize() })
+    })
+}
+
+pub(crate) fn hash_kv(cx: &mut Context<'_>) -> Flow {
+    let HashKvRequest { revision } = request(cx)?;
+    Hashing::at(revision_of(revision)).run(Revision::ZERO, cx, |hashing, cx| {
+        let Hashing { at, begun, hasher, .. } = hashing?;
+        let (current, compacted) = begun.unwrap_or_default();
+        cx.finish(&HashKvResponse {
+            header: cx.header(current),
+            hash: hasher.finalize(),
+            compact_revision: compacted.map_or(-1, |revision| revision.0.cast_signed()),
+            hash_revision: at.unwrap_or_default().0.cast_signed(),
+        })
+    })
+}
+
+pub(crate) fn auth_status(cx: &mut Context<'_>) -> Flow {
+    cx.finish(&AuthStatusResponse { header: cx.header(cx.local_revision()), enabled: false, auth_revision: 1 })
+}
+
+/// Clients go on without a token after this sentence.
+pub(crate) fn authenticate(_: &mut Context<'_>) -> Flow {
+    Err(Status::of_etcd(Code::FailedPrecondition, "authentication is not enabled"))
+}
+
+/// The answer shows that the consensus thread runs. A node without a leader counts as healthy, or Kubernetes would restart it.
+pub(crate) fn check_health(cx: &mut Context<'_>) -> Flow {
+    let HealthCheckRequest { service } = request(cx)?;
+    if !service.is_empty() {
+        return Err(Status::new(Code::NotFound, "unknown service"));
+    }
+    ask(Request::Status, |answer, cx| {
+        answer?;
+        cx.finish(&HealthCheckResponse { status: ServingStatus::Serving.into() })
+    })
+}
+
+/// The status changes only when the node stops, which ends the call.
+pub(crate) fn watch_health(cx: &mut Context<'_>) -> Flow {
+    fn idle(cx: &mut Context<'_>) -> Flow {
+        cx.call.inbox.clear();
+        wait(Until::Sweep, idle)
+    }
+    let HealthCheckRequest { service } = request(cx)?;
+    let status = if service.is_empty() { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
+    cx.send(&HealthCheckResponse { status: status.into() });
+    idle(cx)
+}

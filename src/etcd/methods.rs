@@ -1,0 +1,217 @@
+//! The table of methods, and the steps that come before each handler.
+
+use bytes::Bytes;
+use prost::Message;
+use raftkv_base::api::{Action, Condition, ErrorCode, Transaction};
+use raftkv_base::limits::VALUE_BYTES_MAX;
+use raftkv_base::{Instruction, Revision};
+
+use crate::status::{Code, Status};
+use crate::step::{Context, Flow, ask, decode};
+use crate::{cluster, compaction, election, lease, maintenance, queue, range, reflection, snapshot, txn, watch};
+
+/// The longest request, as in etcd.
+const REQUEST_BYTES_MAX: usize = 1536 * 1024;
+const _: () = assert!(REQUEST_BYTES_MAX <= VALUE_BYTES_MAX);
+
+/// How many messages a call has in each direction, and how long it lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    Unary,
+    /// One answer, after a wait for other clients.
+    Queued,
+    /// One request, and answers until they are complete.
+    Download,
+    /// One request, and answers until the client leaves.
+    Subscription,
+    /// Each request gets one answer.
+    Dialogue,
+    /// Requests and answers at any time, until the client leaves.
+    Watch,
+}
+
+impl Shape {
+    pub fn has_input_stream(self) -> bool {
+        matches!(self, Shape::Dialogue | Shape::Watch)
+    }
+
+    pub fn has_output_stream(self) -> bool {
+        !matches!(self, Shape::Unary | Shape::Queued)
+    }
+
+    /// Whether the node may leave the call without an answer for any time.
+    pub fn is_endless(self) -> bool {
+        matches!(self, Shape::Queued | Shape::Subscription | Shape::Watch)
+    }
+}
+
+/// What must hold before the handler runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Needs {
+    /// The store has a revision. If the client requires a leader, the node knows one.
+    Store,
+    /// The store has a revision if there is a leader who can give it one.
+    StoreIfLed,
+    Nothing,
+    /// The caller need not even have a certificate.
+    NoCertificate,
+}
+
+struct Row {
+    path: &'static str,
+    /// The paths of the JSON gateway, after `/v3/`.
+    gateway: &'static [&'static str],
+    shape: Shape,
+    needs: Needs,
+    handler: fn(&mut Context<'_>) -> Flow,
+}
+
+const fn row(
+    path: &'static str,
+    gateway: &'static [&'static str],
+    shape: Shape,
+    needs: Needs,
+    handler: fn(&mut Context<'_>) -> Flow,
+) -> Row {
+    Row { path, gateway, shape, needs, handler }
+}
+
+/// The most frequent methods come first.
+#[rustfmt::skip]
+const METHODS: &[Row] = {
+    use {Needs::*, Shape::*};
+    &[
+        row("/etcdserverpb.KV/Put", &["kv/put"], Unary, Store, txn::put),
+        row("/etcdserverpb.KV/Range", &["kv/range"], Unary, Store, range::range),
+        row("/etcdserverpb.KV/Txn", &["kv/txn"], Unary, Store, txn::txn),
+        row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Unary, Store, txn::delete_range),
+        row("/etcdserverpb.KV/RangeStream", &[], Download, Store, range::range_stream),
+        row("/etcdserverpb.KV/Compact", &["kv/compaction"], Unary, Store, compaction::compact),
+        row("/etcdserverpb.Watch/Watch", &["watch"], Watch, Store, watch::watch),
+        row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Unary, Store, lease::grant),
+        row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Dialogue, Store, lease::keep_alive),
+        row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Unary, Store, lease::revoke),
+        row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Unary, Store, lease::time_to_live),
+        row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Unary, Store, lease::list),
+        row("/v3lockpb.Lock/Lock", &["lock/lock"], Queued, Store, queue::lock),
+        row("/v3lockpb.Lock/Unlock", &["lock/unlock"], Unary, Store, queue::unlock),
+        row("/v3electionpb.Election/Campaign", &["election/campaign"], Queued, Store, election::campaign),
+        row("/v3electionpb.Election/Proclaim", &["election/proclaim"], Unary, Store, election::proclaim),
+        row("/v3electionpb.Election/Leader", &["election/leader"], Unary, Store, election::leader),
+        row("/v3electionpb.Election/Observe", &["election/observe"], Subscription, Store, election::observe),
+        row("/v3electionpb.Election/Resign", &["election/resign"], Unary, Store, election::resign),
+        row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Unary, Nothing, cluster::list),
+        // The released gateway changes no members, and operators may have opened it to more clients for that reason.
+        row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, cluster::remove),
+        row("/etcdserverpb.Cluster/MemberPromote", &[], Unary, Nothing, cluster::promote),
+        row("/etcdserverpb.Maintenance/MoveLeader", &[], Unary, Nothing, cluster::move_leader),
+        row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Unary, StoreIfLed, maintenance::status),
+        row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Unary, StoreIfLed, maintenance::alarm),
+        row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, StoreIfLed, maintenance::defragment),
+        row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, StoreIfLed, maintenance::hash),
+        row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, StoreIfLed, maintenance::hash_kv),
+        row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Store, snapshot::snapshot),
+        row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, StoreIfLed, maintenance::auth_status),
+        row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Unary, Nothing, maintenance::authenticate),
+        row("/grpc.health.v1.Health/Check", &[], Unary, NoCertificate, maintenance::check_health),
+        row("/grpc.health.v1.Health/Watch", &[], Subscription, Nothing, maintenance::watch_health),
+        row("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &[], Dialogue, Nothing, reflection::serve),
+        row("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", &[], Dialogue, Nothing, reflection::serve),
+    ]
+};
+
+/// The beginnings of the paths of etcd's other methods, each with raftkv's own way.
+const OTHER_WAYS: [(&str, &str); 4] = [
+    ("/etcdserverpb.Cluster/MemberAdd", "raftkv member add adds a member, or raftkv node --join"),
+    ("/etcdserverpb.Cluster/MemberUpdate", "raftkv member move changes the address of a member"),
+    ("/etcdserverpb.Maintenance/Downgrade", "raftkv backup and raftkv restore take the data to an older version"),
+    (
+        "/etcdserverpb.Auth/",
+        "authentication is off, and has no users or roles; raftkv certs makes certificates for clients",
+    ),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Method(usize);
+
+impl Method {
+    pub(crate) const PUT: Method = Method(0);
+
+    /// The method with this path of gRPC.
+    pub fn at(path: &[u8]) -> Result<Method, Status> {
+        METHODS.iter().position(|row| row.path.as_bytes() == path).map(Method).ok_or_else(|| {
+            let other_way = OTHER_WAYS.iter().find(|(start, _)| path.starts_with(start.as_bytes()));
+            Method::unknown(other_way.map_or("see raftkv manual etcd", |(_, way)| way))
+        })
+    }
+
+    /// The method with this path of the gateway, after `/v3/`.
+    pub fn in_gateway(path: &str) -> Result<Method, Status> {
+        let found = METHODS.iter().position(|row| row.gateway.contains(&path));
+        found.map(Method).ok_or_else(|| Method::unknown("see raftkv manual etcd"))
+    }
+
+    fn unknown(way_out: &str) -> Status {
+        Status::new(Code::Unimplemented, format!("raftkv does not have this method; {way_out}"))
+    }
+
+    pub fn all() -> impl Iterator<Item = Method> {
+        (0..METHODS.len()).map(Method)
+    }
+
+    pub fn path(self) -> &'static str {
+        METHODS[self.0].path
+    }
+
+    pub fn shape(self) -> Shape {
+        METHODS[self.0].shape
+    }
+
+    pub fn needs_certificate(self) -> bool {
+        METHODS[self.0].needs != Needs::NoCertificate
+    }
+}
+
+/// The first step of each call.
+pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
+    let Row { needs, handler, .. } = METHODS[method.0];
+    let has_leader = cx.node.leaderless_since().is_none();
+    if needs == Needs::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
+        return Err(Status::of(ErrorCode::NoLeader, "this node knows no leader"));
+    }
+    let needs_store = needs == Needs::Store || (needs == Needs::StoreIfLed && has_leader);
+    if !needs_store || cx.node.has_revisions() {
+        return handler(cx);
+    }
+    if cx.local_revision() > Revision::ZERO {
+        cx.node.note_revisions();
+        return handler(cx);
+    }
+    ask(Instruction::BeginRevisions.into(), move |answer, cx| match answer {
+        Err(error) if error.code == ErrorCode::UpgradeNeeded => ask(empty_revision().into(), move |_, cx| handler(cx)),
+        // The call goes on even if a full cluster refuses the write.
+        Err(error) if needs == Needs::Store && error.code != ErrorCode::NoSpace => Err(error.into()),
+        _ => handler(cx),
+    })
+}
+
+/// Makes a revision that changes no key, in a cluster with older members.
+fn empty_revision() -> Transaction {
+    const KEY: &str = "\0revision";
+    Transaction::new().when(Condition::absent(KEY)).then(Action::put(KEY, "")).then(Action::delete(KEY))
+}
+
+/// The bytes of the only request of a call.
+pub(crate) fn only_message(cx: &mut Context<'_>) -> Result<Bytes, Status> {
+    let message = cx.call.inbox.pop_front().ok_or_else(|| Status::new(Code::Internal, "the call has no request"))?;
+    if message.len() > REQUEST_BYTES_MAX {
+        let cause = format!("the request has {} bytes, the limit is {REQUEST_BYTES_MAX}", message.len());
+        return Err(Status::of(ErrorCode::TransactionTooLarge, cause));
+    }
+    Ok(message)
+}
+
+/// The only request of a call.
+pub(crate) fn request<M: Message + Default>(cx: &mut Context<'_>) -> Result<M, Status> {
+    decode(only_message(cx)?)
+}

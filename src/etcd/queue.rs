@@ -1,0 +1,158 @@
+//! The queue of a lock or an election, and the service Lock.
+//!
+//! The keys are those of etcd's own recipe, so `etcdctl lock` and these calls exclude each other. Each waiter puts the key
+//! `NAME/LEASE`, and waits until the key that was created last before its own is gone. So a release wakes one waiter.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_base::api::{Comparison, KeyRange, Order};
+use raftkv_base::limits::POLL_WAIT_MAX;
+use raftkv_base::{Attribute, Instruction, InstructionResult, Record, Revision, RoutineCondition, RoutineResult};
+
+use crate::answer::Pair;
+use crate::lease::grant_any;
+use crate::messages::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use crate::methods::request;
+use crate::range::read::RangeRead;
+use crate::range::require_key;
+use crate::state::{Reading, await_change, confirm, glance};
+use crate::status::{Code, Status};
+use crate::step::{Context, Continuation, Flow, Then, Until, run, wait};
+use crate::txn::end_of_lease;
+
+/// The time to live of the lease for a caller that names none, as in etcd.
+const DEFAULT_TTL: Duration = Duration::from_secs(60);
+
+/// A key in a queue.
+#[derive(Clone)]
+pub(crate) struct Place {
+    pub key: Bytes,
+    pub created: Revision,
+    pub lease: i64,
+}
+
+impl Place {
+    /// Runs `write` if the key is still this one.
+    pub fn if_held(&self, write: Instruction) -> Instruction {
+        Instruction::when(vec![is_created_at(&self.key, self.created)], vec![write])
+    }
+
+    pub fn leave(&self) -> Instruction {
+        self.if_held(Instruction::Delete(self.key.clone()))
+    }
+}
+
+fn is_created_at(key: &[u8], revision: Revision) -> RoutineCondition {
+    let attribute = Attribute::Created(revision.0.cast_signed());
+    RoutineCondition::Each { range: KeyRange::key(key), how: Comparison::Equal, attribute }
+}
+
+pub(crate) fn has_held(result: &RoutineResult) -> bool {
+    matches!(result.returned, InstructionResult::Branch { held: true, .. })
+}
+
+pub(crate) fn keys_of(name: &[u8]) -> KeyRange {
+    KeyRange::prefix([name, b"/"].concat())
+}
+
+/// Goes on with the first or last key of a queue among those created `before`, and with the revision of that read.
+pub(crate) fn find(
+    read: RangeRead,
+    needed: Revision,
+    cx: &mut Context<'_>,
+    then: impl Continuation<(Option<Pair>, Revision)>,
+) -> Flow {
+    let fresh = read.anew();
+    read.run(needed, cx, move |read, cx| match read {
+        Ok(mut read) => then((read.take_pairs().pop_front(), read.store_revision()), cx),
+        Err(status) if status.is_compacted() => wait(Until::Pause, move |cx| find(fresh, needed, cx, then)),
+        Err(status) => Err(status),
+    })
+}
+
+/// One caller's way to the head of a queue.
+pub(crate) struct Waiter {
+    keys: KeyRange,
+    value: Bytes,
+    place: Place,
+    /// Gets the place and the revision at which it leads. `None`: its lease has ended before.
+    then: Then<Option<(Place, Revision)>>,
+}
+
+impl Waiter {
+    pub fn join(name: Bytes, lease: i64, value: Bytes, then: impl Continuation<Option<(Place, Revision)>>) -> Flow {
+        let with_lease = move |lease: i64| {
+            let sign = if lease < 0 { "-" } else { "" };
+            let key = [&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into();
+            let place = Place { key, created: Revision::ZERO, lease };
+            Waiter { keys: keys_of(&name), value, place, then: Box::new(then) }.put_key()
+        };
+        if lease == 0 { grant_any(DEFAULT_TTL, |(_, lease), _| with_lease(lease)) } else { with_lease(lease) }
+    }
+
+    /// A caller that asks again with the same lease keeps its place, and only changes its value.
+    fn put_key(self) -> Flow {
+        let Place { key, lease, .. } = &self.place;
+        let put = || vec![Instruction::Put { key: key.clone(), value: self.value.clone(), end: end_of_lease(*lease) }];
+        let attribute = Attribute::Value(self.value.clone());
+        let has_value = RoutineCondition::Each { range: KeyRange::key(key), how: Comparison::Equal, attribute };
+        let write = Instruction::If { conditions: vec![has_value], then: Vec::new(), otherwise: put() };
+        let key = key.clone();
+        run(write, |result, cx| {
+            let look = move |view: raftkv_kv::View<'_>| view.get(&key).map(Record::create_revision);
+            glance(result.revision, cx, look, move |created, cx| self.on_placed(created, result.revision, cx))
+        })
+    }
+
+    fn on_placed(mut self, created: Option<Revision>, revision: Revision, cx: &mut Context<'_>) -> Flow {
+        let Some(created) = created else { return (self.then)(None, cx) };
+        self.place.created = created;
+        cx.call.if_canceled = Some(self.place.leave().into());
+        self.find_predecessor(revision.max(created), cx)
+    }
+
+    fn find_predecessor(self, needed: Revision, cx: &mut Context<'_>) -> Flow {
+        let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.place.created));
+        find(read, needed, cx, |(predecessor, revision), _| match predecessor {
+            Some(Pair { record, .. }) => self.await_end_of(record, revision),
+            None => confirm(|confirmed, cx| self.check_place(confirmed, cx)),
+        })
+    }
+
+    /// `predecessor` has existed at `revision`.
+    fn await_end_of(self, predecessor: Record, revision: Revision) -> Flow {
+        await_change(KeyRange::key(predecessor.key()), revision.next(), POLL_WAIT_MAX, move |_, cx| {
+            let look = move |view: raftkv_kv::View<'_>| {
+                let is_same = |now: &&Record| now.create_revision() == predecessor.create_revision();
+                (view.get(predecessor.key()).filter(is_same).cloned(), view.revision())
+            };
+            glance(revision, cx, look, |(predecessor, revision), cx| match predecessor {
+                Some(predecessor) => self.await_end_of(predecessor, revision),
+                None => self.find_predecessor(revision, cx),
+            })
+        })
+    }
+
+    fn check_place(self, confirmed: Revision, cx: &mut Context<'_>) -> Flow {
+        let Place { key, created, .. } = self.place.clone();
+        let look = move |view: raftkv_kv::View<'_>| {
+            view.get(&key).filter(|record| record.create_revision() == created).map(|_| view.revision())
+        };
+        glance(confirmed, cx, look, |revision, cx| (self.then)(revision.map(|revision| (self.place, revision)), cx))
+    }
+}
+
+pub(crate) fn lock(cx: &mut Context<'_>) -> Flow {
+    let LockRequest { name, lease } = request(cx)?;
+    Waiter::join(name, lease, Bytes::new(), |won, cx| {
+        let (place, revision) = won.ok_or_else(|| Status::new(Code::Unknown, "mutex: session is expired"))?;
+        cx.finish(&LockResponse { header: cx.header(revision), key: place.key })
+    })
+}
+
+pub(crate) fn unlock(cx: &mut Context<'_>) -> Flow {
+    let UnlockRequest { key } = request(cx)?;
+    require_key(&key)?;
+    run(Instruction::Delete(key), |result, cx| cx.finish(&UnlockResponse { header: cx.header(result.revision) }))
+}

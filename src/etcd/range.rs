@@ -1,0 +1,92 @@
+//! The methods Range and RangeStream. `read` has the work, which transactions and locks share.
+
+mod count;
+mod ranking;
+pub(crate) mod read;
+
+use raftkv_base::Revision;
+use raftkv_base::api::{KeyRange, ListingRestarts};
+
+use self::read::{Instant, RangeRead};
+use crate::answer::Pieces;
+use crate::messages::etcdserverpb::RangeRequest;
+use crate::messages::etcdserverpb::RangeResponse;
+use crate::methods::request;
+use crate::state::{Reading, confirm};
+use crate::status::{Code, Status};
+use crate::step::{Context, Flow, Until, wait};
+
+/// A message of RangeStream ends after this many bytes.
+const CHUNK_BYTES: usize = 512 * 1024;
+
+/// The keys that a `key` and a `range_end` select.
+pub(crate) fn selected(key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange {
+    match &range_end[..] {
+        [] => KeyRange::key(key),
+        [0] => KeyRange { start: key.clone(), end: None },
+        _ => KeyRange { start: key.clone(), end: Some(range_end.clone()) },
+    }
+}
+
+pub(crate) fn require_key(key: &[u8]) -> Result<(), Status> {
+    if key.is_empty() { Err(Status::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
+}
+
+/// Goes on with the revision that the state must have.
+fn when_current(
+    asked: &RangeRequest,
+    cx: &mut Context<'_>,
+    then: impl FnOnce(Revision, &mut Context<'_>) -> Flow + Send + 'static,
+) -> Flow {
+    // The gateway's reads have always been linearizable.
+    if asked.serializable && !cx.is_gateway() { then(Revision(1), cx) } else { confirm(then) }
+}
+
+pub(crate) fn range(cx: &mut Context<'_>) -> Flow {
+    let asked: RangeRequest = request(cx)?;
+    let read = RangeRead::new(&asked, cx.call.options.dialect)?;
+    when_current(&asked, cx, move |needed, cx| read_whole(read, needed, ListingRestarts::default(), cx))
+}
+
+fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, cx: &mut Context<'_>) -> Flow {
+    let fresh = read.anew_if_current();
+    read.run(needed, cx, move |read, cx| match (read, fresh) {
+        (Ok(read), _) => {
+            let header = cx.header(read.store_revision());
+            read.into_answer(header).finish(cx)
+        }
+        // The history has dropped the revision of the first slice.
+        (Err(status), Some(fresh)) if status.is_compacted() => {
+            restarts.try_another()?;
+            read_whole(fresh, needed, restarts, cx)
+        }
+        (Err(status), _) => Err(status),
+    })
+}
+
+pub(crate) fn range_stream(cx: &mut Context<'_>) -> Flow {
+    let asked: RangeRequest = request(cx)?;
+    let read = RangeRead::new(&asked, cx.call.options.dialect)?.in_chunks_of(CHUNK_BYTES)?;
+    when_current(&asked, cx, move |needed, cx| read_chunk(read, needed, cx))
+}
+
+fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> Flow {
+    read.run(needed, cx, move |read, cx| {
+        let mut read = read?;
+        if read.is_complete() {
+            let header = cx.header(read.store_revision());
+            return Pieces::default().with_nested(1, read.into_answer(header)).finish(cx);
+        }
+        let chunk = Pieces::of(&RangeResponse::default()).with_pairs(2, read.take_pairs());
+        Pieces::default()
+            .with_nested(1, chunk)
+            .send(cx, move |_| wait(Until::Turn, move |cx| read_chunk(read, needed, cx)))
+    })
+}
+
+impl RangeRead {
+    /// The same read before its first slice, if it reads a range at the current revision.
+    fn anew_if_current(&self) -> Option<RangeRead> {
+        (self.instant() == &Instant::Current && !self.is_single_key()).then(|| self.anew())
+    }
+}

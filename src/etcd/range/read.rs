@@ -1,0 +1,340 @@
+//! Reads a range in slices, with etcd's filters, orders and limit.
+//!
+//! | stage | work | next stage |
+//! |---|---|---|
+//! | walking | visits the keys; a limit in the order of the keys ends it early | ordering |
+//! | ordering | moves the pairs of another order from their ranking into the answer | counting, after an early end; complete |
+//! | counting | finds the size of the whole range | complete |
+
+use std::ops::RangeInclusive;
+
+use raftkv_base::api::{KeyRange, Order};
+use raftkv_base::limits::SCAN_VISITS_MAX;
+use raftkv_base::{RecordMaker, RecordParts, Revision};
+use raftkv_kv::{StoredRecord, Version, View, Walk};
+
+use super::count::Counting;
+use super::ranking::Ranking;
+use super::{require_key, selected};
+use crate::answer::{Pair, PairContent, Pairs, Pieces};
+use crate::call::Dialect;
+use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::messages::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use crate::state::Reading;
+use crate::status::{Code, Status};
+use crate::step::revision_of;
+
+/// The state that a read shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Instant {
+    /// The revision of the first slice.
+    Current,
+    /// A client has named this revision, so it must not be compacted.
+    Named(Revision),
+    At(Revision),
+    /// Within the transaction that has made the revision after `before`. Its earlier operations have written these keys.
+    Within {
+        before: Revision,
+        written: Vec<KeyRange>,
+    },
+}
+
+impl Instant {
+    /// Call it only after the first slice has replaced [`Instant::Current`].
+    pub fn earliest(&self) -> Revision {
+        match self {
+            Instant::Current => unreachable!("the first slice chooses a revision"),
+            Instant::Named(revision) | Instant::At(revision) | Instant::Within { before: revision, .. } => *revision,
+        }
+    }
+
+    pub fn of_key(&self, key: &[u8]) -> Revision {
+        match self {
+            Instant::Within { before, written } if written.iter().any(|range| range.contains(key)) => before.next(),
+            other => other.earliest(),
+        }
+    }
+}
+
+/// What the client has asked for.
+#[derive(Clone)]
+struct Query {
+    range: KeyRange,
+    /// `None`: only the count.
+    content: Option<PairContent>,
+    limit: usize,
+    target: SortTarget,
+    order: Order,
+    /// The limit applies to the keys in their own order, before any other order.
+    limits_keys: bool,
+    modified: RangeInclusive<i64>,
+    created: RangeInclusive<i64>,
+    /// The walk pauses when the pairs have this size.
+    chunk_bytes: usize,
+}
+
+impl Query {
+    fn has_filters(&self) -> bool {
+        [&self.modified, &self.created].into_iter().any(|bounds| *bounds != bounds_of(0, 0))
+    }
+
+    fn admits(&self, parts: RecordParts<'_>) -> bool {
+        self.modified.contains(&parts.mod_revision.0.cast_signed())
+            && self.created.contains(&parts.create_revision.0.cast_signed())
+    }
+
+    fn walking_order(&self) -> Order {
+        if self.target == SortTarget::Key { self.order } else { Order::Ascending }
+    }
+}
+
+fn bounds_of(min: i64, max: i64) -> RangeInclusive<i64> {
+    min..=if max == 0 { i64::MAX } else { max }
+}
+
+enum Stage {
+    /// With the rest of the range. `None`: the walk has not begun.
+    Walking(Option<KeyRange>),
+    Ordering,
+    Counting(Counting),
+    Complete,
+}
+
+pub(crate) struct RangeRead {
+    query: Query,
+    instant: Instant,
+    stage: Stage,
+    /// The revision of the store at the first slice.
+    store_revision: Option<Revision>,
+    pairs: Pairs,
+    /// `None`: the order is that of the keys.
+    ranking: Option<Ranking>,
+    /// The keys so far, and those among them that pass the filters.
+    count: usize,
+    admitted: usize,
+    has_ended_early: bool,
+    /// The memory of the versions that were copied out of the history.
+    copied_bytes: usize,
+}
+
+impl RangeRead {
+    pub fn new(asked: &RangeRequest, dialect: Dialect) -> Result<RangeRead, Status> {
+        require_key(&asked.key)?;
+        let (Ok(order), Ok(target)) = (SortOrder::try_from(asked.sort_order), SortTarget::try_from(asked.sort_target))
+        else {
+            return Err(Status::of_etcd(Code::InvalidArgument, "invalid sort option"));
+        };
+        let content = if asked.keys_only { PairContent::WithoutValue } else { PairContent::Whole };
+        let mut query = Query {
+            range: selected(&asked.key, &asked.range_end),
+            content: (!asked.count_only).then_some(content),
+            limit: usize::try_from(asked.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
+            target,
+            order: if order == SortOrder::Descend { Order::Descending } else { Order::Ascending },
+            limits_keys: target == SortTarget::Key,
+            modified: bounds_of(asked.min_mod_revision, asked.max_mod_revision),
+            created: bounds_of(asked.min_create_revision, asked.max_create_revision),
+            chunk_bytes: usize::MAX,
+        };
+        // Without a sort order, etcd sorts only the first keys. The gateway has always sorted all.
+        query.limits_keys |= order == SortOrder::None && !query.has_filters() && dialect == Dialect::Grpc;
+        Ok(RangeRead::of(query, revision_of(asked.revision).map_or(Instant::Current, Instant::Named)))
+    }
+
+    /// Reads all pairs of `range`.
+    pub fn all(range: KeyRange, instant: Instant) -> RangeRead {
+        let query = Query {
+            range,
+            content: Some(PairContent::Whole),
+            limit: usize::MAX,
+            target: SortTarget::Key,
+            order: Order::Ascending,
+            limits_keys: true,
+            modified: bounds_of(0, 0),
+            created: bounds_of(0, 0),
+            chunk_bytes: usize::MAX,
+        };
+        RangeRead::of(query, instant)
+    }
+
+    /// Reads the key of `range` that was created first, or with [`Order::Descending`] last, among those created `before`.
+    pub fn by_creation(range: KeyRange, order: Order, before: Option<Revision>) -> RangeRead {
+        let created = 0..=before.map_or(i64::MAX, |before| before.0.cast_signed() - 1);
+        let all = RangeRead::all(range, Instant::Current).query;
+        let query = Query { limit: 1, target: SortTarget::Create, order, limits_keys: false, created, ..all };
+        RangeRead::of(query, Instant::Current)
+    }
+
+    fn of(query: Query, instant: Instant) -> RangeRead {
+        RangeRead {
+            instant,
+            stage: Stage::Walking(None),
+            store_revision: None,
+            pairs: Pairs::new(query.content.unwrap_or_default()),
+            ranking: (query.target != SortTarget::Key).then(|| Ranking::new(query.target, query.order, query.limit)),
+            count: 0,
+            admitted: 0,
+            has_ended_early: false,
+            copied_bytes: 0,
+            query,
+        }
+    }
+
+    /// Makes each reading end after a chunk of pairs. Take them with [`RangeRead::take_pairs`], and read on.
+    pub fn in_chunks_of(mut self, chunk_bytes: usize) -> Result<RangeRead, Status> {
+        if self.query.target != SortTarget::Key || self.query.order != Order::Ascending {
+            return Err(Status::new(Code::Unimplemented, "RangeStream does not support custom sort orders"));
+        }
+        if self.query.has_filters() {
+            return Err(Status::new(Code::Unimplemented, "RangeStream does not support revision filters"));
+        }
+        self.query.chunk_bytes = chunk_bytes;
+        Ok(self)
+    }
+
+    pub fn anew(&self) -> RangeRead {
+        RangeRead::of(self.query.clone(), self.instant.clone())
+    }
+
+    pub fn instant(&self) -> &Instant {
+        &self.instant
+    }
+
+    /// The same read at `instant`, unless it names its own revision.
+    pub fn at(&self, instant: Instant) -> RangeRead {
+        let instant = if let Instant::Named(revision) = self.instant { Instant::At(revision) } else { instant };
+        RangeRead::of(self.query.clone(), instant)
+    }
+
+    pub fn is_single_key(&self) -> bool {
+        self.query.range.only_key().is_some()
+    }
+
+    pub fn is_complete(&self) -> bool {
+        matches!(self.stage, Stage::Complete)
+    }
+
+    pub fn store_revision(&self) -> Revision {
+        self.store_revision.unwrap_or_default()
+    }
+
+    pub fn take_pairs(&mut self) -> Pairs {
+        self.copied_bytes = 0;
+        let content = self.pairs.content;
+        std::mem::replace(&mut self.pairs, Pairs::new(content))
+    }
+
+    /// The fields of a `RangeResponse`.
+    pub fn into_answer(self, header: Option<ResponseHeader>) -> Pieces {
+        let more = self.admitted > self.query.limit;
+        Pieces::of(&RangeResponse { header, ..RangeResponse::default() })
+            .with_pairs(2, self.pairs)
+            .with_fields(&RangeResponse { more, count: self.count as i64, ..RangeResponse::default() })
+    }
+
+    fn begin(&mut self, view: View<'_>) -> Result<(), Status> {
+        self.store_revision = Some(view.revision());
+        match self.instant {
+            Instant::Current => self.instant = Instant::At(view.revision()),
+            Instant::Named(revision) => view.check_uncompacted(revision)?,
+            Instant::At(_) | Instant::Within { .. } => {}
+        }
+        if self.query.content.is_none() && !self.is_single_key() {
+            self.stage = Stage::Counting(Counting::begin(view, &self.query.range, &self.instant));
+        }
+        Ok(())
+    }
+
+    /// Returns false if the walk must stop before this version.
+    fn take(&mut self, view: View<'_>, version: Version<'_>, maker: &mut RecordMaker) -> bool {
+        self.has_ended_early = self.query.limits_keys && self.admitted > self.query.limit;
+        if self.has_ended_early || self.pairs.encoded_bytes() >= self.query.chunk_bytes {
+            return false;
+        }
+        self.count += 1;
+        let parts = version.record.parts();
+        if self.query.content.is_none() || !self.query.admits(parts) {
+            return true;
+        }
+        self.admitted += 1;
+        let is_wanted = match &self.ranking {
+            Some(ranking) => ranking.admits(parts),
+            None => self.admitted <= self.query.limit,
+        };
+        if is_wanted {
+            if let StoredRecord::Copied(parts) = version.record {
+                self.copied_bytes += parts.key.len() + parts.value.len() + size_of::<RecordParts<'_>>();
+            }
+            let pair = Pair { record: version.record.to_record(maker), lease: view.lease_of_version(version) };
+            match &mut self.ranking {
+                Some(ranking) => ranking.push(pair),
+                None => self.pairs.push_back(pair),
+            }
+        }
+        true
+    }
+
+    fn walk(&mut self, view: View<'_>, rest: Option<KeyRange>) -> Stage {
+        let (maker, visits) = (&mut RecordMaker::default(), &mut 0);
+        if let Some(key) = self.query.range.only_key() {
+            if let Some(version) = view.version_at(key, self.instant.of_key(key), visits) {
+                self.take(view, version, maker);
+            }
+            return Stage::Ordering;
+        }
+        let (range, order) = (rest.unwrap_or_else(|| self.query.range.clone()), self.query.walking_order());
+        let instant = self.instant.clone();
+        let walk = Walk { range: &range, order, earliest: instant.earliest() };
+        match view.walk(walk, |key| instant.of_key(key), visits, |version| self.take(view, version, maker)) {
+            Some(next) if !self.has_ended_early => Stage::Walking(Some(range.clone().starting_at(next, order))),
+            _ => Stage::Ordering,
+        }
+    }
+
+    fn order(&mut self, view: View<'_>) -> Stage {
+        if self.ranking.as_mut().is_some_and(|ranking| !ranking.move_some(SCAN_VISITS_MAX, &mut self.pairs)) {
+            Stage::Ordering
+        } else if self.has_ended_early {
+            Stage::Counting(Counting::begin(view, &self.query.range, &self.instant))
+        } else {
+            Stage::Complete
+        }
+    }
+}
+
+impl Reading for RangeRead {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+        if self.store_revision.is_none() {
+            self.begin(view)?;
+        }
+        view.check_revision(self.instant.earliest())?;
+        if let Stage::Walking(rest) = &mut self.stage {
+            let rest = rest.take();
+            self.stage = self.walk(view, rest);
+        }
+        if let Stage::Ordering = self.stage {
+            self.stage = self.order(view);
+        }
+        if let Stage::Counting(counting) = &mut self.stage
+            && let Some(count) = counting.count_some(view, &self.query.range, &self.instant)
+        {
+            self.count = count;
+            self.stage = Stage::Complete;
+        }
+        let has_chunk = matches!(self.stage, Stage::Walking(_)) && self.pairs.encoded_bytes() >= self.query.chunk_bytes;
+        Ok(self.is_complete() || has_chunk)
+    }
+
+    fn gathered_bytes(&self) -> usize {
+        let ranked_bytes = self.ranking.as_ref().map_or(0, Ranking::held_bytes);
+        self.pairs.len() * size_of::<Pair>() + ranked_bytes + self.copied_bytes.min(self.copied_bytes_max())
+    }
+}
+
+impl RangeRead {
+    /// A ranking with a limit drops most copies again.
+    fn copied_bytes_max(&self) -> usize {
+        const COPY_BYTES_MAX: usize = 2048;
+        self.query.limit.saturating_mul(COPY_BYTES_MAX)
+    }
+}

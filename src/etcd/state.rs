@@ -1,0 +1,157 @@
+//! How a handler gets at a state that is new enough, and reads it in slices.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_base::api::{ErrorCode, KeyRange, Outcome, Request, WatchPoll};
+use raftkv_base::{Moment, Revision, Role};
+use raftkv_kv::View;
+
+use crate::status::Status;
+use crate::step::{Answer, Context, Continuation, Flow, Step, Until, wait};
+
+/// How long a call waits for a node that lacks its data, or works on a long command.
+const STATE_AWAITED_MAX: Duration = Duration::from_secs(10);
+/// The most memory that one call gathers for its answer: the references to about four million keys.
+const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// A call may gather this much even while the port is short of memory.
+const GATHERED_BYTES_SMALL: usize = 256 * 1024;
+
+/// A linearizable read whose answer matters only for its revision. All such reads of a turn share one request.
+pub(crate) fn confirmation() -> Request {
+    Request::Get { key: Bytes::from_static(b"\0revision"), revision: None }
+}
+
+/// The revision in the answer to a [`confirmation`]. It includes every write that was acknowledged before the question.
+pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, Status> {
+    match answer? {
+        Outcome::Value { revision, .. } => Ok(revision),
+        _ => Err(Status::unexpected()),
+    }
+}
+
+pub(crate) fn confirm(then: impl Continuation<Revision>) -> Flow {
+    Ok(Step::Ask(confirmation(), Box::new(|answer, cx| then(confirmed_revision(answer)?, cx))))
+}
+
+/// Work on the node's own state, in slices. Consensus waits during each slice.
+pub(crate) trait Reading: Sized + Send + 'static {
+    /// Does a bounded part of the work. Returns whether the work is complete.
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status>;
+
+    fn gathered_bytes(&self) -> usize {
+        0
+    }
+
+    /// Runs the slices on a state that has the revision `needed`, and passes the result on.
+    fn run(self, needed: Revision, cx: &mut Context<'_>, then: impl Continuation<Result<Self, Status>>) -> Flow {
+        Slices { reading: self, needed, stalled_since: None }.go_on(cx, then)
+    }
+}
+
+struct Slices<R> {
+    reading: R,
+    needed: Revision,
+    stalled_since: Option<Moment>,
+}
+
+impl<R: Reading> Slices<R> {
+    fn go_on(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, Status>>) -> Flow {
+        let read = cx.read(|view| (view.revision() >= self.needed).then(|| self.reading.read_some(view)));
+        let Some(result) = read.flatten() else { return self.await_state(cx, then) };
+        self.stalled_since = None;
+        cx.call.gathered_bytes = self.reading.gathered_bytes();
+        match result.and_then(|is_complete| check_memory(cx).map(|()| is_complete)) {
+            Ok(true) => then(Ok(self.reading), cx),
+            Ok(false) => wait(Until::Turn, |cx| self.go_on(cx, then)),
+            Err(status) => then(Err(status), cx),
+        }
+    }
+
+    /// A follower learns of a commit only with the next append. A confirmation makes it ask, and waits for a long command too.
+    fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, Status>>) -> Flow {
+        let now = cx.node.now();
+        let Some(since) = self.stalled_since else {
+            self.stalled_since = Some(now);
+            return Ok(Step::Ask(confirmation(), Box::new(|_, cx| self.go_on(cx, then))));
+        };
+        if now.since(since) >= STATE_AWAITED_MAX {
+            let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
+            return then(Err(Status::of(ErrorCode::Timeout, cause)), cx);
+        }
+        wait(Until::Pause, |cx| self.go_on(cx, then))
+    }
+}
+
+fn check_memory(cx: &Context<'_>) -> Result<(), Status> {
+    match cx.call.gathered_bytes {
+        ..=GATHERED_BYTES_SMALL => Ok(()),
+        GATHERED_BYTES_MAX.. => Err(Status::invalid("the answer has too many keys for one message; ask with a limit")),
+        _ if cx.node.has_memory() => Ok(()),
+        _ => Err(Status::of(ErrorCode::Busy, "other large answers take the memory of the HTTP port; try again")),
+    }
+}
+
+/// A reading of a single slice.
+pub(crate) struct Glance<F, T> {
+    look: Option<F>,
+    seen: Option<T>,
+}
+
+impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> Reading for Glance<F, T> {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+        self.seen = self.look.take().map(|look| look(view));
+        Ok(true)
+    }
+}
+
+/// Looks once at a state that has the revision `needed`.
+pub(crate) fn glance<T: Send + 'static>(
+    needed: Revision,
+    cx: &mut Context<'_>,
+    look: impl FnOnce(View<'_>) -> T + Send + 'static,
+    then: impl Continuation<T>,
+) -> Flow {
+    let glance = Glance { look: Some(look), seen: None };
+    glance.run(needed, cx, |glance, cx| then(glance?.seen.expect("it has looked"), cx))
+}
+
+/// How a wait for a change has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Signal {
+    /// The range has no change from the first revision of the wait up to, but without, this one.
+    pub quiet_before: Revision,
+    /// The node's revision at the end of the wait, if the node has told it.
+    pub revision: Option<Revision>,
+}
+
+/// Waits for a change of `range` from the revision `from` on. It also ends after `time`, or after a message of the client. As in
+/// etcd, it outlasts a time without a leader unless the client requires one.
+pub(crate) fn await_change(range: KeyRange, from: Revision, time: Duration, then: impl Continuation<Signal>) -> Flow {
+    let unknown = Signal { quiet_before: from, revision: None };
+    let poll = Request::Changes(Box::new(WatchPoll::signal(range, from, time.max(Duration::from_millis(1)))));
+    let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
+        Ok(Outcome::Changes { revision, page }) => {
+            then(Signal { quiet_before: page.next, revision: Some(revision) }, cx)
+        }
+        Ok(_) => Err(Status::unexpected()),
+        Err(error) => match error.code {
+            ErrorCode::RevisionCompacted => then(unknown, cx),
+            ErrorCode::Busy => wait(Until::Pause, move |cx| then(unknown, cx)),
+            ErrorCode::NoLeader if !cx.call.options.requires_leader => {
+                outlast(error.into(), move |(), cx| then(unknown, cx))
+            }
+            _ => Err(error.into()),
+        },
+    };
+    Ok(Step::Ask(poll, Box::new(on_answer)))
+}
+
+/// Waits a little for a leader. A removed node never gets one again, so its calls end with `status`.
+fn outlast(status: Status, then: impl Continuation<()>) -> Flow {
+    let on_answer = |answer: Answer, _: &mut Context<'_>| match answer {
+        Ok(Outcome::Status(own)) if own.role != Role::Uncounted => Ok(Step::Wait(Until::Sweep, Box::new(then))),
+        _ => Err(status),
+    };
+    Ok(Step::Ask(Request::Status, Box::new(on_answer)))
+}

@@ -1,0 +1,93 @@
+//! The end of a failed call. etcd's clients compare the code and the exact sentence, so raftkv's own sentence is a further part.
+
+use raftkv_base::api::{Error, ErrorCode};
+use raftkv_kv::RevisionError;
+
+/// The status codes of gRPC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Code {
+    Unknown = 2,
+    InvalidArgument = 3,
+    NotFound = 5,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    Unauthenticated = 16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status {
+    pub code: Code,
+    pub message: String,
+    /// The node's own code and sentence, or nothing.
+    pub cause: String,
+}
+
+impl Status {
+    pub fn new(code: Code, message: impl Into<String>) -> Status {
+        Status { code, message: message.into(), cause: String::new() }
+    }
+
+    pub fn of_etcd(code: Code, sentence: &str) -> Status {
+        Status::new(code, format!("etcdserver: {sentence}"))
+    }
+
+    pub fn invalid(message: impl Into<String>) -> Status {
+        Status::new(Code::InvalidArgument, message)
+    }
+
+    pub(crate) fn unexpected() -> Status {
+        Error::unexpected_answer().into()
+    }
+
+    /// The status that the node's error with this code and sentence gets.
+    pub fn of(code: ErrorCode, message: impl Into<String>) -> Status {
+        Error::new(code, message).into()
+    }
+
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.message.ends_with(COMPACTED)
+    }
+
+    /// Replaces an error that came after the write. A client must not conclude that nothing was done.
+    pub(crate) fn after_write(self) -> Status {
+        let cause = if self.cause.is_empty() { self.message } else { self.cause };
+        Status::of(ErrorCode::OutcomeUnknown, format!("the write was applied, but its reads have failed: {cause}"))
+    }
+}
+
+const COMPACTED: &str = "mvcc: required revision has been compacted";
+
+impl From<Error> for Status {
+    fn from(Error { code, message }: Error) -> Status {
+        use raftkv_base::views::ErrorCodeView::*;
+        let (grpc_code, sentence) = match code.view() {
+            RevisionCompacted => (Code::OutOfRange, COMPACTED),
+            RevisionFuture => (Code::OutOfRange, "mvcc: required revision is a future revision"),
+            LeaseExpired => (Code::NotFound, "requested lease not found"),
+            NoSpace => (Code::ResourceExhausted, "mvcc: database space exceeded"),
+            Busy => (Code::ResourceExhausted, "too many requests"),
+            NoLeader | NotLeader => (Code::Unavailable, "no leader"),
+            Timeout | OutcomeUnknown => (Code::Unavailable, "request timed out"),
+            ShuttingDown => (Code::Unavailable, "server stopped"),
+            UpgradeNeeded => (Code::Unavailable, "not capable"),
+            KeyTooLarge | ValueTooLarge | TransactionTooLarge => (Code::InvalidArgument, "request is too large"),
+            TooManyLeases => return Status::new(Code::ResourceExhausted, message),
+            TlsRequired => return Status::new(Code::Unauthenticated, message),
+            NoSnapshot => return Status::new(Code::Unavailable, message),
+            UnknownCommand | BadArguments | BadFrame | LineTooLong | ResultTooLarge | TooManyKeys | NotANumber
+            | Overflow | SessionExpired => return Status::invalid(message),
+        };
+        Status { cause: format!("{}: {message}", code.as_str()), ..Status::of_etcd(grpc_code, sentence) }
+    }
+}
+
+impl From<RevisionError> for Status {
+    fn from(error: RevisionError) -> Status {
+        let is_future = matches!(error, RevisionError::Future { .. });
+        Status::of(if is_future { ErrorCode::RevisionFuture } else { ErrorCode::RevisionCompacted }, error.to_string())
+    }
+}

@@ -1,0 +1,138 @@
+//! What a handler can do: the steps that it returns, and the context in which it runs.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use prost::Message;
+use raftkv_base::api::{Error, Outcome, Request};
+use raftkv_base::{Instruction, Revision, RoutineResult};
+use raftkv_kv::View;
+
+use crate::answer::put_prefix;
+use crate::call::{CallOptions, Dialect, Node};
+use crate::messages::etcdserverpb::ResponseHeader;
+use crate::status::{Code, Status};
+
+/// The node's answer to a request.
+pub type Answer = Result<Outcome, Error>;
+pub(crate) type Flow = Result<Step, Status>;
+pub(crate) type Then<T> = Box<dyn FnOnce(T, &mut Context<'_>) -> Flow + Send>;
+
+/// A closure that goes on with a `T`.
+pub(crate) trait Continuation<T>: FnOnce(T, &mut Context<'_>) -> Flow + Send + 'static {}
+
+impl<T, F: FnOnce(T, &mut Context<'_>) -> Flow + Send + 'static> Continuation<T> for F {}
+
+pub(crate) enum Step {
+    /// The call has succeeded.
+    Done,
+    /// A message from the client ends the wait of a poll.
+    Ask(Request, Then<Answer>),
+    /// The requests are independent of each other.
+    AskAll(Vec<Request>, Then<Vec<Answer>>),
+    Wait(Until, Then<()>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Until {
+    /// Other calls have had their turn, and the client has taken most of the output.
+    Turn,
+    /// The client has sent a message, or has ended its input.
+    Input,
+    /// Some milliseconds have passed.
+    Pause,
+    /// About half a second has passed, or the client has sent a message.
+    Sweep,
+}
+
+/// The part of a call that its handler and its transport share.
+pub(crate) struct Exchange {
+    pub options: CallOptions,
+    pub inbox: VecDeque<Bytes>,
+    pub input_ended: bool,
+    /// Messages with their prefixes. The last one may be incomplete.
+    pub out: BytesMut,
+    /// The memory that the handler holds.
+    pub gathered_bytes: usize,
+    /// The node gets this request if the client gives up.
+    pub if_canceled: Option<Request>,
+}
+
+pub(crate) struct Context<'a> {
+    pub node: &'a mut dyn Node,
+    pub call: &'a mut Exchange,
+}
+
+impl Context<'_> {
+    pub fn is_gateway(&self) -> bool {
+        self.call.options.dialect == Dialect::Gateway
+    }
+
+    pub fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        Some(ResponseHeader { revision: revision.0.cast_signed(), ..self.node.header() })
+    }
+
+    pub fn send(&mut self, message: &impl Message) {
+        let bytes = message.encoded_len();
+        put_prefix(bytes, bytes, &mut self.call.out);
+        message.encode_raw(&mut self.call.out);
+    }
+
+    /// Sends the last message.
+    pub fn finish(&mut self, message: &impl Message) -> Flow {
+        self.send(message);
+        Ok(Step::Done)
+    }
+
+    /// Consensus waits meanwhile, so `read` must be short. `None`: see [`Node::read`].
+    pub fn read<T>(&self, read: impl FnOnce(View<'_>) -> T) -> Option<T> {
+        read_state(&*self.node, read)
+    }
+
+    /// The node's own revision, which may lag.
+    pub fn local_revision(&self) -> Revision {
+        self.read(|view| view.revision()).unwrap_or_default()
+    }
+
+    pub fn next_message<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
+        self.call.inbox.pop_front().map(decode).transpose()
+    }
+}
+
+/// Like [`Context::read`], for a handler that writes into the output meanwhile.
+pub(crate) fn read_state<T>(node: &dyn Node, read: impl FnOnce(View<'_>) -> T) -> Option<T> {
+    let (mut read, mut result) = (Some(read), None);
+    node.read(&mut |view| result = read.take().map(|read| read(view)));
+    result
+}
+
+pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+    M::decode(message)
+        .map_err(|error| Status::new(Code::Internal, format!("grpc: error unmarshalling request: {error}")))
+}
+
+pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> Flow {
+    request.check()?;
+    Ok(Step::Ask(request, Box::new(then)))
+}
+
+/// Runs a routine. An error ends the call.
+pub(crate) fn run(root: Instruction, then: impl Continuation<RoutineResult>) -> Flow {
+    ask(root.into(), |answer, cx| then(routine_result(answer)?, cx))
+}
+
+pub(crate) fn routine_result(answer: Answer) -> Result<RoutineResult, Status> {
+    match answer? {
+        Outcome::Routine(result) => Ok(*result),
+        _ => Err(Status::unexpected()),
+    }
+}
+
+pub(crate) fn wait(until: Until, next: impl FnOnce(&mut Context<'_>) -> Flow + Send + 'static) -> Flow {
+    Ok(Step::Wait(until, Box::new(|(), cx| next(cx))))
+}
+
+/// A revision from a request. `None`: the number is 0 or negative, which stands for the current revision.
+pub(crate) fn revision_of(number: i64) -> Option<Revision> {
+    (number > 0).then(|| Revision(number.unsigned_abs()))
+}

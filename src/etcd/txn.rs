@@ -1,0 +1,98 @@
+//! The methods Put, DeleteRange and Txn. Each becomes one write that holds only conditions and changes.
+//!
+//! The reads, and the replaced versions for `prev_kv`, come from the history afterwards. No key is written twice, so each key
+//! that a read meets has its version of either the revision before or the new one.
+//!
+//! | file | content |
+//! |---|---|
+//! | `plan` | checks the operations, and makes the write |
+//! | `outcome` | finds the reads of the branches that have run, and builds the answer |
+
+mod outcome;
+mod plan;
+
+use raftkv_base::api::{ErrorCode, ListingRestarts, Outcome, Request};
+use raftkv_base::{InstructionResult, Operation, Revision, RoutineResult};
+
+use self::outcome::Report;
+pub(crate) use self::plan::end_of_lease;
+use self::plan::{Level, Plan};
+use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
+use crate::messages::etcdserverpb::{PutRequest, PutResponse};
+use crate::methods::{only_message, request};
+use crate::range::require_key;
+use crate::state::Reading;
+use crate::status::Status;
+use crate::step::{Answer, Context, Flow, ask, decode};
+
+pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
+    let asked: PutRequest = request(cx)?;
+    if asked.lease != 0 || asked.prev_kv || asked.ignore_value || asked.ignore_lease {
+        return begin(OperationRequest::RequestPut(asked), cx);
+    }
+    require_key(&asked.key)?;
+    ask(Request::Write(Operation::Put { key: asked.key, value: asked.value }), |answer, cx| {
+        let Outcome::Put { revision } = answer? else { return Err(Status::unexpected()) };
+        cx.finish(&PutResponse { header: cx.header(revision), prev_kv: None })
+    })
+}
+
+pub(crate) fn delete_range(cx: &mut Context<'_>) -> Flow {
+    begin(OperationRequest::RequestDeleteRange(request(cx)?), cx)
+}
+
+pub(crate) fn txn(cx: &mut Context<'_>) -> Flow {
+    let message = only_message(cx)?;
+    plan::check_element_count(&message)?;
+    begin(OperationRequest::RequestTxn(decode(message)?), cx)
+}
+
+fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> Flow {
+    write(Plan::new(asked, cx.call.options.dialect)?, Level::Current, ListingRestarts::default())
+}
+
+fn write(plan: Plan, level: Level, restarts: ListingRestarts) -> Flow {
+    ask(plan.request(level), move |answer, cx| match answer {
+        Err(error) if error.code == ErrorCode::UpgradeNeeded && level == Level::Current => {
+            write(plan, Level::Older, restarts)
+        }
+        answer => read(result_of(answer)?, plan, (level, restarts), cx),
+    })
+}
+
+/// The result of a conditional put, in the form of the routine that it stands for.
+fn result_of(answer: Answer) -> Result<RoutineResult, Status> {
+    match answer? {
+        Outcome::Routine(result) => Ok(*result),
+        Outcome::Transaction(result) => {
+            let (held, revision) = (result.is_committed(), result.revision);
+            let results = Vec::from_iter(held.then_some(InstructionResult::Done));
+            let began = if held { revision.prev() } else { revision };
+            Ok(RoutineResult {
+                began,
+                revision,
+                oldest: Revision::ZERO,
+                returned: InstructionResult::Branch { held, results },
+            })
+        }
+        _ => Err(Status::unexpected()),
+    }
+}
+
+fn read(result: RoutineResult, plan: Plan, attempt: (Level, ListingRestarts), cx: &mut Context<'_>) -> Flow {
+    let (revision, has_written) = (result.revision, result.revision > result.began);
+    let report = Report::new(plan.root(), result)?;
+    if !report.has_reads() {
+        return report.into_answer(cx.header(revision)).finish(cx);
+    }
+    report.run(revision, cx, move |report, cx| match report {
+        Ok(report) => report.into_answer(cx.header(revision)).finish(cx),
+        Err(status) if has_written => Err(status.after_write()),
+        Err(status) if status.is_compacted() => {
+            let (level, mut restarts) = attempt;
+            restarts.try_another()?;
+            write(plan, level, restarts)
+        }
+        Err(status) => Err(status),
+    })
+}

@@ -1,0 +1,179 @@
+//! Finds the reads of the operations that have run, does them, and builds the answer.
+
+use std::vec;
+
+use raftkv_base::api::KeyRange;
+use raftkv_base::{InstructionResult, Revision, RoutineResult};
+use raftkv_kv::View;
+
+use super::plan::Planned;
+use crate::answer::{Pairs, Pieces};
+use crate::messages::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader, TxnResponse};
+use crate::range::read::{Instant, RangeRead};
+use crate::state::Reading;
+use crate::status::Status;
+
+/// Most reads of single keys in one slice.
+const SLICE_KEYS_MAX: usize = 128;
+
+/// An operation that has run. `revision` is that of its own header: the new revision from the first change on.
+struct Performed {
+    revision: Revision,
+    kind: PerformedKind,
+}
+
+/// A range, and an operation `with_previous`, each own the next of the reads.
+enum PerformedKind {
+    Range,
+    Put { with_previous: bool },
+    Delete { deleted: i64, with_previous: bool },
+    Txn { succeeded: bool, operations: Vec<Performed> },
+}
+
+pub(super) struct Report {
+    root: Performed,
+    reads: Vec<RangeRead>,
+    /// The number of complete reads, and their memory.
+    done: usize,
+    done_bytes: usize,
+}
+
+/// Follows the operations in their order.
+struct Replay {
+    before: Revision,
+    /// The keys that the operations so far have written.
+    written: Vec<KeyRange>,
+    reads: Vec<RangeRead>,
+}
+
+impl Replay {
+    fn revision(&self) -> Revision {
+        if self.written.is_empty() { self.before } else { self.before.next() }
+    }
+
+    fn instant(&self) -> Instant {
+        Instant::Within { before: self.before, written: self.written.clone() }
+    }
+
+    fn perform(&mut self, planned: &Planned, returned: InstructionResult) -> Result<Performed, Status> {
+        let kind = match (planned, returned) {
+            (Planned::Range(read), _) => {
+                self.reads.push(read.at(self.instant()));
+                PerformedKind::Range
+            }
+            (Planned::Put(put), _) => {
+                let range = KeyRange::key(&put.key);
+                self.reads.extend(put.prev_kv.then(|| RangeRead::all(range.clone(), Instant::At(self.before))));
+                self.written.push(range);
+                PerformedKind::Put { with_previous: put.prev_kv }
+            }
+            (Planned::Delete { range, with_previous }, InstructionResult::Number(deleted)) => {
+                let with_previous = *with_previous && deleted > 0;
+                self.reads.extend(with_previous.then(|| RangeRead::all(range.clone(), self.instant())));
+                self.written.extend((deleted > 0).then(|| range.clone()));
+                PerformedKind::Delete { deleted, with_previous }
+            }
+            (Planned::Txn { success, failure, .. }, InstructionResult::Branch { held, results }) => {
+                let operations = self.perform_all(if held { success } else { failure }, results)?;
+                return Ok(Performed {
+                    revision: Revision::ZERO,
+                    kind: PerformedKind::Txn { succeeded: held, operations },
+                });
+            }
+            _ => return Err(Status::unexpected()),
+        };
+        Ok(Performed { revision: self.revision(), kind })
+    }
+
+    fn perform_all(
+        &mut self,
+        operations: &[Planned],
+        results: Vec<InstructionResult>,
+    ) -> Result<Vec<Performed>, Status> {
+        let mut results = results.into_iter();
+        let one = |planned: &Planned| {
+            let returned = if planned.has_instruction() { results.next() } else { Some(InstructionResult::Done) };
+            self.perform(planned, returned.ok_or_else(Status::unexpected)?)
+        };
+        operations.iter().map(one).collect()
+    }
+}
+
+impl Report {
+    pub fn new(root: &Planned, result: RoutineResult) -> Result<Report, Status> {
+        let mut replay = Replay { before: result.began, written: Vec::new(), reads: Vec::new() };
+        let returned = match (root, result.returned) {
+            (Planned::Txn { .. }, branch) => Some(branch),
+            (_, InstructionResult::Branch { results, .. }) => results.into_iter().next(),
+            _ => None,
+        };
+        let root = replay.perform(root, returned.ok_or_else(Status::unexpected)?)?;
+        Ok(Report { root, reads: replay.reads, done: 0, done_bytes: 0 })
+    }
+
+    pub fn has_reads(&self) -> bool {
+        !self.reads.is_empty()
+    }
+
+    pub fn into_answer(self, header: Option<ResponseHeader>) -> Pieces {
+        self.root.kind.answer(header, &mut self.reads.into_iter())
+    }
+}
+
+impl Reading for Report {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+        for read in self.reads[self.done..].iter_mut().take(SLICE_KEYS_MAX) {
+            if !read.read_some(view)? {
+                break;
+            }
+            self.done += 1;
+            self.done_bytes += read.gathered_bytes();
+            if !read.is_single_key() {
+                break;
+            }
+        }
+        Ok(self.done == self.reads.len())
+    }
+
+    fn gathered_bytes(&self) -> usize {
+        self.done_bytes + self.reads.get(self.done).map_or(0, RangeRead::gathered_bytes)
+    }
+}
+
+impl PerformedKind {
+    /// The field of a `ResponseOp` that holds its answer.
+    fn field(&self) -> u32 {
+        match self {
+            PerformedKind::Range => 1,
+            PerformedKind::Put { .. } => 2,
+            PerformedKind::Delete { .. } => 3,
+            PerformedKind::Txn { .. } => 4,
+        }
+    }
+
+    fn answer(self, header: Option<ResponseHeader>, reads: &mut vec::IntoIter<RangeRead>) -> Pieces {
+        let mut previous = |is_wanted: bool| {
+            let read = if is_wanted { reads.next() } else { None };
+            read.map_or_else(Pairs::default, |mut read| read.take_pairs())
+        };
+        match self {
+            PerformedKind::Put { with_previous } => {
+                Pieces::of(&PutResponse { header, prev_kv: None }).with_pairs(2, previous(with_previous))
+            }
+            PerformedKind::Delete { deleted, with_previous } => {
+                let head = DeleteRangeResponse { header, deleted, prev_kvs: Vec::new() };
+                Pieces::of(&head).with_pairs(3, previous(with_previous))
+            }
+            PerformedKind::Range => reads.next().expect("each range has a read").into_answer(header),
+            PerformedKind::Txn { succeeded, operations } => {
+                let mut answer = Pieces::of(&TxnResponse { header, succeeded, responses: Vec::new() });
+                for Performed { revision, kind } in operations {
+                    let header = ResponseHeader { revision: revision.0.cast_signed(), ..ResponseHeader::default() };
+                    let operation = Pieces::default().with_nested(kind.field(), kind.answer(Some(header), reads));
+                    answer = answer.with_nested(3, operation);
+                }
+                answer
+            }
+        }
+    }
+}

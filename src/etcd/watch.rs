@@ -1,0 +1,302 @@
+//! The service Watch: any number of watches on one stream. The history is their only buffer.
+//!
+//! The stream repeats these steps, and takes the first one that has work:
+//!
+//! 1. It goes on with a message that is partly written.
+//! 2. It takes the client's messages, after a confirmation of the current revision.
+//! 3. It sends the events that the last search has found (`delivery`).
+//! 4. It searches the history for the next group of watches (`groups`). The groups take turns, so no watch starves.
+//! 5. It sends progress, and waits for a change in the ranges of its watches.
+//!
+//! A client resumes after the revision of a progress message. So a watch gets progress only in step 5, when all events up to that
+//! revision are written, and never for a revision before its start.
+
+mod delivery;
+mod groups;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_base::api::{ErrorCode, KeyRange};
+use raftkv_base::{Moment, Revision};
+use raftkv_kv::View;
+
+use self::delivery::{Delivered, Delivery, Writer};
+use self::groups::Groups;
+use crate::answer::put_prefix;
+use crate::call::OUTPUT_BYTES_TARGET;
+use crate::messages::etcdserverpb::watch_create_request::FilterType;
+use crate::messages::etcdserverpb::watch_request::RequestUnion;
+use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::range::selected;
+use crate::state::{Signal, await_change, confirmation, confirmed_revision};
+use crate::status::Status;
+use crate::step::{Answer, Context, Flow, Step, Until, read_state, revision_of, wait};
+
+/// The id in an answer that belongs to no watch.
+const NO_WATCH: i64 = -1;
+/// A quiet watch gets progress this often if it asks for that. kubeadm gives etcd the same interval.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// Most watches of one stream. Reached: a further watch is canceled at once.
+const WATCHES_MAX: usize = 100_000;
+/// An estimate of the memory of a watch, without its keys.
+const WATCH_OVERHEAD_BYTES: usize = 512;
+/// Most messages of the client that one step takes.
+const STEP_MESSAGES_MAX: usize = 1024;
+
+pub(crate) struct Subscription {
+    range: KeyRange,
+    /// No search needs to look at an earlier revision for it.
+    from: Revision,
+    with_previous: bool,
+    with_puts: bool,
+    with_deletes: bool,
+    with_progress: bool,
+    takes_fragments: bool,
+    /// It has got no event since the last time for progress.
+    is_quiet: bool,
+}
+
+type Subscriptions = BTreeMap<i64, Subscription>;
+
+struct WatchStream {
+    watches: Subscriptions,
+    held_bytes: usize,
+    next_id: i64,
+    groups: Groups,
+    deliveries: VecDeque<Delivery>,
+    /// The number of progress requests without an answer, and the revision that their answers must reach.
+    owed_progress: (usize, Revision),
+    progress_at: Moment,
+}
+
+pub(crate) fn watch(cx: &mut Context<'_>) -> Flow {
+    let stream = WatchStream {
+        watches: BTreeMap::new(),
+        held_bytes: 0,
+        next_id: 0,
+        groups: Groups::default(),
+        deliveries: VecDeque::new(),
+        owed_progress: (0, Revision::ZERO),
+        progress_at: cx.node.now() + PROGRESS_INTERVAL,
+    };
+    Box::new(stream).go_on(cx)
+}
+
+fn answer(id: i64, revision: Revision, cx: &Context<'_>) -> WatchResponse {
+    WatchResponse { header: cx.header(revision), watch_id: id, ..WatchResponse::default() }
+}
+
+impl WatchStream {
+    fn go_on(mut self: Box<Self>, cx: &mut Context<'_>) -> Flow {
+        cx.call.gathered_bytes = self.held_bytes;
+        if !cx.call.inbox.is_empty() && !self.deliveries.front().is_some_and(Delivery::has_begun) {
+            return self.confirm_messages(cx);
+        }
+        if self.watches.is_empty() && cx.is_gateway() {
+            return Ok(Step::Done);
+        }
+        let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
+        let mut writer = Writer { header, dialect, out: &mut cx.call.out, visits: 0 };
+        match read_state(&*cx.node, |view| self.work(view, &mut writer)).transpose()? {
+            None => wait(Until::Pause, |cx| self.go_on(cx)),
+            Some(Work::Left) => wait(Until::Turn, |cx| self.go_on(cx)),
+            Some(Work::Done) => self.rest(cx),
+        }
+    }
+
+    // ---- the client's messages ---------------------------------------------------------------------------------
+
+    /// A new watch and a progress message must not lag behind a revision that the client has seen at another node.
+    fn confirm_messages(self: Box<Self>, cx: &mut Context<'_>) -> Flow {
+        let count = cx.call.inbox.len().min(STEP_MESSAGES_MAX);
+        if cx.node.leaderless_since().is_some() && !cx.is_gateway() {
+            return self.take_messages(count, Revision::ZERO, cx);
+        }
+        let on_answer = move |answer: Answer, cx: &mut Context<'_>| match confirmed_revision(answer) {
+            Err(status) if cx.is_gateway() => Err(status),
+            confirmed => self.take_messages(count, confirmed.unwrap_or_default(), cx),
+        };
+        Ok(Step::Ask(confirmation(), Box::new(on_answer)))
+    }
+
+    fn take_messages(mut self: Box<Self>, count: usize, confirmed: Revision, cx: &mut Context<'_>) -> Flow {
+        let Some((local, compacted)) = cx.read(|view| (view.revision(), view.compacted())) else {
+            return wait(Until::Pause, move |cx| self.take_messages(count, confirmed, cx));
+        };
+        let now = local.max(confirmed).max(Revision(1));
+        if self.watches.is_empty() {
+            self.groups = Groups::after(local);
+        }
+        let mut too_old = Vec::new();
+        for _ in 0..count {
+            match cx.next_message::<WatchRequest>()?.and_then(|message| message.request_union) {
+                Some(RequestUnion::CreateRequest(asked)) => {
+                    let is_compacted = revision_of(asked.start_revision).is_some_and(|from| Some(from) < compacted);
+                    too_old.extend(self.on_create(&asked, now, cx).filter(|_| is_compacted));
+                }
+                Some(RequestUnion::CancelRequest(asked)) => {
+                    if self.remove(asked.watch_id) {
+                        cx.send(&WatchResponse { canceled: true, ..answer(asked.watch_id, now, cx) });
+                    }
+                }
+                Some(RequestUnion::ProgressRequest(_)) => self.owed_progress = (self.owed_progress.0 + 1, confirmed),
+                None if cx.is_gateway() => {
+                    return Err(Status::invalid("a message needs create_request, cancel_request or progress_request"));
+                }
+                None => {}
+            }
+        }
+        let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
+        let mut writer = Writer { header, dialect, out: &mut cx.call.out, visits: 0 };
+        too_old.into_iter().for_each(|id| self.cancel_compacted(id, compacted.unwrap_or_default(), &mut writer));
+        wait(Until::Turn, |cx| self.go_on(cx))
+    }
+
+    /// Returns the id of the new watch.
+    fn on_create(&mut self, asked: &WatchCreateRequest, now: Revision, cx: &mut Context<'_>) -> Option<i64> {
+        let created = match asked.start_revision {
+            ..0 if !cx.is_gateway() => Err("etcdserver: mvcc: required revision has been compacted"),
+            _ => self.create(asked, now, cx.is_gateway()),
+        };
+        let head = WatchResponse { created: true, ..answer(created.unwrap_or(NO_WATCH), now, cx) };
+        let cancel_reason = created.err().unwrap_or_default().to_string();
+        cx.send(&WatchResponse { canceled: created.is_err(), cancel_reason, ..head });
+        created.ok()
+    }
+
+    fn create(&mut self, asked: &WatchCreateRequest, now: Revision, must_fragment: bool) -> Result<i64, &'static str> {
+        // The copies let the message go.
+        let [key, range_end] = [&asked.key, &asked.range_end].map(|bytes| Bytes::copy_from_slice(bytes));
+        let range = selected(&key.max(Bytes::from_static(&[0])), &range_end);
+        if !range.contains(&range.start) {
+            return Err("mvcc: watcher range is empty");
+        }
+        if self.watches.len() >= WATCHES_MAX {
+            return Err("raftkv: a stream has at most 100000 watches; open another stream");
+        }
+        let id = if asked.watch_id == 0 { self.free_id() } else { asked.watch_id };
+        if self.watches.contains_key(&id) {
+            return Err("mvcc: duplicate watch ID provided on the WatchStream");
+        }
+        let lacks = |filter: FilterType| !asked.filters.contains(&filter.into());
+        let subscription = Subscription {
+            range,
+            from: revision_of(asked.start_revision).unwrap_or(now.next()),
+            with_previous: asked.prev_kv,
+            with_puts: lacks(FilterType::Noput),
+            with_deletes: lacks(FilterType::Nodelete),
+            with_progress: asked.progress_notify,
+            takes_fragments: asked.fragment || must_fragment,
+            is_quiet: true,
+        };
+        self.held_bytes += WATCH_OVERHEAD_BYTES + subscription.range.bytes();
+        self.groups.add(id, &subscription);
+        self.watches.insert(id, subscription);
+        Ok(id)
+    }
+
+    fn free_id(&mut self) -> i64 {
+        let id = (self.next_id..).find(|id| !self.watches.contains_key(id)).expect("most ids are free");
+        self.next_id = id + 1;
+        id
+    }
+
+    /// Returns whether the watch existed.
+    fn remove(&mut self, id: i64) -> bool {
+        let Some(subscription) = self.watches.remove(&id) else { return false };
+        self.held_bytes -= WATCH_OVERHEAD_BYTES + subscription.range.bytes();
+        self.groups.remove(id, &subscription);
+        // A later watch may get the same id.
+        self.deliveries.retain(|delivery| delivery.id != id);
+        true
+    }
+
+    /// A watch can begin again at the revision `first`.
+    fn cancel_compacted(&mut self, id: i64, first: Revision, writer: &mut Writer<'_>) {
+        if self.remove(id) {
+            let compact_revision = first.0.cast_signed();
+            let canceled = WatchResponse { canceled: true, compact_revision, ..writer.head(id, Revision::ZERO) };
+            let bytes = prost::Message::encoded_len(&canceled);
+            put_prefix(bytes, bytes, writer.out);
+            prost::Message::encode_raw(&canceled, writer.out);
+        }
+    }
+
+    // ---- events ------------------------------------------------------------------------------------------------
+
+    /// Does one slice of steps 1, 3 and 4.
+    fn work(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<Work, Status> {
+        let first = view.first_watchable().max(view.compacted().unwrap_or_default());
+        while writer.has_time() && writer.out.len() < OUTPUT_BYTES_TARGET {
+            if let Some(delivery) = self.deliveries.front_mut() {
+                let (id, watch) =
+                    (delivery.id, self.watches.get_mut(&delivery.id).expect("its end removes its deliveries"));
+                watch.is_quiet = false;
+                match delivery.write_some(view, watch, writer)? {
+                    Delivered::Partly => {}
+                    Delivered::Wholly => drop(self.deliveries.pop_front()),
+                    Delivered::Compacted(needed) => self.cancel_compacted(id, first.max(needed), writer),
+                }
+                continue;
+            }
+            let Some(found) = self.groups.search(view, &mut self.watches, &mut writer.visits) else {
+                return Ok(Work::Done);
+            };
+            found.compacted.into_iter().for_each(|id| self.cancel_compacted(id, first, writer));
+            self.deliveries = found.deliveries;
+        }
+        Ok(Work::Left)
+    }
+
+    // ---- progress ----------------------------------------------------------------------------------------------
+
+    /// All events up to the revision of the node are written.
+    fn rest(mut self: Box<Self>, cx: &mut Context<'_>) -> Flow {
+        let complete = self.groups.complete_revision().max(Revision(1));
+        let (owed, needed) = &mut self.owed_progress;
+        if *owed > 0 && complete >= *needed && self.watches.values().all(|watch| watch.from <= complete.next()) {
+            let count = STEP_MESSAGES_MAX.min(*owed);
+            *owed -= count;
+            (0..count).for_each(|_| cx.send(&answer(NO_WATCH, complete, cx)));
+            return wait(Until::Turn, |cx| self.go_on(cx));
+        }
+        let now = cx.node.now();
+        if now >= self.progress_at {
+            self.progress_at = now + PROGRESS_INTERVAL;
+            for (id, watch) in &mut self.watches {
+                if std::mem::replace(&mut watch.is_quiet, true) && watch.with_progress && watch.from <= complete.next()
+                {
+                    cx.send(&answer(*id, complete, cx));
+                }
+            }
+            return wait(Until::Turn, |cx| self.go_on(cx));
+        }
+        if self.watches.is_empty() && cx.is_gateway() {
+            return Ok(Step::Done);
+        }
+        // Progress that waits for a revision must notice the changes of all keys.
+        let range = if self.owed_progress.0 > 0 { KeyRange::default() } else { self.groups.hull() };
+        let from = self.groups.complete_revision().next();
+        await_change(range, from, self.progress_at.since(now), move |signal, cx| self.on_signal(signal, from, cx))
+    }
+
+    fn on_signal(mut self: Box<Self>, signal: Signal, from: Revision, cx: &mut Context<'_>) -> Flow {
+        self.groups.skip_to(signal.quiet_before);
+        if signal.revision.is_none_or(|revision| revision >= from) || cx.node.now() < self.progress_at {
+            return self.go_on(cx);
+        }
+        // A node that has stopped applying the log looks like an idle one. Only a read exposes it.
+        let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
+            Err(error) if error.code == ErrorCode::Timeout => Err(error.into()),
+            _ => self.go_on(cx),
+        };
+        Ok(Step::Ask(confirmation(), Box::new(on_answer)))
+    }
+}
+
+enum Work {
+    Left,
+    Done,
+}

@@ -1,0 +1,89 @@
+//! Starts the loop of the HTTP port, and holds the state that its sessions share.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use raftkv_base::Moment;
+use raftkv_base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
+use raftkv_server::metrics::{NetCounters, Stages};
+use raftkv_server::net::{Circumstances, ClientSession, LocalAccess, NetLimits, SessionSettings, SharedRoster};
+use raftkv_server::node::start::{Node, NodeError};
+use raftkv_tls::Certificates;
+
+use super::connection::HttpConnection;
+
+/// A session that waits for memory, or for a leader, looks again after this time.
+pub const PAUSE: Duration = Duration::from_millis(10);
+/// A session looks at the deadlines of its calls this often.
+pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+
+pub struct HttpSettings {
+    pub listener: TcpListener,
+    /// See [`Site::names`].
+    pub names: Vec<String>,
+    pub connections_max: usize,
+    pub request_timeout: Duration,
+}
+
+#[derive(Default)]
+pub struct Site {
+    /// The host names of this node, with or without a port.
+    pub names: Vec<String>,
+    pub certificates: Option<Certificates>,
+    /// Those of the node's first loop, and those of this port.
+    pub counters: [Arc<NetCounters>; 2],
+    pub stages: Option<Arc<Stages>>,
+    pub roster: SharedRoster,
+    /// The node answers each request within this time, unless it hangs.
+    pub node_timeout: Duration,
+    /// When the last write of `/ready?write` has succeeded.
+    pub ready_at: Mutex<Option<Instant>>,
+    /// The room that writes in progress hold for their answers.
+    pub promised_bytes: AtomicUsize,
+    /// The store is known to have a revision.
+    pub has_revisions: AtomicBool,
+}
+
+impl Site {
+    /// The sum of a counter over both loops.
+    pub fn total(&self, count: impl Fn(&NetCounters) -> u64) -> u64 {
+        self.counters.iter().map(|counters| count(counters)).sum()
+    }
+}
+
+/// Whether a large request or answer may begin. The loop stops reading only later, so those that have begun can end.
+pub fn has_memory(port: &Circumstances) -> bool {
+    port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 8 * 5
+}
+
+/// The session of a connection that was accepted at `now`.
+pub fn open_session(site: &Arc<Site>, now: Moment) -> Box<dyn ClientSession> {
+    Box::new(HttpConnection::new(Arc::clone(site), now))
+}
+
+/// The port is served until the node ends.
+pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
+    let HttpSettings { listener, names, connections_max, request_timeout } = settings;
+    let LocalAccess { counters, stages, tls, roster } = node.access.clone();
+    let own_counters = Arc::<NetCounters>::default();
+    let site = Arc::new(Site {
+        names,
+        certificates: tls.map(|tls| tls.certificates),
+        counters: [counters, Arc::clone(&own_counters)],
+        stages,
+        roster,
+        node_timeout: 2 * request_timeout,
+        ..Site::default()
+    });
+    let limits = NetLimits {
+        connections_max,
+        buffered_bytes_max: HTTP_BUFFERED_BYTES_MAX,
+        write_deadline: HTTP_IDLE_DEADLINE,
+        ..NetLimits::default()
+    };
+    let open = Box::new(move |now| open_session(&site, now));
+    node.serve_sessions(SessionSettings { listener, limits, counters: own_counters, open })
+}

@@ -1,0 +1,405 @@
+//! The server's side of an HTTP/2 connection, by libnghttp2. It does no input or output: bytes go in, and bytes come out.
+//!
+//! This file holds all unsafe code for that library. Its soundness rests on three facts:
+//!
+//! - The library calls back only from within [`Connection::receive`] and [`Connection::send`]. These two set the session's user
+//!   data to a reference on their own stack, and clear it before they return.
+//! - A callback gets only the [`Streams`], never the [`Connection`]. So safe code can't enter the library twice.
+//! - The library copies all headers that it gets, and keeps no other pointer into Rust's memory.
+//!
+//! A panic in a callback ends the process.
+
+#![allow(unsafe_code)]
+
+use std::ffi::{CStr, c_int, c_void};
+use std::ptr::{self, NonNull};
+use std::slice;
+
+use bytes::{Buf, BytesMut};
+use libnghttp2_sys as sys;
+
+/// The first bytes of each connection of a client.
+pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+pub type StreamId = i32;
+
+/// A name in lower case, and a value.
+pub type Header<'a> = (&'a str, &'a str);
+
+/// The owner of the streams.
+pub trait Streams {
+    /// One header of a request that is not open yet. The headers of two requests never mix.
+    fn on_header(&mut self, stream: StreamId, name: &[u8], value: &[u8]);
+    /// The request has all its headers.
+    fn on_open(&mut self, stream: StreamId);
+    /// The client may send more only after [`Connection::consume`].
+    fn on_data(&mut self, stream: StreamId, data: &[u8]);
+    fn on_input_end(&mut self, stream: StreamId);
+    /// Either side has reset the stream, or both have ended it. It may never have been open.
+    fn on_close(&mut self, stream: StreamId);
+    /// Calls `take` with the unsent part of a response's body, which removes what it sends. Then calls `end` with the trailers
+    /// if the response is complete. A stream without a body waits for [`Connection::resume`]. Returns false for an unknown stream.
+    fn send_body(
+        &mut self,
+        stream: StreamId,
+        take: &mut dyn FnMut(&mut BytesMut),
+        end: &mut dyn FnMut(&[Header<'_>]),
+    ) -> bool;
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    pub streams_max: u32,
+    /// The bytes that a client may send on a new stream, and on all streams together, before the server takes them.
+    pub stream_window_bytes: u32,
+    pub connection_window_bytes: u32,
+    /// How many streams a client may reset at once, and in each further second. The same holds for useless frames.
+    pub resets_burst: u64,
+    pub resets_per_second: u64,
+}
+
+/// Why a connection can't go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Broken(c_int);
+
+impl std::fmt::Display for Broken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // SAFETY: the library returns a static string for any number.
+        f.write_str(&unsafe { CStr::from_ptr(sys::nghttp2_strerror(self.0)) }.to_string_lossy())
+    }
+}
+
+/// A call for a stream that is closed has no effect.
+#[derive(Debug)]
+pub struct Connection(NonNull<sys::nghttp2_session>);
+
+// SAFETY: a session has no ties to a thread, and `&mut self` guards each use.
+unsafe impl Send for Connection {}
+
+impl Connection {
+    pub fn new(settings: Settings) -> Connection {
+        let (mut callbacks, mut option, mut session) = (ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
+        let entry = |id: u32, value| sys::nghttp2_settings_entry { settings_id: id.cast_signed(), value };
+        let entries = [
+            entry(sys::NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, settings.streams_max),
+            entry(sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, settings.stream_window_bytes),
+        ];
+        // SAFETY: each object is used only after its constructor has succeeded. The session copies the callbacks and the options.
+        unsafe {
+            assert_eq!(sys::nghttp2_session_callbacks_new(&mut callbacks), 0, "out of memory");
+            sys::nghttp2_session_callbacks_set_on_header_callback(callbacks, Some(on_header));
+            sys::nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, Some(on_frame_received));
+            sys::nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, Some(on_data));
+            sys::nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, Some(on_frame_sent));
+            sys::nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, Some(on_close));
+            assert_eq!(sys::nghttp2_option_new(&mut option), 0, "out of memory");
+            sys::nghttp2_option_set_no_auto_window_update(option, 1);
+            sys::nghttp2_option_set_stream_reset_rate_limit(option, settings.resets_burst, settings.resets_per_second);
+            sys::nghttp2_option_set_glitch_rate_limit(option, settings.resets_burst, settings.resets_per_second);
+            assert_eq!(
+                sys::nghttp2_session_server_new2(&mut session, callbacks, ptr::null_mut(), option),
+                0,
+                "out of memory"
+            );
+            sys::nghttp2_option_del(option);
+            sys::nghttp2_session_callbacks_del(callbacks);
+            assert_eq!(
+                sys::nghttp2_submit_settings(session, 0, entries.as_ptr(), entries.len()),
+                0,
+                "the settings are valid"
+            );
+        }
+        let mut connection = Connection(NonNull::new(session).expect("the constructor has succeeded"));
+        connection.set_window(0, settings.connection_window_bytes);
+        connection
+    }
+
+    /// Runs `work` while the callbacks can reach `streams`.
+    fn with_streams<T>(
+        &mut self,
+        mut streams: &mut dyn Streams,
+        work: impl FnOnce(*mut sys::nghttp2_session) -> T,
+    ) -> T {
+        let session = self.0.as_ptr();
+        // SAFETY: the session is live, and the pointer is cleared before `streams` ends.
+        unsafe { sys::nghttp2_session_set_user_data(session, ptr::from_mut(&mut streams).cast()) };
+        let result = work(session);
+        // SAFETY: the session is live.
+        unsafe { sys::nghttp2_session_set_user_data(session, ptr::null_mut()) };
+        result
+    }
+
+    /// Takes all of `input`. After an error, only drop the connection.
+    pub fn receive(&mut self, input: &[u8], streams: &mut dyn Streams) -> Result<(), Broken> {
+        // SAFETY: the library reads `input` only during this call.
+        let taken = self.with_streams(streams, |session| unsafe {
+            sys::nghttp2_session_mem_recv2(session, input.as_ptr(), input.len())
+        });
+        if taken < 0 { Err(Broken(taken as c_int)) } else { Ok(()) }
+    }
+
+    /// Appends frames to `out` until it has `bytes_max`, or until no frame may go. After an error, only drop the connection.
+    pub fn send(&mut self, out: &mut BytesMut, bytes_max: usize, streams: &mut dyn Streams) -> Result<(), Broken> {
+        self.with_streams(streams, |session| {
+            while out.len() < bytes_max {
+                let mut data = ptr::null();
+                // SAFETY: the session is live.
+                match unsafe { sys::nghttp2_session_mem_send2(session, &mut data) } {
+                    0 => break,
+                    // SAFETY: `data` has this length until the next call of the library.
+                    length @ 1.. => {
+                        out.extend_from_slice(unsafe { slice::from_raw_parts(data, length.unsigned_abs()) })
+                    }
+                    error => return Err(Broken(error as c_int)),
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Whether [`Connection::send`] has a frame.
+    pub fn wants_to_send(&self) -> bool {
+        // SAFETY: the session is live, and the call changes nothing.
+        unsafe { sys::nghttp2_session_want_write(self.0.as_ptr()) != 0 }
+    }
+
+    /// Whether a GOAWAY has ended the connection, and no stream is left.
+    pub fn is_over(&self) -> bool {
+        // SAFETY: the session is live, and the call changes nothing.
+        !self.wants_to_send() && unsafe { sys::nghttp2_session_want_read(self.0.as_ptr()) == 0 }
+    }
+
+    /// Begins a response whose body comes from [`Streams::body`].
+    pub fn respond(&mut self, stream: StreamId, headers: &[Header<'_>]) {
+        let provider =
+            sys::nghttp2_data_provider2 { source: sys::nghttp2_data_source { fd: 0 }, read_callback: Some(read_body) };
+        // SAFETY: the library copies the headers and the provider.
+        with_pairs(headers, |pairs| unsafe {
+            sys::nghttp2_submit_response2(self.0.as_ptr(), stream, pairs.as_ptr(), pairs.len(), &provider)
+        });
+    }
+
+    /// Sends a whole response that has no body.
+    pub fn respond_and_end(&mut self, stream: StreamId, headers: &[Header<'_>]) {
+        // SAFETY: the library copies the headers.
+        with_pairs(headers, |pairs| unsafe {
+            sys::nghttp2_submit_response2(self.0.as_ptr(), stream, pairs.as_ptr(), pairs.len(), ptr::null())
+        });
+    }
+
+    /// The body of a response has grown, or is complete.
+    pub fn resume(&mut self, stream: StreamId) {
+        // SAFETY: the session is live.
+        unsafe { sys::nghttp2_session_resume_data(self.0.as_ptr(), stream) };
+    }
+
+    /// Lets the client send this many further bytes on `stream`.
+    pub fn consume(&mut self, stream: StreamId, bytes: usize) {
+        // SAFETY: the session is live.
+        unsafe { sys::nghttp2_session_consume_stream(self.0.as_ptr(), stream, bytes) };
+    }
+
+    /// Sets how many bytes the client may send on `stream` before the server takes them. 0 stands for the whole connection.
+    pub fn set_window(&mut self, stream: StreamId, bytes: u32) {
+        let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
+        // SAFETY: the session is live.
+        unsafe { sys::nghttp2_session_set_local_window_size(self.0.as_ptr(), 0, stream, bytes) };
+    }
+
+    pub fn reset(&mut self, stream: StreamId) {
+        // SAFETY: the session is live.
+        unsafe { sys::nghttp2_submit_rst_stream(self.0.as_ptr(), 0, stream, sys::NGHTTP2_CANCEL) };
+    }
+
+    /// Takes no further stream. The open ones go on, and the client may repeat the later ones elsewhere.
+    pub fn go_away(&mut self) {
+        let session = self.0.as_ptr();
+        // SAFETY: the session is live, and the frame has no further data.
+        unsafe {
+            let last = sys::nghttp2_session_get_last_proc_stream_id(session);
+            sys::nghttp2_submit_goaway(session, 0, last, sys::NGHTTP2_NO_ERROR, ptr::null(), 0);
+        }
+    }
+
+    /// The number of frames without data that wait to be sent.
+    pub fn queued_frames(&self) -> usize {
+        // SAFETY: the session is live, and the call changes nothing.
+        unsafe { sys::nghttp2_session_get_outbound_queue_size(self.0.as_ptr()) }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // SAFETY: this is the last use of the session, and the library calls nothing back for it.
+        unsafe { sys::nghttp2_session_del(self.0.as_ptr()) };
+    }
+}
+
+/// Calls `submit` with `headers` in the library's form. The library only reads through the pointers.
+fn with_pairs<T>(headers: &[Header<'_>], submit: impl FnOnce(&[sys::nghttp2_nv]) -> T) -> T {
+    const HEADERS_MAX: usize = 8;
+    let pair = |(name, value): Header<'_>| sys::nghttp2_nv {
+        name: name.as_ptr().cast_mut(),
+        value: value.as_ptr().cast_mut(),
+        namelen: name.len(),
+        valuelen: value.len(),
+        flags: 0,
+    };
+    let pairs: [_; HEADERS_MAX] = std::array::from_fn(|at| pair(headers.get(at).copied().unwrap_or_default()));
+    submit(&pairs[..headers.len()])
+}
+
+// ---- callbacks ---------------------------------------------------------------------------------------------
+
+/// # Safety
+///
+/// `user_data` comes from [`Connection::with_streams`], which has not returned. The caller drops the result before it returns.
+unsafe fn streams_of<'a>(user_data: *mut c_void) -> &'a mut dyn Streams {
+    // SAFETY: see above.
+    unsafe { user_data.cast::<&mut dyn Streams>().as_mut() }
+        .map(|streams| &mut **streams)
+        .expect("the connection is in use")
+}
+
+/// # Safety
+///
+/// `start` points to `length` bytes that outlive the result, or `length` is 0.
+unsafe fn bytes_at<'a>(start: *const u8, length: usize) -> &'a [u8] {
+    // SAFETY: see above.
+    if length == 0 { &[] } else { unsafe { slice::from_raw_parts(start, length) } }
+}
+
+/// What the callbacks need to know about a frame.
+struct Frame {
+    stream: StreamId,
+    opens_request: bool,
+    ends_stream: bool,
+}
+
+/// # Safety
+///
+/// `frame` comes from the library, in the current callback.
+unsafe fn frame_at(frame: *const sys::nghttp2_frame) -> Frame {
+    // SAFETY: each member of the union begins with the head, and the type tells which member is valid.
+    unsafe {
+        let head = (*frame).hd;
+        let (kind, flags) = (u32::from(head.type_), u32::from(head.flags));
+        Frame {
+            stream: head.stream_id,
+            opens_request: kind == sys::NGHTTP2_HEADERS && (*frame).headers.cat == sys::NGHTTP2_HCAT_REQUEST,
+            ends_stream: matches!(kind, sys::NGHTTP2_HEADERS | sys::NGHTTP2_DATA)
+                && flags & sys::NGHTTP2_FLAG_END_STREAM != 0,
+        }
+    }
+}
+
+unsafe extern "C" fn on_header(
+    _: *mut sys::nghttp2_session,
+    frame: *const sys::nghttp2_frame,
+    name: *const u8,
+    name_bytes: usize,
+    value: *const u8,
+    value_bytes: usize,
+    _: u8,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call.
+    let (frame, name, value, streams) =
+        unsafe { (frame_at(frame), bytes_at(name, name_bytes), bytes_at(value, value_bytes), streams_of(user_data)) };
+    if frame.opens_request {
+        streams.on_header(frame.stream, name, value);
+    }
+    0
+}
+
+unsafe extern "C" fn on_frame_received(
+    _: *mut sys::nghttp2_session,
+    frame: *const sys::nghttp2_frame,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call.
+    let (frame, streams) = unsafe { (frame_at(frame), streams_of(user_data)) };
+    if frame.opens_request {
+        streams.on_open(frame.stream);
+    }
+    if frame.ends_stream {
+        streams.on_input_end(frame.stream);
+    }
+    0
+}
+
+unsafe extern "C" fn on_data(
+    session: *mut sys::nghttp2_session,
+    _: u8,
+    stream: StreamId,
+    data: *const u8,
+    length: usize,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call, and allows this call from a callback.
+    unsafe {
+        streams_of(user_data).on_data(stream, bytes_at(data, length));
+        // A stream that waits must not block the others.
+        sys::nghttp2_session_consume_connection(session, length)
+    }
+}
+
+/// Closes the stream of a complete response, even if its client would send on.
+unsafe extern "C" fn on_frame_sent(
+    session: *mut sys::nghttp2_session,
+    frame: *const sys::nghttp2_frame,
+    _: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call, and allows these calls from a callback.
+    unsafe {
+        let frame = frame_at(frame);
+        if frame.ends_stream && sys::nghttp2_session_get_stream_remote_close(session, frame.stream) == 0 {
+            sys::nghttp2_submit_rst_stream(session, 0, frame.stream, sys::NGHTTP2_NO_ERROR);
+        }
+    }
+    0
+}
+
+unsafe extern "C" fn on_close(_: *mut sys::nghttp2_session, stream: StreamId, _: u32, user_data: *mut c_void) -> c_int {
+    // SAFETY: the library calls this only while it receives or sends.
+    unsafe { streams_of(user_data) }.on_close(stream);
+    0
+}
+
+unsafe extern "C" fn read_body(
+    session: *mut sys::nghttp2_session,
+    stream: StreamId,
+    into: *mut u8,
+    room_bytes: usize,
+    flags: *mut u32,
+    _: *mut sys::nghttp2_data_source,
+    user_data: *mut c_void,
+) -> sys::nghttp2_ssize {
+    // SAFETY: the library calls this only while it sends.
+    let streams = unsafe { streams_of(user_data) };
+    let (mut length, mut has_ended) = (0, false);
+    let mut take = |body: &mut BytesMut| {
+        let bytes = body.len().min(room_bytes - length);
+        // SAFETY: `into` has room for `room_bytes`, and belongs to the library.
+        unsafe { ptr::copy_nonoverlapping(body.as_ptr(), into.add(length), bytes) };
+        body.advance(bytes);
+        length += bytes;
+    };
+    let mut end = |trailers: &[Header<'_>]| {
+        // SAFETY: the library copies the trailers, and allows this call from this callback.
+        with_pairs(trailers, |pairs| unsafe {
+            sys::nghttp2_submit_trailer(session, stream, pairs.as_ptr(), pairs.len())
+        });
+        has_ended = true;
+    };
+    if !streams.send_body(stream, &mut take, &mut end) {
+        return sys::NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE as isize;
+    }
+    if has_ended {
+        // SAFETY: the library passes a valid pointer for the time of this call.
+        unsafe { *flags |= sys::NGHTTP2_DATA_FLAG_EOF | sys::NGHTTP2_DATA_FLAG_NO_END_STREAM };
+    } else if length == 0 {
+        return sys::NGHTTP2_ERR_DEFERRED as isize;
+    }
+    length.cast_signed()
+}

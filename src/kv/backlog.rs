@@ -1,0 +1,127 @@
+//! The rest of a command that is too long for one turn. Pure.
+//!
+//! Such a command has its result at once, and leaves a *backlog*. The store is *unsettled* until [`Store::settle_some`] has
+//! worked the backlog off. An unsettled store shows a part of a revision, so nobody may read, digest or freeze it. The size of
+//! the slices has no effect on the settled state.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use raftkv_base::{KeyRange, Order, Record};
+
+use super::expiry::Extension;
+use super::expiry::tables::KeyEnd;
+use super::store::Store;
+
+/// The work of one slice, in the unit of [`Store::hidden_work`].
+const SLICE_KEYS: u64 = 4096;
+/// The keys that one step takes from the tree.
+const STEP_KEYS: usize = 32;
+
+#[derive(Debug)]
+pub(super) enum Backlog {
+    Changes(PendingChanges),
+    Extension(Extension),
+    /// The history holds versions before its oldest revision.
+    Trim,
+}
+
+/// The changes of the current revision that the store still lacks. The history needs them in the order of their keys.
+#[derive(Debug)]
+pub(super) struct PendingChanges {
+    changes: BTreeMap<Bytes, Option<Record>>,
+    ends: BTreeMap<Bytes, KeyEnd>,
+    /// The ranges whose keys are deleted, the first one last.
+    cleared: Vec<KeyRange>,
+}
+
+impl PendingChanges {
+    pub fn new(
+        changes: BTreeMap<Bytes, Option<Record>>,
+        ends: BTreeMap<Bytes, KeyEnd>,
+        mut cleared: Vec<KeyRange>,
+    ) -> PendingChanges {
+        cleared.sort_unstable_by(|one, other| other.start.cmp(&one.start));
+        PendingChanges { changes, ends, cleared }
+    }
+}
+
+impl Store {
+    #[inline]
+    pub fn is_settled(&self) -> bool {
+        self.backlog.is_none()
+    }
+
+    /// Works off a bounded part of the backlog.
+    pub fn settle_some(&mut self) {
+        let Some(mut backlog) = self.backlog.take() else { return };
+        let work_max = self.hidden_work + SLICE_KEYS;
+        while self.step(&mut backlog) {
+            if self.hidden_work >= work_max {
+                self.backlog = Some(backlog);
+                return;
+            }
+        }
+    }
+
+    /// Works off the whole backlog.
+    #[inline]
+    pub fn settle(&mut self) {
+        while !self.is_settled() {
+            self.settle_some();
+        }
+    }
+
+    /// Most commands are complete after the first slice, which runs at once.
+    pub(super) fn begin_backlog(&mut self, backlog: Backlog) {
+        self.settle();
+        self.backlog = Some(Box::new(backlog));
+        self.settle_some();
+    }
+
+    /// Returns whether work may be left.
+    fn step(&mut self, backlog: &mut Backlog) -> bool {
+        match backlog {
+            Backlog::Changes(pending) => self.step_changes(pending),
+            Backlog::Extension(extension) => self.extend_next_lease(extension),
+            Backlog::Trim => {
+                let Some(history) = &mut self.history else { return false };
+                // Most versions need no work of their own, so the usual trim fits into one slice.
+                self.hidden_work += history.drop_trimmed(4 * SLICE_KEYS as usize) as u64;
+                history.has_trimmed_versions()
+            }
+        }
+    }
+
+    fn step_changes(&mut self, pending: &mut PendingChanges) -> bool {
+        let Some(range) = pending.cleared.pop() else {
+            self.take_changes_until(pending, None);
+            pending.ends.iter().for_each(|(key, end)| self.expiries.set_end(key, *end));
+            return false;
+        };
+        let in_range = self.records.iter_from(Bound::Included(&range.start));
+        let doomed: Vec<Record> =
+            in_range.take_while(|record| range.contains(record.key())).take(STEP_KEYS).cloned().collect();
+        for record in &doomed {
+            let is_replaced = pending.changes.contains_key(record.key());
+            self.take_changes_until(pending, Some(record.key()));
+            if !is_replaced {
+                self.set(record.key(), None);
+            }
+        }
+        self.hidden_work += doomed.len() as u64;
+        pending.cleared.extend(doomed.last().map(|last| range.after(last.key(), Order::Ascending)));
+        true
+    }
+
+    /// Takes the changes up to the key `last`, or all of them.
+    fn take_changes_until(&mut self, pending: &mut PendingChanges, last: Option<&[u8]>) {
+        while let Some(first) = pending.changes.first_entry()
+            && last.is_none_or(|last| first.key() <= &last)
+        {
+            let (key, record) = first.remove_entry();
+            self.set(&key, record.as_ref());
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! How much of the history etcd's clients may read, and how much of it they want kept. Pure.
+//!
+//! A client that compacts expects all later revisions to stay. A transaction's reads, and the events of a large delete, come
+//! from the history too, so such a command leaves a *hold* for a short time. The leader respects both within a larger budget.
+
+use std::collections::VecDeque;
+
+use raftkv_base::Revision;
+
+use super::view::{RevisionError, View};
+
+/// The time for the reads of a transaction, in seconds.
+pub(super) const READS_HOLD_S: u64 = 10;
+/// The time for the watchers of a large delete, in seconds.
+pub(super) const DELETE_HOLD_S: u64 = 60;
+
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    /// The revision of the last compaction by a client.
+    pub compacted: Option<Revision>,
+    /// Revisions, each with the cluster time in seconds until which it is held. They are no part of the state.
+    holds: VecDeque<(Revision, u64)>,
+}
+
+impl Retention {
+    pub fn hold(&mut self, revision: Revision, time_ms: u64, for_s: u64) {
+        let now_s = time_ms / 1000;
+        let until_s = now_s + for_s;
+        // An earlier revision with a hold as long covers this one.
+        if !self.holds.iter().rev().any(|(_, other_s)| *other_s >= until_s) {
+            self.holds.retain(|(_, until_s)| *until_s >= now_s);
+            self.holds.push_back((revision, until_s));
+        }
+    }
+}
+
+impl View<'_> {
+    /// The revision of the last compaction by a client.
+    pub fn compacted(self) -> Option<Revision> {
+        self.store.retention.compacted
+    }
+
+    /// The first revision that etcd's clients may read.
+    pub fn first_uncompacted(self) -> Revision {
+        self.oldest_revision().max(self.compacted().unwrap_or_default())
+    }
+
+    /// Refuses a revision that etcd's clients may not read.
+    pub fn check_uncompacted(self, asked: Revision) -> Result<(), RevisionError> {
+        let oldest = self.first_uncompacted();
+        if asked < oldest { Err(RevisionError::Compacted { asked, oldest }) } else { self.check_revision(asked) }
+    }
+
+    /// The oldest revision that the last compaction needs. A watch from the compacted revision needs the one before it.
+    pub fn kept_for_compaction(self) -> Option<Revision> {
+        self.compacted().map(Revision::prev)
+    }
+
+    /// The oldest revision with a hold at the cluster time `now_ms`.
+    pub fn held_from(self, now_ms: u64) -> Option<Revision> {
+        let holds = self.store.retention.holds.iter();
+        holds.filter(|(_, until_s)| *until_s >= now_ms / 1000).map(|(revision, _)| *revision).next()
+    }
+}

@@ -1,0 +1,279 @@
+//! Takes the requests of all sessions of a port, and finds the askers of each answer. Pure: the caller brings the clock.
+//!
+//! Each request to consensus has a *ticket*. Its id takes the place of a connection in the [`Origin`], so consensus keeps no order
+//! between two requests, and any number of polls of one connection can wait.
+//!
+//! | request | way |
+//! |---|---|
+//! | a short read under a lease | answered at once |
+//! | a get that equals the one before it in this turn | shares its ticket |
+//! | a small write | joins the run of this turn, whichever connection it comes from |
+//! | any other | its own ticket |
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftkv_base::api::{Error, ErrorCode, Outcome, ReadBy, Reply, Request};
+use raftkv_base::limits::ETCD_LEVEL;
+use raftkv_base::{Moment, SIMPLE_BYTES_MAX, WriteRun};
+use smallvec::{SmallVec, smallvec};
+
+use super::session::{Answer, Tag};
+use crate::metrics::NetCounters;
+use crate::net::{Admission, ConnectionId, FromNet, Origin, Slots};
+use crate::reads::{AppliedState, Served, answer};
+
+/// This bit of a slot marks the id of a ticket.
+const TICKET_BIT: u32 = 1 << 31;
+
+/// Whether the answer belongs to a [`Desk`].
+pub fn is_ticket(origin: &Origin) -> bool {
+    origin.connection.slot & TICKET_BIT != 0
+}
+
+type Askers = SmallVec<[(ConnectionId, Tag); 1]>;
+
+struct Ticket {
+    askers: Askers,
+    kind: TicketKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TicketKind {
+    Read,
+    Poll,
+    Write,
+    /// Each asker has one write of the run.
+    Run,
+}
+
+pub struct Desk {
+    served: Arc<Served>,
+    counters: Arc<NetCounters>,
+    admission: Admission,
+    tickets: Slots<Ticket>,
+    /// The ticket of the waiting poll of each call.
+    polls: BTreeMap<(ConnectionId, u32), ConnectionId>,
+    get: Option<(Request, Askers)>,
+    run: (WriteRun, Askers),
+    events: Vec<FromNet>,
+    has_stopped: bool,
+}
+
+/// What a session may know about its port.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Circumstances {
+    /// The start of this turn.
+    pub now: Moment,
+    /// The client lacks the required certificate.
+    pub is_stranger: bool,
+    /// The memory of all connections of the port.
+    pub buffered_bytes: usize,
+    /// No further connection may become [`super::Standing::Endless`].
+    pub is_full_of_watches: bool,
+    /// The node is about to stop. Clients should send their next requests elsewhere.
+    pub is_draining: bool,
+}
+
+/// The desk, as one session sees it.
+pub struct Visit<'a> {
+    pub port: Circumstances,
+    desk: &'a mut Desk,
+    connection: ConnectionId,
+    clock: &'a dyn Fn() -> Moment,
+}
+
+impl Desk {
+    pub fn new(served: Arc<Served>, counters: Arc<NetCounters>, requests_max: usize) -> Desk {
+        Desk {
+            served,
+            counters,
+            admission: Admission::new(requests_max),
+            tickets: Slots::with_capacity(0),
+            polls: BTreeMap::new(),
+            get: None,
+            run: Default::default(),
+            events: Vec::new(),
+            has_stopped: false,
+        }
+    }
+
+    /// `clock` must sample the node's clock anew at each call.
+    pub fn visit<'a>(
+        &'a mut self,
+        connection: ConnectionId,
+        port: Circumstances,
+        clock: &'a dyn Fn() -> Moment,
+    ) -> Visit<'a> {
+        Visit { port, desk: self, connection, clock }
+    }
+
+    pub fn waiting_polls(&self) -> usize {
+        self.admission.waiting_polls
+    }
+
+    /// The events for consensus since the last call.
+    pub fn take_events(&mut self) -> std::vec::Drain<'_, FromNet> {
+        self.issue_get();
+        self.issue_run();
+        self.events.drain(..)
+    }
+
+    /// Passes the answer to each asker of the ticket.
+    pub fn on_reply(&mut self, origin: Origin, reply: Reply, mut pass: impl FnMut(ConnectionId, Tag, Answer)) {
+        let id = ConnectionId { slot: origin.connection.slot & !TICKET_BIT, ..origin.connection };
+        let Some(Ticket { mut askers, kind }) = self.tickets.remove(id) else { return };
+        self.counters.count_reply(&reply, askers.len() as u32);
+        self.admission.give_back(askers.len());
+        if kind == TicketKind::Poll {
+            let call = (askers[0].0, askers[0].1.call);
+            self.admission.waiting_polls -= 1;
+            if self.polls.get(&call) == Some(&origin.connection) {
+                self.polls.remove(&call);
+            }
+        }
+        let answer = match reply.result {
+            Ok(Outcome::Run(results)) if kind == TicketKind::Run && results.len() == askers.len() => {
+                return askers.into_iter().zip(results).for_each(|((id, tag), result)| pass(id, tag, result));
+            }
+            Ok(_) if kind == TicketKind::Run => {
+                let message = "the leader has sent the answer to another request; the write may have been applied";
+                Err(Error::new(ErrorCode::OutcomeUnknown, message))
+            }
+            answer => answer,
+        };
+        let (last_id, last_tag) = askers.pop().expect("a ticket has an asker");
+        askers.into_iter().for_each(|(id, tag)| pass(id, tag, answer.clone()));
+        pass(last_id, last_tag, answer);
+    }
+
+    /// Ends the waits of a closed connection.
+    pub fn on_close(&mut self, connection: ConnectionId) {
+        let polls = self.polls.extract_if((connection, 0)..=(connection, u32::MAX), |_, _| true);
+        self.events.extend(polls.map(|(_, ticket)| FromNet::EndWait { connection: ticket }));
+    }
+
+    /// Consensus has ended. Answers all open requests, and refuses further ones.
+    pub fn stop(&mut self, mut pass: impl FnMut(ConnectionId, Tag, Answer)) {
+        self.take_events();
+        self.has_stopped = true;
+        for id in self.tickets.ids() {
+            let is_write =
+                self.tickets.get(id).is_some_and(|open| matches!(open.kind, TicketKind::Write | TicketKind::Run));
+            let error = if is_write { Error::new(ErrorCode::OutcomeUnknown, STOPPED) } else { stopped() };
+            self.on_reply(Origin::single(id, 0), Reply { result: Err(error), leader: None }, &mut pass);
+        }
+    }
+
+    fn issue(&mut self, request: Request, askers: Askers, kind: TicketKind) -> ConnectionId {
+        let requests = if kind == TicketKind::Run { askers.len() as u32 } else { 1 };
+        let id = self.tickets.insert(Ticket { askers, kind });
+        let connection = ConnectionId { slot: id.slot | TICKET_BIT, ..id };
+        let origin = Origin { connection, sequence: 0, requests, admitted: requests };
+        let if_not_leading = ReadBy::Any.if_not_leading(&request);
+        self.events.push(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
+        connection
+    }
+
+    fn issue_get(&mut self) {
+        if let Some((request, askers)) = self.get.take() {
+            self.issue(request, askers, TicketKind::Read);
+        }
+    }
+
+    fn issue_run(&mut self) {
+        if !self.run.0.is_empty() {
+            let (run, askers) = std::mem::take(&mut self.run);
+            self.issue(Request::Run(Box::new(run)), askers, TicketKind::Run);
+        }
+    }
+
+    /// All askers have asked before consensus gets the request, so its answer is new enough for each of them.
+    fn share_get(&mut self, request: Request, asker: (ConnectionId, Tag)) {
+        match &mut self.get {
+            Some((shared, askers)) if *shared == request => askers.push(asker),
+            _ => {
+                self.issue_get();
+                self.get = Some((request, smallvec![asker]));
+            }
+        }
+    }
+
+    /// Returns the request if it needs a ticket of its own. An older leader can't read a run that holds a newer command.
+    fn join_run(&mut self, write: Request, asker: (ConnectionId, Tag)) -> Result<(), Request> {
+        let is_small = write.describe().memory_bytes() <= SIMPLE_BYTES_MAX;
+        if !is_small || self.served.level() < ETCD_LEVEL {
+            return Err(write);
+        }
+        if let Err(write) = self.run.0.push(write) {
+            if !WriteRun::accepts(&write) {
+                return Err(write);
+            }
+            self.issue_run();
+            self.run.0.push(write)?;
+        }
+        self.run.1.push(asker);
+        Ok(())
+    }
+}
+
+const STOPPED: &str = "this node is stopping; ask another one";
+
+fn stopped() -> Error {
+    Error::new(ErrorCode::ShuttingDown, STOPPED)
+}
+
+impl Visit<'_> {
+    pub fn served(&self) -> &Served {
+        &self.desk.served
+    }
+
+    /// `request` has passed [`Request::check`]. Returns the answer if it is there at once. Otherwise
+    /// [`super::ClientSession::on_answer`] gets it.
+    pub fn ask(&mut self, tag: Tag, request: Request) -> Option<Answer> {
+        if self.desk.has_stopped {
+            return Some(Err(stopped()));
+        }
+        if let Some(reply) = self.read_by_lease(&request) {
+            self.desk.counters.count_request(&request);
+            self.desk.counters.count_reply(&reply, 1);
+            return Some(reply.result);
+        }
+        let (desk, asker) = (&mut *self.desk, (self.connection, tag));
+        if !desk.admission.try_take(&request) {
+            let message = format!("{} requests are in progress; try again later", desk.admission.requests_max());
+            return Some(Err(Error::new(ErrorCode::Busy, message)));
+        }
+        desk.counters.count_request(&request);
+        if request.is_write() {
+            if let Err(request) = desk.join_run(request, asker) {
+                desk.issue(request, smallvec![asker], TicketKind::Write);
+            }
+        } else if matches!(request, Request::Get { .. }) {
+            desk.share_get(request, asker);
+        } else if request.describe().wait().is_some() {
+            let ticket = desk.issue(request, smallvec![asker], TicketKind::Poll);
+            desk.polls.insert((self.connection, tag.call), ticket);
+            desk.admission.waiting_polls += 1;
+        } else {
+            desk.issue(request, smallvec![asker], TicketKind::Read);
+        }
+        None
+    }
+
+    /// Makes the node answer the waiting poll of this call now.
+    pub fn end_wait(&mut self, call: u32) {
+        if let Some(ticket) = self.desk.polls.remove(&(self.connection, call)) {
+            self.desk.events.push(FromNet::EndWait { connection: ticket });
+        }
+    }
+
+    fn read_by_lease(&self, request: &Request) -> Option<Reply> {
+        if !request.describe().is_short_read() {
+            return None;
+        }
+        let served = &self.desk.served;
+        let reply = served.read(|AppliedState { store, .. }| answer(store.view(), request, None))?;
+        served.confirm(reply, (self.clock)())
+    }
+}

@@ -1,0 +1,328 @@
+//! The event loop's work for a port of sessions. The HTTP port is one: it runs a second loop, which has no peers.
+//!
+//! A [`ClientSession`] turns the bytes of a connection into requests, and their answers into bytes. All sessions ask one [`Desk`],
+//! which reads by lease or talks to consensus. Both are pure. This file connects them to the loop's sockets, deadlines and memory.
+//!
+//! A clean stop has two steps. While the port *drains*, its sessions send their clients elsewhere, and finish the requests that
+//! they have. Consensus stops after that.
+
+mod desk;
+mod session;
+
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+pub use desk::{Circumstances, Desk, Visit, is_ticket};
+use raftkv_base::api::Reply;
+use raftkv_base::{CloseReason, Moment};
+use raftkv_tls::Anonymous;
+pub use session::{Answer, ClientSession, Standing, Tag};
+
+use crate::metrics::NetCounters;
+use crate::net::event_loop::Net;
+use crate::net::event_loop::connection::ConnectionRole;
+use crate::net::event_loop::gate::Gate;
+use crate::net::{ConnectionId, Deliver, FromNet, Mailbox, NetConfig, NetLimits, Origin, PeerCredit, SharedRoster};
+
+/// The longest time for which a port drains.
+const DRAIN_MAX: Duration = Duration::from_millis(500);
+/// A connection keeps a written buffer up to this size for its next answers.
+const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
+
+pub struct SessionSettings {
+    pub listener: TcpListener,
+    pub limits: NetLimits,
+    /// The loop of the port writes them.
+    pub counters: Arc<NetCounters>,
+    /// Makes the session of a connection that was accepted at this time.
+    pub open: Box<dyn FnMut(Moment) -> Box<dyn ClientSession> + Send>,
+}
+
+pub(in crate::net) struct SessionPort {
+    open: Box<dyn FnMut(Moment) -> Box<dyn ClientSession> + Send>,
+    desk: Desk,
+    /// The node's clock at the start of this turn.
+    now: Moment,
+    /// The number of connections that are [`Standing::Endless`].
+    endless: usize,
+    is_measured: bool,
+    is_draining: bool,
+    drains_until: Option<Instant>,
+    after_drain: Box<dyn FnMut() + Send>,
+}
+
+pub struct OpenSession {
+    pub session: Box<dyn ClientSession>,
+    pub output: BytesMut,
+    /// The written part of the output. Its memory stays until the rest is written.
+    written_bytes: usize,
+    /// [`ClientSession::wakes_at`], on both clocks.
+    wake: Option<(Moment, Instant)>,
+    is_due: bool,
+    is_endless: bool,
+    input_ended: bool,
+}
+
+impl std::fmt::Debug for OpenSession {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.session.standing().fmt(f)
+    }
+}
+
+impl OpenSession {
+    pub fn buffered_bytes(&self) -> usize {
+        self.session.held_bytes() + self.output.capacity() + self.written_bytes
+    }
+
+    pub fn wakes_at(&self) -> Option<Instant> {
+        self.wake.map(|(_, at)| at)
+    }
+
+    /// Returns whether the session's time has come.
+    pub fn wake_if_due(&mut self, now: Instant) -> bool {
+        let is_due = self.wake.take_if(|(_, at)| *at <= now).is_some();
+        self.is_due |= is_due;
+        is_due
+    }
+
+    fn has_work(&self) -> bool {
+        self.output.is_empty() && (self.is_due || self.session.has_work())
+    }
+
+    fn on_written(&mut self, bytes: usize) {
+        self.written_bytes += bytes;
+        if self.output.is_empty()
+            && std::mem::take(&mut self.written_bytes) + self.output.capacity() > KEPT_OUTPUT_BYTES
+        {
+            self.output = BytesMut::new();
+        }
+    }
+}
+
+impl SessionPort {
+    pub fn deadline(&self) -> Option<Instant> {
+        self.drains_until
+    }
+
+    pub fn open(&mut self) -> ConnectionRole {
+        ConnectionRole::Session(Box::new(OpenSession {
+            session: (self.open)(self.now),
+            output: BytesMut::new(),
+            written_bytes: 0,
+            wake: None,
+            is_due: true,
+            is_endless: false,
+            input_ended: false,
+        }))
+    }
+}
+
+impl Net {
+    /// A loop for sessions. `config` names no peers. `after_drain` must make the node stop.
+    pub fn for_sessions(
+        mut config: NetConfig,
+        open: Box<dyn FnMut(Moment) -> Box<dyn ClientSession> + Send>,
+        shared: (SharedRoster, Arc<NetCounters>),
+        to_consensus: Box<dyn Deliver>,
+        after_drain: Box<dyn FnMut() + Send>,
+    ) -> io::Result<(Net, Mailbox)> {
+        // Each histogram has one writer, which is the first loop.
+        let is_measured = config.stages.take().is_some();
+        let (mut net, mailbox) = Net::new(config, to_consensus, PeerCredit::default())?;
+        (net.roster, net.counters) = shared;
+        net.gate = Gate::new(net.gate.tls.take(), Anonymous::Admitted, net.limits.connections_max);
+        net.sessions = Some(Box::new(SessionPort {
+            open,
+            desk: Desk::new(Arc::clone(&net.served), net.counters(), net.limits.requests_max),
+            now: (net.clock)(),
+            endless: 0,
+            is_measured,
+            is_draining: false,
+            drains_until: None,
+            after_drain,
+        }));
+        Ok((net, mailbox))
+    }
+
+    // ---- the turn ----------------------------------------------------------------------------------------------
+
+    pub(in crate::net) fn begin_sessions_turn(&mut self) {
+        if let Some(port) = &mut self.sessions {
+            port.now = (self.clock)();
+        }
+    }
+
+    /// Passes the requests of the sessions to consensus.
+    pub(in crate::net) fn deliver_from_desk(&mut self) {
+        let Some(port) = &mut self.sessions else { return };
+        let now = if port.is_measured { port.now } else { Moment::ZERO };
+        for mut event in port.desk.take_events() {
+            if let FromNet::Request { handed_on, .. } = &mut event {
+                *handed_on = now;
+            }
+            self.to_consensus.deliver(event);
+        }
+    }
+
+    pub(in crate::net) fn end_sessions_turn(&mut self) {
+        let Some(port) = &mut self.sessions else { return };
+        self.counters.watchers.store(port.desk.waiting_polls(), Ordering::Relaxed);
+        let delays = |id: &ConnectionId| match self.connections.get(*id).map(|connection| &connection.role) {
+            Some(ConnectionRole::Session(open)) => open.session.delays_drain(),
+            _ => false,
+        };
+        if port.drains_until.take_if(|until| *until <= self.now || !self.connections.ids().iter().any(delays)).is_some()
+        {
+            (port.after_drain)();
+        }
+    }
+
+    pub(in crate::net) fn on_drain(&mut self) {
+        let Some(port) = self.sessions.as_mut().filter(|port| !port.is_draining) else { return };
+        (port.is_draining, port.drains_until) = (true, Some(self.now + DRAIN_MAX));
+        for id in self.connections.ids() {
+            if let Some(open) = self.session_of(id) {
+                open.is_due = true;
+                self.touch(id);
+            }
+        }
+    }
+
+    // ---- answers -----------------------------------------------------------------------------------------------
+
+    pub(in crate::net) fn on_ticket_reply(&mut self, origin: Origin, reply: Reply) {
+        self.pass_answers(|desk, pass| desk.on_reply(origin, reply, pass));
+    }
+
+    pub(in crate::net) fn stop_sessions(&mut self) {
+        self.on_drain();
+        self.pass_answers(|desk, pass| desk.stop(pass));
+    }
+
+    fn pass_answers(&mut self, find: impl FnOnce(&mut Desk, &mut dyn FnMut(ConnectionId, Tag, Answer))) {
+        let Some(mut port) = self.sessions.take() else { return };
+        find(&mut port.desk, &mut |id, tag, answer| {
+            if let Some(open) = self.session_of(id) {
+                open.session.on_answer(tag, answer);
+                self.touch(id);
+            }
+        });
+        self.sessions = Some(port);
+    }
+
+    // ---- one connection ----------------------------------------------------------------------------------------
+
+    fn session_of(&mut self, id: ConnectionId) -> Option<&mut OpenSession> {
+        match &mut self.connections.get_mut(id)?.role {
+            ConnectionRole::Session(open) => Some(open),
+            _ => None,
+        }
+    }
+
+    /// Handles `length` bytes in the chunk. With 0 bytes, the client has ended its output.
+    pub(in crate::net) fn on_session_input(&mut self, id: ConnectionId, length: usize) {
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let ConnectionRole::Session(open) = &mut connection.role else { return };
+        self.spent_bytes += length;
+        if length == 0 {
+            (connection.readable, open.input_ended) = (false, true);
+            open.session.on_end();
+        } else if let Some(successor) = open.session.on_bytes(&self.chunk[..length]) {
+            open.session = successor;
+        }
+        self.advance_session(id);
+    }
+
+    fn visit(&mut self, id: ConnectionId, work: impl FnOnce(&mut OpenSession, &mut Visit<'_>)) {
+        let (Some(port), Some(connection)) = (&mut self.sessions, self.connections.get_mut(id)) else { return };
+        let ConnectionRole::Session(open) = &mut connection.role else { return };
+        let slots = self.limits.connections_max;
+        let circumstances = Circumstances {
+            now: port.now,
+            is_stranger: connection.transport.is_stranger(),
+            buffered_bytes: self.memory.buffered_bytes(),
+            is_full_of_watches: !open.is_endless && port.endless >= slots - slots / 8,
+            is_draining: port.is_draining,
+        };
+        work(open, &mut port.desk.visit(id, circumstances, &self.clock));
+        let is_endless = open.session.standing() == Standing::Endless;
+        port.endless = port.endless + usize::from(is_endless) - usize::from(open.is_endless);
+        open.is_endless = is_endless;
+        let wakes_at = open.session.wakes_at();
+        if wakes_at != open.wake.map(|(at, _)| at) {
+            open.wake = wakes_at.map(|at| (at, self.now + at.since(port.now)));
+        }
+    }
+
+    fn advance_session(&mut self, id: ConnectionId) {
+        if self.session_of(id).is_some_and(|open| open.has_work()) {
+            let mut made_bytes = 0;
+            self.visit(id, |open, visit| {
+                open.is_due = false;
+                open.session.advance(&mut open.output, visit);
+                made_bytes = open.output.len();
+            });
+            self.spent_bytes += made_bytes;
+        }
+        self.account(id);
+        while self.memory.buffered_bytes() > self.limits.buffered_bytes_max {
+            self.close_largest_session();
+        }
+    }
+
+    pub(in crate::net) fn finish_session(&mut self, id: ConnectionId) {
+        self.advance_session(id);
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        let Ok(written) = connection.flush(self.limits.turn_connection_bytes_max) else {
+            return self.close(id, CloseReason::Broken);
+        };
+        self.spent_bytes += written;
+        let (may_write_more, has_unread_input) = (connection.may_write_more(), connection.has_wanted_input());
+        let ConnectionRole::Session(open) = &mut connection.role else { return };
+        open.on_written(written);
+        match open.session.standing() {
+            Standing::Broken(reason) => self.close(id, reason),
+            Standing::Finished if open.output.is_empty() && open.input_ended => self.close(id, CloseReason::Finished),
+            Standing::Finished if open.output.is_empty() => {
+                self.leave_session(id);
+                self.linger(id, BytesMut::new(), CloseReason::Finished);
+            }
+            _ if may_write_more || open.has_work() => self.make_ready(id),
+            _ if has_unread_input && self.stopping.is_none() => self.read_on_if_memory(id),
+            _ => {}
+        }
+    }
+
+    /// The connection is about to close, or to linger.
+    pub(in crate::net) fn leave_session(&mut self, id: ConnectionId) {
+        self.visit(id, |open, visit| open.session.on_close(visit));
+        let was_endless = self.session_of(id).is_some_and(|open| open.is_endless);
+        if let Some(port) = &mut self.sessions {
+            port.endless -= usize::from(was_endless);
+            port.desk.on_close(id);
+        }
+    }
+
+    // ---- making room -------------------------------------------------------------------------------------------
+
+    pub(in crate::net) fn longest_idle_session(&self) -> Option<ConnectionId> {
+        let idle_since = |id: ConnectionId| {
+            let connection = self.connections.get(id).filter(|open| !open.readable && !open.has_output())?;
+            let ConnectionRole::Session(open) = &connection.role else { return None };
+            if let Standing::Idle { since } = open.session.standing() { Some((since, id)) } else { None }
+        };
+        self.connections.ids().into_iter().filter_map(idle_since).min().map(|(_, id)| id)
+    }
+
+    fn close_largest_session(&mut self) {
+        let held_by = |id| self.connections.get(id).map(|open| (open.counted_bytes, id, open.remote));
+        let largest = self.connections.ids().into_iter().filter_map(held_by).max();
+        let (_, id, remote) = largest.expect("a connection holds the bytes");
+        self.gate.report(remote, &io::Error::other("the buffers of the HTTP port are full, and it has the largest"));
+        self.close(id, CloseReason::Jam);
+    }
+}
