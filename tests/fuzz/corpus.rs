@@ -5,6 +5,7 @@ use raftkv::base::{ClusterId, InstanceId, Joining, LogIndex, Member, Members, Mo
 use raftkv::disk::{DataDir, MemoryDisk, Wanted};
 use raftkv::wire::*;
 
+use super::etcd_writer::Etcd;
 use super::mutator::{self, Shape};
 use super::protobuf::{self, Field, Value};
 use super::targets::{self, EDIT_BYTES, MAGIC};
@@ -191,6 +192,23 @@ pub fn image_chunk(random: &mut Random) -> Vec<u8> {
             [vec![2], records.concat()].concat()
         }
     }
+}
+
+/// Inline buckets, branches, overflow pages, deletes, and keys whose lease is missing.
+pub fn etcd_snapshot(random: &mut Random) -> Vec<u8> {
+    let mut etcd = Etcd::new();
+    for id in 1..=random.below(3) {
+        etcd.grant(id, random.below(100), random.below(10));
+    }
+    for _ in 0..random.below(12) {
+        let key = [b'a' + random.below(6) as u8];
+        match random.below(4) {
+            0 => etcd.delete(&key),
+            _ => etcd.put(&key, &vec![7; random.below(150) as usize], random.below(3)),
+        }
+    }
+    etcd.set("auth", b"authEnabled", &[random.below(2) as u8]);
+    etcd.file()
 }
 
 /// A mark in its text format, without a checksum. The target adds the checksum.

@@ -7,6 +7,8 @@
 
 mod corpus;
 mod decoder_memory;
+#[path = "../../src/disk/image/etcd/tests/writer.rs"]
+mod etcd_writer;
 mod mutator;
 mod protobuf;
 mod targets;
@@ -64,6 +66,7 @@ targets! {
     suspect_mark: suspect_mark, Bytes, 10_000;
     term_slots: term_slots, Bytes, 10_000;
     image_chunk: image_chunk, Bytes, 40_000;
+    etcd_snapshot: etcd_snapshot, Bytes, 10_000;
     http_request: http_request, Bytes, 20_000;
     http_transaction: http_transaction, Bytes, 20_000;
     gateway_request: gateway_request, Bytes, 20_000;

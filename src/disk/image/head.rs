@@ -29,6 +29,11 @@ pub struct ImageHead {
 }
 
 impl ImageHead {
+    /// Whether a file with this beginning claims to be an image.
+    pub fn has_magic(beginning: &[u8]) -> bool {
+        beginning.starts_with(MAGIC)
+    }
+
     /// One block. Cuts a name that is longer than nodes allow, because it may come from another program.
     pub fn encode(&self) -> Vec<u8> {
         let name = &self.cluster_name;
@@ -48,7 +53,7 @@ impl ImageHead {
 
     /// `block` is shorter if the file is.
     pub(super) fn decode(block: &[u8]) -> Result<ImageHead, ImageError> {
-        if !block.starts_with(MAGIC) {
+        if !ImageHead::has_magic(block) {
             return Err(ImageError::Unsuitable(what_begins_with(block)));
         }
         let damaged = |what: &str| ImageError::Damaged { at: 0, what: what.to_string() };

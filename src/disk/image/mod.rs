@@ -15,9 +15,11 @@
 //! | `new_directory` | a data directory that appears when it is complete |
 //! | `replaced_directory` | replaces the data directory of a stopped node by a new one |
 //! | `source` | the image of a state in memory |
+//! | `etcd/` | the image of a snapshot of etcd |
 //!
-//! Nothing here keeps more than a few chunks in memory.
+//! Nothing here keeps more than a few chunks in memory, apart from the bounded buffers of `etcd/`.
 
+mod etcd;
 mod head;
 mod new_directory;
 mod read;
@@ -25,6 +27,7 @@ mod replaced_directory;
 mod restore;
 mod source;
 
+pub use etcd::{EtcdImage, Workspace, begins_like_etcd, convert_etcd};
 pub use head::{ImageHead, packed_with};
 pub use new_directory::NewDirectory;
 pub use read::{ImageError, ImageReader, records_of_chunk};

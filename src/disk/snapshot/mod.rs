@@ -17,6 +17,7 @@
 //! | `scrub` | checks the files while the node runs |
 //! | `found` | the snapshots that a start finds, and which of them count |
 //! | `remake` | makes a damaged head again |
+//! | `sink` | writes the chunks of a state that is not in memory |
 //! | `examine` | checks one file for `raftkv inspect` |
 
 mod chunks;
@@ -28,6 +29,7 @@ mod read;
 mod receive;
 mod remake;
 mod scrub;
+mod sink;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +57,7 @@ pub use receive::{Incoming, IncomingStep};
 pub(super) use receive::{publish, received_level};
 pub(super) use remake::segments_on_disk;
 pub use scrub::SnapshotScrub;
+pub(super) use sink::ChunkSink;
 pub use write::{SnapshotJob, SnapshotStep};
 
 use super::disk::{Disk, DiskFile, remove_if_there};

@@ -15,6 +15,7 @@
 //! | `gateway_request`, `resp_session` | a method of etcd, a space and a body; the bytes of a connection to Redis |
 //! | `term_slots` | flags, then both slots; see the function |
 //! | `image_chunk` | the kind of the chunk in one byte, then its payload |
+//! | `etcd_snapshot` | a database of etcd, without a SHA-256 |
 //! | `wal_damaged`, `wal_forged` | edits of a data directory; see `edits` |
 //!
 //! Each function panics if one of these rules is broken:
@@ -26,6 +27,7 @@
 //! Each function returns whether the input was accepted. So a run can show that it has tested valid inputs, too.
 
 mod edits;
+mod etcd;
 mod lines;
 pub mod memory;
 mod operation;
@@ -36,6 +38,7 @@ mod wal;
 mod wire;
 
 pub use edits::EDIT_BYTES;
+pub use etcd::etcd_snapshot;
 pub use lines::line;
 pub use memory::peak_bytes;
 pub use operation::{config_file, gateway_request, http_request, http_transaction};
