@@ -7,11 +7,13 @@
 //! | `names` | the names of the service's files |
 //!
 //! `verify` and `restore` hold the commands with these names. `file` opens a backup for them, and `crypt` has the keys
-//! of encrypted backups.
+//! of encrypted backups. `etcd` converts a snapshot of etcd, and `hash` checks the end of a file of `etcdctl snapshot save`.
 
 mod copy;
 pub(crate) mod crypt;
+mod etcd;
 pub(crate) mod file;
+mod hash;
 mod names;
 pub(crate) mod restore;
 mod service;

@@ -1,20 +1,34 @@
 //! Opens a backup for the commands that read it: `verify`, `restore` and `export --from`.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, Cursor, IsTerminal, Read};
 use std::path::Path;
 
-use raftkv_disk::{ImageError, ImageReader};
+use raftkv_disk::{EtcdImage, ImageError, ImageHead, ImageReader, begins_like_etcd};
 
 use super::crypt::{self, KeyArgs};
+use super::etcd;
+use super::hash::{HashChecked, has_hash};
+use crate::output::complain;
+
+/// Enough bytes to tell the kinds of files apart.
+const BEGINNING_BYTES: u64 = 20;
 
 /// A backup that is open for reading.
 pub struct BackupFile {
     /// For messages.
     pub name: String,
-    /// The size of the file, to show progress. 0: it is unknown.
+    /// The size of the image, to show progress. 0: it is unknown.
     pub bytes: u64,
     pub image: ImageReader<Box<dyn Read + Send>>,
+    /// `None`: the file is a backup of raftkv.
+    pub etcd: Option<FromEtcd>,
+}
+
+/// The facts about a snapshot of etcd that its image does not state.
+pub struct FromEtcd {
+    pub leases: u64,
+    pub warnings: Vec<String>,
 }
 
 /// Why a command can't use a backup, or the place for its data.
@@ -37,28 +51,70 @@ impl Refusal {
 }
 
 impl BackupFile {
-    /// Opens the file at `path`, or standard input for `-`. Decrypts it if necessary.
-    pub fn open(path: &Path, keys: &KeyArgs) -> Result<BackupFile, Refusal> {
-        let (name, source, bytes) = source(path).map_err(|message| Refusal { code: "input", message })?;
-        let source = crypt::open(source, &name, keys).map_err(|message| Refusal { code: "input", message })?;
-        let image = ImageReader::open(source).map_err(|error| Refusal::new(&name, &error))?;
-        Ok(BackupFile { name, bytes, image })
+    /// Opens the file at `path`, or standard input for `-`. Decrypts it if necessary. Converts a snapshot of etcd, with
+    /// temporary files in `temporary_folder`, and prints the warnings of the conversion.
+    pub fn open(path: &Path, keys: &KeyArgs, temporary_folder: &Path) -> Result<BackupFile, Refusal> {
+        let unreadable = |message| Refusal { code: "input", message };
+        let Source { name, mut stream, regular } = Source::open(path).map_err(unreadable)?;
+        let mut beginning = Vec::new();
+        let begun = stream.by_ref().take(BEGINNING_BYTES).read_to_end(&mut beginning);
+        begun.map_err(|error| unreadable(format!("{name}: {error}")))?;
+        let (is_etcd, is_plain) = (begins_like_etcd(&beginning), ImageHead::has_magic(&beginning));
+        let mut stream = crypt::open(Cursor::new(beginning).chain(stream), &name, keys).map_err(unreadable)?;
+        if is_etcd {
+            let converted = etcd::convert(stream, regular, temporary_folder);
+            return BackupFile::of_etcd(name, converted, temporary_folder);
+        }
+        let bytes = regular.map(|(_, bytes)| bytes);
+        if is_plain && bytes.is_none_or(has_hash) {
+            stream = Box::new(HashChecked::new(stream));
+        }
+        let image = ImageReader::open(stream).map_err(|error| Refusal::new(&name, &error))?;
+        Ok(BackupFile { name, bytes: bytes.unwrap_or(0), image, etcd: None })
+    }
+
+    fn of_etcd(
+        name: String,
+        converted: Result<EtcdImage<File>, ImageError>,
+        temporary_folder: &Path,
+    ) -> Result<BackupFile, Refusal> {
+        let refuse = |error: ImageError| {
+            let mut refusal = Refusal::new(&name, &error);
+            if matches!(error, ImageError::Io(_)) {
+                refusal.message += &format!("; the conversion keeps temporary files in {}", temporary_folder.display());
+            }
+            refusal
+        };
+        let EtcdImage { source, bytes, leases, warnings } = converted.map_err(refuse)?;
+        let image = ImageReader::open(Box::new(source) as Box<dyn Read + Send>).map_err(refuse)?;
+        for warning in &warnings {
+            complain(&format!("{name}: {warning}"));
+        }
+        Ok(BackupFile { name, bytes, image, etcd: Some(FromEtcd { leases, warnings }) })
     }
 }
 
-/// The name of the source, the source, and its size.
-fn source(path: &Path) -> Result<(String, Box<dyn Read + Send>, u64), String> {
-    if path == Path::new("-") {
-        return match io::stdin().is_terminal() {
-            true => Err("standard input is a terminal; name a file, or send one through a pipe".to_string()),
-            false => Ok(("standard input".to_string(), Box::new(io::stdin()), 0)),
-        };
-    }
-    let name = path.display().to_string();
-    let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
-    match opened {
-        Err(error) => Err(format!("{name}: {error}")),
-        Ok((about, _)) if about.is_dir() => Err(format!("{name} is a directory; name a file of raftkv backup")),
-        Ok((about, file)) => Ok((name, Box::new(file), about.len())),
+struct Source {
+    name: String,
+    stream: Box<dyn Read + Send>,
+    /// A second handle of a regular file, and its size. `None` for a pipe or a device.
+    regular: Option<(File, u64)>,
+}
+
+impl Source {
+    fn open(path: &Path) -> Result<Source, String> {
+        if path == Path::new("-") {
+            if io::stdin().is_terminal() {
+                return Err("standard input is a terminal; name a file, or send one through a pipe".to_string());
+            }
+            return Ok(Source { name: "standard input".to_string(), stream: Box::new(io::stdin()), regular: None });
+        }
+        let name = path.display().to_string();
+        let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file.try_clone()?, file)));
+        let (about, second, file) = opened.map_err(|error| format!("{name}: {error}"))?;
+        if about.is_dir() {
+            return Err(format!("{name} is a directory; name a file of raftkv backup, or a snapshot of etcd"));
+        }
+        Ok(Source { name, stream: Box::new(file), regular: about.is_file().then_some((second, about.len())) })
     }
 }

@@ -13,7 +13,7 @@ use raftkv_disk::{DataDir, NewDirectory, RestoreError, Restored, Restoring, WalS
 use serde_json::json;
 
 use super::crypt::KeyArgs;
-use super::file::{BackupFile, Refusal};
+use super::file::{BackupFile, FromEtcd, Refusal};
 use crate::Exit;
 use crate::input::interrupt::Interrupt;
 use crate::node::args::check_cluster_name;
@@ -30,10 +30,11 @@ Examples:
   raftkv restore monday.backup --data-dir d1
   raftkv restore --key-file backup.key monday.backup --data-dir d1 --address 10.0.0.1:5001
   ssh otherhost raftkv backup - | raftkv restore - --data-dir d1 --cluster test
+  raftkv restore etcd.snapshot --data-dir d1
 
 Exit status: 0 the directory is complete, 1 the backup or the directory can't be used, and nothing has changed.")]
 pub struct RestoreArgs {
-    /// A file that raftkv backup has written; - reads standard input
+    /// A file that raftkv backup has written, or a snapshot of etcd; - reads standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
@@ -49,7 +50,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5001")]
     address: Address,
 
-    /// The name of the new cluster [default: the name of the old one]
+    /// The name of the new cluster [default: the name of the old one; raftkv for a snapshot of etcd]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 
@@ -77,6 +78,7 @@ pub fn run(args: RestoreArgs) -> Exit {
 struct NewCluster {
     name: String,
     restored: Restored,
+    etcd: Option<FromEtcd>,
 }
 
 /// After an error, the directory is as it was before.
@@ -87,13 +89,16 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     }
     // This comes first, because it needs no passphrase.
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
-    let BackupFile { name: file, bytes, image } = BackupFile::open(&args.file, &args.keys)?;
+    let interrupted = || refused("interrupted; nothing was restored".to_string());
+    let opened = BackupFile::open(&args.file, &args.keys, &args.data_dir);
+    let BackupFile { name: file, bytes, image, etcd } =
+        opened.map_err(|refusal| if interrupt.is_set() { interrupted() } else { refusal })?;
     let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());
     check_cluster_name(&name).map_err(refused)?;
     let wanted = Wanted { node: args.id, cluster_name: name.clone() };
     let data_dir = DataDir::open(&directory.unfinished(), &wanted).map_err(|error| refused(error.to_string()))?;
     let failed = |error| match error {
-        _ if interrupt.is_set() => refused("interrupted; nothing was restored".to_string()),
+        _ if interrupt.is_set() => interrupted(),
         RestoreError::Image(error) => Refusal::new(&file, &error),
         RestoreError::Directory(error) => refused(error.to_string()),
     };
@@ -105,7 +110,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
         .and_then(|restoring| finish(restoring, 2 * bytes, Progress::new("restore"), interrupt))
         .map_err(failed)?;
     directory.publish().map_err(|error| refused(error.to_string()))?;
-    Ok(NewCluster { name, restored })
+    Ok(NewCluster { name, restored, etcd })
 }
 
 /// Shows the progress. Ends with an error after Ctrl-C. The files are closed when this returns, so that they can move.
@@ -132,14 +137,18 @@ impl NewCluster {
         let start = start_command(args.id, &args.address.to_string(), &args.data_dir, &self.name);
         let complete = format!("the restore is complete; start its node: {start}");
         if args.json {
-            let printed = emit_json(&json!({
+            let mut object = json!({
                 "cluster": self.name,
                 "cluster_id": cluster.to_string(),
                 "revision": revision.0,
                 "keys": keys,
                 "start": start,
-            }));
-            return confirm(printed, &complete);
+            });
+            if let Some(FromEtcd { leases, warnings }) = &self.etcd {
+                object["leases"] = json!(leases);
+                object["warnings"] = json!(warnings);
+            }
+            return confirm(emit_json(&object), &complete);
         }
         let (name, keys) = (&self.name, counted(keys, "key", "keys"));
         let about = format!("{keys} restored; the new cluster {name} ({cluster}) begins with revision {revision}");

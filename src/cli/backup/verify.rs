@@ -8,7 +8,7 @@ use raftkv_disk::{ImageHead, SnapshotAbout};
 use serde_json::json;
 
 use super::crypt::KeyArgs;
-use super::file::{BackupFile, Refusal};
+use super::file::{BackupFile, FromEtcd, Refusal};
 use crate::Exit;
 use crate::output::progress::Progress;
 use crate::output::utc::Utc;
@@ -24,7 +24,7 @@ Examples:
 
 Exit status: 0 all files are intact, 1 a file is damaged, can't be read, or is no backup.")]
 pub struct VerifyArgs {
-    /// Files that raftkv backup has written; - reads standard input
+    /// Files that raftkv backup has written, or snapshots of etcd; - reads standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
 
@@ -50,18 +50,22 @@ struct Intact {
     head: ImageHead,
     about: SnapshotAbout,
     bytes: u64,
+    etcd: Option<FromEtcd>,
 }
 
 fn check(path: &Path, keys: &KeyArgs) -> Result<Intact, Refusal> {
-    let BackupFile { name, bytes, mut image } = BackupFile::open(path, keys)?;
+    let BackupFile { name, bytes, mut image, etcd } = BackupFile::open(path, keys, &std::env::temp_dir())?;
     let mut progress = Progress::new("verify");
     while image.next(|_| ()).map_err(|error| Refusal::new(&name, &error))? {
         progress.at(image.bytes_read(), bytes);
     }
-    Ok(Intact { name, head: image.head().clone(), about: image.about().clone(), bytes: image.bytes_read() })
+    Ok(Intact { name, head: image.head().clone(), about: image.about().clone(), bytes: image.bytes_read(), etcd })
 }
 
-fn say(Intact { name, head, about, bytes }: &Intact, json: bool) -> Exit {
+fn say(Intact { name, head, about, bytes, etcd }: &Intact, json: bool) -> Exit {
+    if let Some(etcd) = etcd {
+        return say_of_etcd(name, about, etcd, json);
+    }
     let SnapshotAbout { last, revision, records, members, .. } = about;
     if json {
         return emit_json(&json!({
@@ -83,6 +87,25 @@ fn say(Intact { name, head, about, bytes }: &Intact, json: bool) -> Exit {
         last.index,
         mebibytes(*bytes)
     );
+    emit(format!("{}\n", raftkv_wire::sentence(&line)).as_bytes())
+}
+
+/// A snapshot of etcd states neither its cluster nor its time.
+fn say_of_etcd(name: &str, about: &SnapshotAbout, FromEtcd { leases, warnings }: &FromEtcd, json: bool) -> Exit {
+    let SnapshotAbout { revision, records, .. } = about;
+    if json {
+        return emit_json(&json!({
+            "file": name,
+            "ok": true,
+            "format": "etcd",
+            "revision": revision.0,
+            "keys": records,
+            "leases": leases,
+            "warnings": warnings,
+        }));
+    }
+    let (keys, leases) = (counted(*records, "key", "keys"), counted(*leases, "lease", "leases"));
+    let line = format!("{name}: intact; snapshot of etcd, revision {revision}, {keys}, {leases}");
     emit(format!("{}\n", raftkv_wire::sentence(&line)).as_bytes())
 }
 

@@ -107,7 +107,7 @@ pub fn run(args: ExportArgs) -> Exit {
     }
     let destination = Destination::claim(args.output.as_deref().unwrap_or(Path::new("-")));
     // Before the signals are caught, so that they still end a question for a passphrase.
-    let backup = args.from.as_ref().map(|path| BackupFile::open(path, &args.keys));
+    let backup = args.from.as_ref().map(|path| BackupFile::open(path, &args.keys, &std::env::temp_dir()));
     let interrupt = match Interrupt::watch() {
         Ok(interrupt) => interrupt,
         Err(exit) => return exit,
@@ -276,7 +276,7 @@ impl Text<'_> {
 
     fn write_backup(
         &mut self,
-        BackupFile { name, bytes, mut image }: BackupFile,
+        BackupFile { name, bytes, mut image, .. }: BackupFile,
         interrupt: &Interrupt,
         prefix: &[u8],
         mut progress: Option<Progress>,

@@ -108,6 +108,29 @@ fn a_cluster_that_has_lost_every_disk_comes_back_from_its_backup() {
     }
 }
 
+/// `etcdctl snapshot save` writes such a file.
+#[test]
+fn a_backup_may_end_with_its_sha_256() {
+    let site = common::site::Site::prepare(1).start(&[]);
+    write_all(&mut site.cluster.client());
+    let sum = site.succeed("raftkv backup plain > /dev/null; sha256sum plain");
+    let hash = (0..32).map(|byte| u8::from_str_radix(&sum[2 * byte..][..2], 16).expect("it is hexadecimal"));
+    let mut bytes = fs::read(site.path("plain")).expect("the backup is there");
+    bytes.extend(hash);
+    fs::write(site.path("hashed"), &bytes).expect("the disk has room");
+    fs::write(site.path("cut"), &bytes[..bytes.len() - 1]).expect("the disk has room");
+    *bytes.last_mut().expect("it has bytes") ^= 1;
+    fs::write(site.path("wrong"), &bytes).expect("the disk has room");
+
+    site.expect("raftkv verify hashed", 0, "intact");
+    site.expect("cat hashed | raftkv verify -", 0, "intact");
+    site.expect("raftkv verify cut", 1, "more bytes follow its end");
+    site.expect("cat wrong | raftkv verify -", 1, "SHA-256 at its end does not match");
+    site.expect("raftkv restore wrong --data-dir new", 1, "SHA-256 at its end does not match");
+    assert!(!site.path("new").exists());
+    site.expect("raftkv restore hashed --data-dir new", 0, "50 keys restored");
+}
+
 #[test]
 fn the_printed_command_starts_the_new_node() {
     let (folder, _cluster) = backed_up(1);
