@@ -149,6 +149,7 @@
 //! |---|---|---|
 //! | 0 | `base` | ids, limits, guards, requests and replies, and their protobuf encoding |
 //! | 0 | `commit` | the macro that finds the commit for `raftkv --version` |
+//! | 0 | `http2` | a safe interface to libnghttp2 |
 //! | 0 | `manual` | the pages of the manual |
 //! | 1 | `clock` | the clock of nodes and clients |
 //! | 1 | `kv` | the key-value state machine |
@@ -158,8 +159,9 @@
 //! | 2 | `disk` | the log, snapshots and backups on disk |
 //! | 2 | `wire` | the frames of peers, the line protocol and Redis's protocol |
 //! | 3 | `args` | the arguments that `raftkv` shares with the tools |
+//! | 3 | `etcd` | the meaning of etcd's services, for gRPC and the JSON gateway |
 //! | 5 | `server` | a node: its threads and its replica. Its modules have the layers 3 to 5 |
-//! | 6 | `http` | the HTTP port, with the gateway for etcd's clients |
+//! | 6 | `http` | the HTTP port, which carries the calls of `etcd` too |
 //! | 7 | `cli` | the command line |
 //!
 //! `base`, `raft`, `kv` and `wire` are pure: they do no input or output, and their callers pass in the time and the

@@ -305,6 +305,8 @@ pub const GRPC_CONNECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How many streams a client may reset in each second, after twice [`GRPC_STREAMS_MAX`]. Reached: the connection ends.
 pub const GRPC_RESETS_PER_SECOND: u64 = 10_000;
 
+/// Most bytes of keys and values in an answer of etcd's gateway that has a `Content-Length`. Reached: it comes in chunks.
+pub const GATEWAY_RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How often Redis's `KEYS` and etcd's `kv/range` begin again because the history has dropped the revision of their first
 /// page. Reached: `busy`.
 pub const LISTING_RESTARTS_MAX: u32 = 3;

@@ -21,7 +21,7 @@
 //! From then on, the line also tells the operator which version to use, because older versions print it in their refusal:
 //!
 //! ```text
-//! format: 7 (use a raftkv whose --version shows data format 7)
+//! format: 8 (use a raftkv whose --version shows data format 8)
 //! ```
 //!
 //! Two threads change this file: the wal raises the format, and the background thread records the cluster id. Both do it

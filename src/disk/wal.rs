@@ -91,7 +91,7 @@ impl WalSettings {
     }
 
     /// The smallest segment that holds the largest entry.
-    pub(super) fn segment_bytes_min(&self) -> u64 {
+    pub fn segment_bytes_min(&self) -> u64 {
         SEGMENT_HEADER_BYTES + extent_of(BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + self.entry_bytes_max)
     }
 }

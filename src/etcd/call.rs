@@ -84,6 +84,7 @@ pub enum Progress {
 }
 
 pub struct Call {
+    method: Method,
     state: CallState,
     exchange: Exchange,
     /// The memory of the client's messages in the inbox, and of the last one that the handler has taken.
@@ -132,6 +133,7 @@ impl Call {
         let (inbox, out, if_canceled) = Default::default();
         let until = if method.shape().has_input_stream() { Until::Turn } else { Until::Input };
         Call {
+            method,
             state: CallState::Waiting { until, is_due: false, next },
             exchange: Exchange { options, inbox, input_ended: false, out, gathered_bytes: 0, if_canceled },
             input_bytes: 0,
@@ -274,7 +276,7 @@ impl Call {
     }
 
     fn end(&mut self, status: Result<(), Status>) {
-        self.state = CallState::Ended(Some(status));
+        self.state = CallState::Ended(Some(status.map_err(|status| self.method.report(status))));
         self.exchange.inbox.clear();
         self.exchange.if_canceled = None;
         self.exchange.gathered_bytes = 0;

@@ -17,6 +17,8 @@ use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, run, wa
 
 /// etcd raises a shorter time to live to this one.
 const TTL_MIN_S: i64 = 2;
+/// etcd refuses a longer one.
+const ASKED_TTL_MAX_S: i64 = 9_000_000_000;
 
 fn lease_of(id: i64) -> LeaseId {
     LeaseId(id.cast_unsigned())
@@ -24,11 +26,13 @@ fn lease_of(id: i64) -> LeaseId {
 
 pub(crate) fn grant(cx: &mut Context<'_>) -> Flow {
     let asked: LeaseGrantRequest = request(cx)?;
-    let ttl_s = asked.ttl.max(TTL_MIN_S);
-    let ttl = Duration::from_secs(ttl_s.unsigned_abs());
-    if ttl > TTL_MAX {
+    let granted_max_s = TTL_MAX.as_secs().cast_signed();
+    if asked.ttl > if cx.is_gateway() { granted_max_s } else { ASKED_TTL_MAX_S } {
         return Err(Status::of_etcd(Code::OutOfRange, "too large lease TTL"));
     }
+    // The answer tells the client what it has got.
+    let ttl_s = asked.ttl.clamp(TTL_MIN_S, granted_max_s);
+    let ttl = Duration::from_secs(ttl_s.unsigned_abs());
     let granted = move |(revision, id), cx: &mut Context<'_>| {
         cx.finish(&LeaseGrantResponse { header: cx.header(revision), id, ttl: ttl_s, error: String::new() })
     };

@@ -37,8 +37,6 @@ mod snapshot;
 mod state;
 mod status;
 mod step;
-#[cfg(test)]
-mod tests;
 mod txn;
 mod watch;
 

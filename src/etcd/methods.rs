@@ -167,6 +167,14 @@ impl Method {
         METHODS[self.0].shape
     }
 
+    /// In etcd, the services Lock and Election are clients of the others, and lose the codes of their errors. The codes after
+    /// which a client tries again stay.
+    pub(crate) fn report(self, status: Status) -> Status {
+        let loses_code =
+            self.path().starts_with("/v3") && matches!(status.code, Code::InvalidArgument | Code::NotFound);
+        if loses_code { Status { code: Code::Unknown, ..status } } else { status }
+    }
+
     pub fn needs_certificate(self) -> bool {
         METHODS[self.0].needs != Needs::NoCertificate
     }

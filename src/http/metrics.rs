@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use raftkv_base::api::{ErrorCode, Status, StoredData};
 use raftkv_base::{CloseReason, Members, Role};
 use raftkv_server::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
+use raftkv_server::node::host::memory::resident;
 
 use super::port::Site;
 
@@ -16,6 +17,7 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
     out.clients(site);
     stored.into_iter().for_each(|stored| out.storage(stored));
     site.stages.iter().for_each(|stages| out.stages(stages, &site.roster.get().known.members));
+    resident().into_iter().for_each(|bytes| out.process(bytes));
     out.0
 }
 
@@ -40,6 +42,13 @@ impl Exposition {
     fn sample(&mut self, name: &str, labels: &str, value: impl Display) {
         let (open, close) = if labels.is_empty() { ("", "") } else { ("{", "}") };
         writeln!(self.0, "raftkv_{name}{open}{labels}{close} {value}").expect("a string grows");
+    }
+
+    /// The usual name, which `etcdctl check datascale` looks for.
+    fn process(&mut self, resident_bytes: u64) {
+        const NAME: &str = "process_resident_memory_bytes";
+        writeln!(self.0, "# HELP {NAME} Resident memory.\n# TYPE {NAME} gauge\n{NAME} {resident_bytes}")
+            .expect("a string grows");
     }
 
     /// A name that ends in `_total` makes a counter, any other a gauge.

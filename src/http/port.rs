@@ -17,6 +17,8 @@ use super::connection::HttpConnection;
 
 /// A session that waits for memory, or for a leader, looks again after this time.
 pub const PAUSE: Duration = Duration::from_millis(10);
+/// A large answer waits this long for memory.
+pub const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
 /// A session looks at the deadlines of its calls this often.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -56,7 +58,7 @@ impl Site {
 
 /// Whether a large request or answer may begin. The loop stops reading only later, so those that have begun can end.
 pub fn has_memory(port: &Circumstances) -> bool {
-    port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 8 * 5
+    port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 2
 }
 
 /// The session of a connection that was accepted at `now`.

@@ -28,7 +28,7 @@ pub type Header<'a> = (&'a str, &'a str);
 
 /// The owner of the streams.
 pub trait Streams {
-    /// One header of a request that is not open yet. The headers of two requests never mix.
+    /// One header of a request that is not open yet. The headers of two requests never mix. Nobody has checked it.
     fn on_header(&mut self, stream: StreamId, name: &[u8], value: &[u8]);
     /// The request has all its headers.
     fn on_open(&mut self, stream: StreamId);
@@ -94,6 +94,8 @@ impl Connection {
             sys::nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, Some(on_close));
             assert_eq!(sys::nghttp2_option_new(&mut option), 0, "out of memory");
             sys::nghttp2_option_set_no_auto_window_update(option, 1);
+            // Some versions of etcd's client send an `:authority` that HTTP does not allow.
+            sys::nghttp2_option_set_no_http_messaging(option, 1);
             sys::nghttp2_option_set_stream_reset_rate_limit(option, settings.resets_burst, settings.resets_per_second);
             sys::nghttp2_option_set_glitch_rate_limit(option, settings.resets_burst, settings.resets_per_second);
             assert_eq!(

@@ -1,6 +1,7 @@
 //! Tests of a store with transactions, history and sessions.
 
 mod changes;
+mod etcd;
 mod expiry;
 mod limits;
 mod model;
@@ -66,7 +67,7 @@ fn items(store: &Store) -> Vec<Vec<u8>> {
 /// The store after its way through a snapshot.
 fn reloaded(store: &Store) -> Store {
     let (view, mut digest) = (store.view(), Digest::default());
-    let mut builder = StoreBuilder::new(view.revision()).level_and_time(TRANSACTIONS_LEVEL, store.time_ms);
+    let mut builder = StoreBuilder::new(view.revision()).level_and_time(store.level, store.time_ms);
     for record in store.freeze().records_after(None) {
         digest.add(record.parts());
         builder.push(record.parts()).unwrap();

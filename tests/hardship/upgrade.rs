@@ -7,7 +7,7 @@ use crate::common::talk::netcat;
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The log line about the new feature level.
-const LEVEL: &str = "feature level 9";
+const LEVEL: &str = "feature level 10";
 
 /// The node runs the old program from its next start on.
 fn use_old_program(cluster: &mut Processes, node: usize) {
@@ -92,7 +92,7 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     use_old_program(cluster, first);
     cluster.spawn(first);
     assert_eq!(cluster.end(first), Some(10), "{}", cluster.log(first));
-    let sentence = "format version 7 (use a raftkv whose --version shows data format 7)";
+    let sentence = "format version 8 (use a raftkv whose --version shows data format 8)";
     assert!(cluster.log(first).contains(sentence), "{}", cluster.log(first));
     cluster.run_old_program(first, None);
     cluster.spawn(first);

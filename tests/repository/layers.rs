@@ -10,9 +10,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates, and the modules of the crate `server`.
-const LAYERS: [(&str, u32); 19] = [
+const LAYERS: [(&str, u32); 21] = [
     ("base", 0),
     ("commit", 0),
+    ("http2", 0),
     ("manual", 0),
     ("clock", 1),
     ("kv", 1),
@@ -22,6 +23,7 @@ const LAYERS: [(&str, u32); 19] = [
     ("disk", 2),
     ("wire", 2),
     ("args", 3),
+    ("etcd", 3),
     ("metrics", 3),
     ("reads", 3),
     ("threads", 3),
@@ -34,7 +36,7 @@ const LAYERS: [(&str, u32); 19] = [
 const SERVER_MODULES: [&str; 5] = ["metrics", "reads", "threads", "net", "node"];
 
 /// Folders and files that call themselves pure.
-const PURE: [&str; 11] = [
+const PURE: [&str; 13] = [
     "base",
     "raft",
     "kv",
@@ -44,6 +46,8 @@ const PURE: [&str; 11] = [
     "server/net/clients/conversation.rs",
     "server/net/event_loop/slots.rs",
     "server/net/peers/handshake.rs",
+    "server/net/sessions/desk.rs",
+    "server/net/sessions/session.rs",
     "server/node/replica.rs",
     "server/node/replica",
 ];
@@ -62,8 +66,8 @@ const PURE_CRATES: [&str; 10] = [
     "unicode_normalization",
     "xxhash_rust",
 ];
-/// The only file with unsafe code, which gives a hint to the processor. Cargo.toml denies unsafe code in all others.
-const UNSAFE_FILE: &str = "base/prefetch.rs";
+/// The files with unsafe code: a hint to the processor, and the calls of libnghttp2. Cargo.toml denies it in all others.
+const UNSAFE_FILES: [&str; 2] = ["base/prefetch.rs", "http2/lib.rs"];
 const IMPURE_STD: [&str; 8] = ["env", "fs", "io", "net", "os", "process", "random", "thread"];
 /// Names that are impure in any path, and impure keywords.
 const IMPURE_NAMES: [&str; 13] = [
@@ -400,7 +404,7 @@ fn what_calls_itself_pure_touches_nothing_outside_itself() {
         assert!(!files.is_empty(), "src/{path} is gone");
         for file in files.into_iter().filter(|file| file.name != GUARD_FILE) {
             let impurities = impurities(&file.source, &crates).into_iter();
-            let told = impurities.filter(|what| file.name != UNSAFE_FILE || !what.ends_with(": unsafe"));
+            let told = impurities.filter(|what| file.name != UNSAFE_FILES[0] || !what.ends_with(": unsafe"));
             wrong.extend(told.map(|what| format!("{}:{what}", file.name)));
         }
     }
@@ -408,10 +412,10 @@ fn what_calls_itself_pure_touches_nothing_outside_itself() {
 }
 
 #[test]
-fn unsafe_code_is_in_one_file() {
+fn unsafe_code_is_in_the_known_files() {
     let files = files(&src()).into_iter();
     let unsafe_files = files.filter(|file| tokens(&file.source).iter().any(|token| token.text == "unsafe"));
-    assert_eq!(unsafe_files.map(|file| file.name).collect::<Vec<_>>(), [UNSAFE_FILE]);
+    assert_eq!(unsafe_files.map(|file| file.name).collect::<Vec<_>>(), UNSAFE_FILES);
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! *Agents* are the clients that use leases, watches, locks and routines. Each answer decides an agent's next request.
 //!
 //! This file has their connections, and passes their writes to the checkers. An agent speaks frames, and has one open
-//! request at most. The agents stop when the faults end.
+//! request at most. Only the agents in `etcd` speak HTTP, and have connections of their own. The agents stop when the faults end.
 
 mod candidate;
 mod counter;
+mod etcd;
 mod tenant;
 mod watcher;
 
@@ -16,6 +17,7 @@ use raftkv_base::{LogIndex, Random, Revision};
 
 use self::candidate::LockCandidate;
 use self::counter::Counter;
+pub use self::etcd::{ETCD_PREFIX, EtcdAgent, FIRST_ETCD_AGENT};
 use self::tenant::Tenant;
 use self::watcher::Watcher;
 use super::chance::Chance;
@@ -227,19 +229,32 @@ impl World {
             agent.retry_later(self);
             self.agents.push(agent);
         }
+        self.etcd_agents = (FIRST_ETCD_AGENT..FIRST_ETCD_AGENT + 2).map(|who| EtcdAgent::start(who, self)).collect();
     }
 
     pub fn on_agent_wake(&mut self, who: usize, wake: u64) {
-        if self.agents[who].wake == wake && self.faults_are_on {
+        if who >= FIRST_ETCD_AGENT {
+            self.with_etcd_agent(who, |agent, world| agent.on_wake(world, wake));
+        } else if self.agents[who].wake == wake && self.faults_are_on {
             self.with_agent(who, Agent::ask);
         }
     }
 
     pub fn on_parcel_for_agent(&mut self, who: usize, conn: u32, parcel: &Parcel) -> Verdict {
+        if who >= FIRST_ETCD_AGENT {
+            return self.with_etcd_agent(who, |agent, world| agent.on_parcel(world, conn, parcel));
+        }
         if self.agents[who].conn != Some(conn) {
             return Ok(());
         }
         self.with_agent(who, |agent, world| agent.on_parcel(world, parcel))
+    }
+
+    fn with_etcd_agent<T>(&mut self, who: usize, act: impl FnOnce(&mut EtcdAgent, &mut World) -> T) -> T {
+        let mut agents = std::mem::take(&mut self.etcd_agents);
+        let result = act(&mut agents[who - FIRST_ETCD_AGENT], self);
+        self.etcd_agents = agents;
+        result
     }
 
     fn with_agent<T>(&mut self, who: usize, act: impl FnOnce(&mut Agent, &mut World) -> T) -> T {

@@ -149,6 +149,11 @@ impl Checks {
             self.model.expire();
             return Ok(());
         }
+        if let CommandKind::Routine(routine) = &command.kind
+            && self.model.run_unsent(routine.root())
+        {
+            return Ok(());
+        }
         self.transactions.on_committed(&mut self.model, &command, place)
     }
 

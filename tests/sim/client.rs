@@ -19,7 +19,7 @@ use raftkv_server::net::ConnectionId;
 pub use self::extended::is_about_cluster;
 use self::extended::is_extended;
 use self::resends::Resends;
-use super::agents::FIRST_AGENT;
+use super::agents::{FIRST_AGENT, FIRST_ETCD_AGENT};
 use super::chance::Chance;
 use super::checkers::model::Answer;
 use super::checkers::order::Order;
@@ -625,7 +625,11 @@ impl World {
             self.schedule_at(again, Event::ToServer { conn, parcel });
             return Ok(());
         }
+        let is_http = self.conns[conn as usize].client >= FIRST_AGENT + FIRST_ETCD_AGENT;
         match parcel {
+            Parcel::Opened if is_http => self.on_session_opened(conn),
+            Parcel::Bytes(bytes) if is_http => self.on_session_input(conn, Some(bytes)),
+            Parcel::Closed if is_http => self.on_session_input(conn, None),
             Parcel::Opened => self.on_connect(conn),
             Parcel::Bytes(bytes) => return self.on_client_bytes(conn, &bytes),
             Parcel::Closed => self.on_client_gone(conn),

@@ -109,6 +109,7 @@ faults! {
     WatchCompacted "watch ended by a trim",
     LockAcquired "lock acquired",
     LockInherited "lock acquired after the deadline of its last holder",
+    EtcdAnswerChecked "answer of etcd's gateway compared with the model",
     LearnerAdded "members changed: learner added",
     LearnerNoted "members changed: directory of a learner noted",
     LearnerRemoved "members changed: learner removed",

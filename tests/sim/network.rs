@@ -9,6 +9,7 @@
 mod links;
 mod moves;
 mod serving;
+mod sessions;
 mod shown;
 mod thread;
 mod traffic;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{
-    LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, RUNS_LEVEL, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
+    ETCD_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
     TRANSACTIONS_LEVEL,
 };
 use raftkv_raft::LeaderLeaseConfig;
@@ -304,7 +304,7 @@ impl Plan {
     /// The feature level of the newest program in this run.
     pub fn level(&self) -> u32 {
         match self.changes {
-            _ if self.has_expiry => RUNS_LEVEL,
+            _ if self.has_expiry => ETCD_LEVEL,
             _ if self.has_transactions => TRANSACTIONS_LEVEL,
             Some(_) => MEMBER_CHANGES_LEVEL,
             None => SNAPSHOTS_LEVEL,
@@ -462,8 +462,8 @@ fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
     };
     let is_mixed = random.below(seeds) == 0 && plan.drill != Some(Drill::Laggard);
     let is_old = |at: usize, random: &mut Random| is_mixed && at < plan.founders() && random.below(2) == 0;
-    // Expiry, routines and runs share their plans, so an old program may lack all three.
-    let behind = |at: usize| if plan.has_expiry { [3, 2, 1][at % 3] } else { 1 };
+    // Expiry, routines, runs and etcd's commands share their plans, so an old program may lack all four.
+    let behind = |at: usize| if plan.has_expiry { [4, 3, 2, 1][(at + plan.nodes) % 4] } else { 1 };
     (0..plan.nodes).map(|at| plan.level() - behind(at) * u32::from(is_old(at, random))).collect()
 }
 

@@ -13,7 +13,7 @@ use raftkv_base::{Moment, NodeId, Random, Role};
 use raftkv_server::net::{ConnectionId, ToNet};
 use raftkv_server::node::consensus::ConsensusEvent;
 
-use super::agents::Agent;
+use super::agents::{Agent, EtcdAgent};
 use super::chance::Chance;
 use super::checkers::{Verdict, Violation, state};
 use super::checks::Checks;
@@ -98,6 +98,11 @@ pub enum Event {
         epoch: u32,
         connection: ConnectionId,
         stage: Stage,
+    },
+    /// The time of a session on the HTTP port has come.
+    SessionWake {
+        at: usize,
+        epoch: u32,
     },
     ToServer {
         conn: u32,
@@ -214,6 +219,7 @@ pub struct World {
     pub network: Network,
     pub clients: Vec<Client>,
     pub agents: Vec<Agent>,
+    pub etcd_agents: Vec<EtcdAgent>,
     pub clocks: ClockBounds,
     pub conns: Vec<Conn>,
     pub keys: Vec<Bytes>,
@@ -253,6 +259,7 @@ impl World {
             network: Network::new(plan.nodes),
             clients,
             agents: Vec::new(),
+            etcd_agents: Vec::new(),
             clocks: ClockBounds::default(),
             conns: Vec::new(),
             keys: (0..plan.keys).map(|key| format!("k{key}").into()).collect(),
@@ -337,7 +344,11 @@ impl World {
             Event::Reading { at, epoch, connection, stage } if self.nodes[at].epoch == epoch => {
                 self.on_reading(at, connection, stage)
             }
-            Event::Reading { .. } => Ok(()),
+            Event::SessionWake { at, epoch } if self.nodes[at].epoch == epoch => {
+                self.on_session_wake(at, epoch);
+                Ok(())
+            }
+            Event::Reading { .. } | Event::SessionWake { .. } => Ok(()),
             Event::ToServer { conn, parcel } => self.on_parcel_for_server(conn, parcel),
             Event::ToClient { conn, parcel } => self.on_parcel_for_client(conn, parcel),
             Event::ClientWake { client, wake } => self.on_client_wake(usize::from(client), wake),

@@ -318,7 +318,7 @@ fn check_key(key: &Bytes) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::{BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX};
+    use crate::limits::{BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, ETCD_ENVELOPE_VERSION, OLD_VALUE_BYTES_MAX};
     use crate::{Random, testing};
 
     fn envelope(operations: Vec<Operation>) -> Envelope {
@@ -346,7 +346,7 @@ mod tests {
     fn what_is_not_known_is_an_error_and_never_skipped() {
         let mut later = envelope(vec![delete(1)]);
         later.version = ENVELOPE_VERSION_MAX + 1;
-        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains("version 6"));
+        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains("version 7"));
         assert!(decode_envelope(Bytes::new()).unwrap_err().contains("version 0"));
         // Version 1, with one command. Its only operation has the unknown number 3.
         let unknown = Bytes::from_static(b"\x08\x01\x1a\x04\x32\x02\x1a\x00");
@@ -387,8 +387,12 @@ mod tests {
 
     #[test]
     fn only_what_a_client_could_have_asked_is_accepted() {
-        let decode = |operations| decode_envelope(encode_envelope(&envelope(operations)));
+        let decode_as =
+            |version, operations| decode_envelope(encode_envelope(&Envelope { version, ..envelope(operations) }));
+        let decode = |operations| decode_as(ENVELOPE_VERSION_MAX, operations);
         assert!(decode(vec![put(KEY_BYTES_MAX, VALUE_BYTES_MAX), delete(KEY_BYTES_MAX)]).is_ok());
+        assert!(decode_as(1, vec![put(1, OLD_VALUE_BYTES_MAX)]).is_ok());
+        assert!(decode_as(ETCD_ENVELOPE_VERSION - 1, vec![put(1, OLD_VALUE_BYTES_MAX + 1)]).is_err());
         assert!(decode(vec![delete(1); COMMAND_OPERATIONS_MAX]).is_ok());
         for wrong in [
             vec![],

@@ -43,7 +43,7 @@ pub struct PutArgs {
     /// The key: any bytes, at most 4 KiB
     #[arg(allow_negative_numbers = true)]
     key: OsString,
-    /// The value: any bytes, at most 1 MiB. `-` reads the value from standard input
+    /// The value: any bytes, at most 1.5 MiB. `-` reads the value from standard input
     #[arg(allow_negative_numbers = true)]
     value: OsString,
 }

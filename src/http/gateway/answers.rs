@@ -36,19 +36,18 @@ impl JsonWriter {
         !self.open.is_empty()
     }
 
+    /// The encoded length of the next message, if `input` begins with one.
+    pub fn next_bytes(&self, input: &[u8]) -> Option<usize> {
+        input.get(1..PREFIX_BYTES).filter(|_| self.open.is_empty()).map(|mut length| length.get_u32() as usize)
+    }
+
     /// Takes the complete fields off `input`, up to the end of a message. Returns whether it has reached that end.
     pub fn write_some(&mut self, input: &mut BytesMut, out: &mut String) -> bool {
         if self.open.is_empty() {
-            if input.len() < PREFIX_BYTES {
-                return false;
-            }
-            input.advance(1);
+            let Some(rest_bytes) = self.next_bytes(input) else { return false };
+            input.advance(PREFIX_BYTES);
             out.push_str(if self.is_stream { "{\"result\":{" } else { "{" });
-            self.open.push(OpenMessage {
-                message: self.message,
-                rest_bytes: input.get_u32() as usize,
-                last_field: None,
-            });
+            self.open.push(OpenMessage { message: self.message, rest_bytes, last_field: None });
         }
         while let Some(current) = self.open.last() {
             if current.rest_bytes == 0 {

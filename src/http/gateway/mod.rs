@@ -5,7 +5,7 @@
 //! | `requests`, `answers` | JSON to protobuf, and back; both follow the descriptors |
 //! | `error` | the JSON of errors |
 //!
-//! An answer has a `Content-Length` unless it is very large. A stream has one chunk for each message, because some clients parse
+//! An answer has a `Content-Length` unless it is very large, or finds no memory. A stream has one chunk for each message, because some clients parse
 //! each chunk by itself. HTTP/1.0 has no chunks: there, the body ends with the connection.
 
 mod answers;
@@ -17,20 +17,20 @@ use std::fmt::Write;
 use answers::JsonWriter;
 use bytes::BytesMut;
 use raftkv_base::Moment;
-use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_WATCHES_MAX};
+use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{Answer, Call, CallOptions, Dialect, GATEWAY_VERSION, Method, Node, Progress, Shape, Status};
 use raftkv_server::net::Circumstances;
 
 use super::events::{check_room, stream_head};
-use super::port::{PAUSE, SWEEP_INTERVAL};
+use super::port::{MEMORY_AWAITED_MAX, PAUSE, SWEEP_INTERVAL};
 use super::request::{HttpRequest, HttpVersion};
 use super::response::HttpResponse;
 use super::routes::HttpStep;
 
 const JSON: &str = "application/json";
-/// The longest answer that is gathered for its `Content-Length`, while the port has memory. It holds 16 MiB in base64.
-const GATHERED_BYTES_MAX: usize = 24 * 1024 * 1024;
+/// The longest answer that is gathered for its `Content-Length`. Base64 and names enlarge it.
+const GATHERED_BYTES_MAX: usize = GATEWAY_RANGE_BYTES_MAX / 2 * 3;
 
 pub struct GatewayCall {
     call: Call,
@@ -41,6 +41,7 @@ pub struct GatewayCall {
     text: String,
     /// The head of the answer is in the output.
     is_streaming: bool,
+    awaits_memory_until: Option<Moment>,
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
     end: Option<Result<(), Status>>,
@@ -99,6 +100,7 @@ impl GatewayCall {
             writer: JsonWriter::new(answered, shape.has_output_stream()),
             text: String::new(),
             is_streaming: false,
+            awaits_memory_until: None,
             pauses_until: None,
             sweep_at: None,
             end: None,
@@ -132,13 +134,18 @@ impl GatewayCall {
     /// Does a bounded amount of work.
     pub fn advance(&mut self, out: &mut BytesMut, node: &mut dyn Node) -> GatewayProgress {
         let wakes_at = self.run(node);
+        if self.must_await_memory(node) {
+            return GatewayProgress::Waits(node.now() + PAUSE);
+        }
+        let reserved_bytes = self.text.capacity();
         while self.writer.write_some(self.call.output(), &mut self.text) {
             if self.shape.is_endless() && self.shape.has_output_stream() {
                 self.send_text(out);
             }
         }
         let has_messages = self.is_streaming && self.shape.has_output_stream();
-        let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && node.has_memory();
+        let has_room = self.text.len() <= reserved_bytes || node.has_memory();
+        let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && has_room;
         match self.end.take() {
             Some(Ok(())) if !self.is_streaming => {
                 GatewayProgress::Responds(HttpResponse::new(200, JSON, std::mem::take(&mut self.text)))
@@ -161,6 +168,19 @@ impl GatewayCall {
                 if self.call.is_ready() { GatewayProgress::Works } else { GatewayProgress::Waits(wakes_at) }
             }
         }
+    }
+
+    /// Reserves the memory for the whole text of a large answer, or waits a little for it.
+    fn must_await_memory(&mut self, node: &dyn Node) -> bool {
+        let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
+        if self.shape.has_output_stream() || !(ENCODED_BYTES_TARGET..=GATHERED_BYTES_MAX).contains(&text_bytes) {
+            return false;
+        }
+        if node.has_memory() {
+            self.text.reserve_exact(text_bytes);
+            return false;
+        }
+        node.now() < *self.awaits_memory_until.get_or_insert(node.now() + MEMORY_AWAITED_MAX)
     }
 
     /// Runs the call, and returns the time for its next pause or sweep.

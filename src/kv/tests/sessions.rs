@@ -56,6 +56,7 @@ fn the_least_recently_used_session_expires_and_its_late_retry_is_refused() {
 #[test]
 fn the_largest_results_fit_a_snapshot_and_take_bounded_memory() {
     let mut store = store();
+    store.on_level(raftkv_base::limits::ETCD_LEVEL);
     let small = open(&mut store);
     assert_eq!(write(&mut store, small, 1, 0), Ok(1));
     store.apply(&put("large", vec![1; VALUE_BYTES_MAX]));

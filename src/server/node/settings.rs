@@ -176,11 +176,12 @@ impl Default for Tuning {
 impl Tuning {
     /// The settings of the log on disk.
     pub(crate) fn wal_settings(&self) -> raftkv_disk::WalSettings {
-        raftkv_disk::WalSettings {
-            segment_bytes: self.segment_bytes,
-            log_memory_bytes_max: self.log_memory_bytes_max,
-            ..raftkv_disk::WalSettings::default()
-        }
+        let usual = raftkv_disk::WalSettings::default();
+        // Released versions had smaller entries, and took segments from about 1 MiB on.
+        let least_bytes =
+            if self.segment_bytes > bounds::OLD_VALUE_BYTES_MAX as u64 { usual.segment_bytes_min() } else { 0 };
+        let segment_bytes = self.segment_bytes.max(least_bytes);
+        raftkv_disk::WalSettings { segment_bytes, log_memory_bytes_max: self.log_memory_bytes_max, ..usual }
     }
 
     /// The settings of consensus.

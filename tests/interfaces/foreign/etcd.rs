@@ -38,8 +38,8 @@ fn a_range_and_a_compaction_cover_many_pages() {
         let found = json!([answer["kvs"].as_array().unwrap().len(), answer["kvs"][0]["mod_revision"], answer["count"]]);
         assert_eq!((found, answer["more"] == true), (json!([count, first, "10000"]), count < 10_000), "{fields}");
     }
-    assert!(gateway.ask(&format!("kv/range {{{ALL}}}")).1.to_string().contains("ask with a limit"));
-    assert!(gateway.ask(&format!("kv/deleterange {{{ALL}}}")).1.to_string().contains("more than 4096 keys"));
+    let whole = site.succeed(&format!("curl -f $HTTP/v3/kv/range -d '{{{ALL}}}' | tail -c 20"));
+    assert!(whole.ends_with("],\"count\":\"10000\"}\n"), "{whole}");
     gateway.succeed(r#"kv/compaction {"revision":9999}"#);
     let messages: Vec<_> = Gateway::watch(&site.http(1), &create(&format!(r#"{ALL},"start_revision":9998"#))).collect();
     assert_eq!(
@@ -48,6 +48,26 @@ fn a_range_and_a_compaction_cover_many_pages() {
     );
     let mut resumed = Gateway::watch(&site.http(1), &create(&format!(r#"{ALL},"start_revision":9999"#)));
     assert_eq!(events(resumed.nth(1)), json!([null, ["9999", "10000"]]));
+    let deleted = gateway.succeed(&format!("kv/deleterange {{{ALL}}}"));
+    assert_eq!((&deleted["deleted"], revision(&deleted)), (&json!("10000"), Some(10_001)));
+}
+
+#[test]
+fn the_history_reaches_back_to_a_compaction_within_its_share_of_the_memory() {
+    let site = Site::prepare(1).start(&["--history-mib", "1", "--data-mib", "100"]);
+    let (mut client, mut gateway) = (site.cluster.client(), Gateway::to(&site.http(1)));
+    let mut write_mib = |count: usize| (0..8 * count).for_each(|_| _ = client.put("k", vec![0; 128 * 1024]).unwrap());
+    let mut has =
+        |at: u64| gateway.ask(&format!(r#"kv/range {{"key":"aw==","keys_only":true,"revision":{at}}}"#)).0 == 200;
+    write_mib(2);
+    eventually("the leader trims", || !has(1));
+    Gateway::to(&site.http(1)).succeed(r#"kv/compaction {"revision":16}"#);
+    write_mib(13);
+    site.cluster.await_log(1, "compact more often", 1);
+    assert_eq!([15, 16, 17].map(&mut has), [false, true, true]);
+    site.expect("raftkv status || true", 0, "compact more often");
+    write_mib(4);
+    eventually("the leader trims beyond the share", || !has(16));
 }
 
 #[test]
@@ -66,18 +86,17 @@ fn a_burst_of_transactions_with_large_answers_closes_no_connection() {
 }
 
 #[test]
-fn a_transaction_without_room_for_its_answer_is_not_applied() {
-    let site = Site::prepare(1).start(&["--request-timeout-ms", "2000"]);
+fn a_transaction_gets_its_large_answer_although_other_clients_read_nothing() {
+    let site = Site::prepare(1).start(&[]);
     let mut redis = Redis::to(&site.cluster.address(1));
     (0..7).for_each(|key| redis.expect(&format!("SETRANGE {key} 1048575 x"), ":1048576"));
-    let mut deaf: Vec<_> = (0..30).map(|_| Gateway::to(&site.http(1))).collect();
-    let refused = deaf.iter_mut().zip('a'..='z').find_map(|(gateway, letter)| {
-        let put = format!(r#"{{"request_put":{{"key":"YWF{letter}"}}}}"#);
-        let status = gateway.status_of(&format!(r#"kv/txn {{"success":[{{"request_range":{{{ALL}}}}},{put}]}}"#));
-        (status == 429).then_some(letter)
-    });
-    let read = format!(r#"kv/range {{"key":"YWF{}"}}"#, refused.expect("the unread answers fill the room"));
-    assert_eq!(Gateway::to(&site.http(1)).succeed(&read)["kvs"], Value::Null);
+    let txn = format!(r#"{{"success":[{{"request_range":{{{ALL}}}}},{{"request_put":{{"key":"YQ=="}}}}]}}"#);
+    let mut deaf: Vec<_> = (0..8).map(|_| Gateway::to(&site.http(1))).collect();
+    for gateway in &mut deaf {
+        assert_eq!(gateway.status_of(&format!("kv/txn {txn}")), 200);
+    }
+    let answer: Value = site.succeed(&format!("curl -f $HTTP/v3/kv/txn -d '{txn}'")).parse().unwrap();
+    assert_eq!(answer["responses"][0]["response_range"]["kvs"].as_array().unwrap().len(), 8);
 }
 
 #[test]

@@ -21,6 +21,7 @@ pub enum Mortal {
 pub struct Countdown {
     pub ttl: Duration,
     pub from_ms: u64,
+    is_extended: bool,
 }
 
 #[derive(Clone, Default)]
@@ -42,7 +43,18 @@ impl Lifetimes {
     }
 
     pub fn begin(&mut self, mortal: Mortal, ttl: Duration) {
-        self.countdowns.insert(mortal, Countdown { ttl, from_ms: self.time_ms });
+        self.countdowns.insert(mortal, Countdown { ttl, from_ms: self.time_ms, is_extended: false });
+    }
+
+    /// After an outage, each live lease has its time to live or 5 s, once between two keep-alives.
+    pub fn extend_leases(&mut self, now_ms: u64) {
+        for (mortal, countdown) in self.countdowns.clone() {
+            let from_ms = now_ms.saturating_sub((countdown.ttl.as_millis() as u64).saturating_sub(5000));
+            let is_due = !self.is_over(&countdown) && !countdown.is_extended && from_ms > countdown.from_ms;
+            if is_due && matches!(mortal, Mortal::Lease(_)) {
+                self.countdowns.insert(mortal, Countdown { from_ms, is_extended: true, ..countdown });
+            }
+        }
     }
 
     /// The time to live of a lease that has not ended.

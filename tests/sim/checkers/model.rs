@@ -14,10 +14,11 @@ use raftkv_base::api::{
 };
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
 use raftkv_base::{
-    Instruction, InstructionFault, InstructionResult, LeaseId, Operation, Revision, RoutineCondition, RoutineResult,
-    SessionId,
+    Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Operation, Revision, RoutineCondition,
+    RoutineResult, SessionId,
 };
 
+use super::super::agents::ETCD_PREFIX;
 use super::lifetimes::{Lifetimes, Mortal};
 
 pub type Answer = Result<Outcome, ErrorCode>;
@@ -153,6 +154,17 @@ impl Model {
         })
     }
 
+    /// Runs a routine that a node has made: the leader by itself, or the gateway for a client. Returns false for any other.
+    pub fn run_unsent(&mut self, root: &Instruction) -> bool {
+        match root {
+            Instruction::BeginRevisions => self.revision = self.revision.max(Revision(1)),
+            Instruction::ExtendLeases { now_ms } => self.lifetimes.extend_leases(*now_ms),
+            _ if format!("{root:?}").contains(ETCD_PREFIX) => drop(self.on_copy(|copy| Ok(copy.perform(root)))),
+            _ => return false,
+        }
+        true
+    }
+
     /// A plain write always makes a revision.
     pub fn write(&mut self, operation: &Operation) -> Written {
         self.revision.0 += 1;
@@ -241,6 +253,13 @@ impl WorkingCopy {
                 .get(key)
                 .map_or(InstructionResult::Nothing, |found| InstructionResult::Value(found.value.clone())),
             Instruction::Delete(key) => InstructionResult::Number(self.delete(|other| other == key) as i64),
+            Instruction::Clear(range) => InstructionResult::Number(self.delete(|key| is_in(range, key)) as i64),
+            Instruction::Put { key, value, end: NewEnd::Never } => {
+                self.put(key, value);
+                self.lifetimes.detach(key);
+                InstructionResult::Done
+            }
+            Instruction::HoldHistory => InstructionResult::Done,
             Instruction::Add { key, amount } => self
                 .add(key, *amount)
                 .map_or(InstructionResult::Fault(InstructionFault::NoInteger), InstructionResult::Number),

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv_base::Moment;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_server::net::{Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch};
+use raftkv_server::net::{Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, is_ticket};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
 use raftkv_server::reads::Unconfirmed;
@@ -72,6 +72,9 @@ impl World {
 
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
+        if is_ticket(&origin) {
+            return net.http.on_reply(origin, reply);
+        }
         net.admission.give_back(origin.admitted as usize);
         if let Some((conversation, admission)) = net.conversation(origin.connection) {
             conversation.conversation.on_reply(origin.sequence, reply, admission);

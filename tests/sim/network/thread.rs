@@ -13,6 +13,7 @@ use raftkv_server::reads::Served;
 
 use super::super::node::CLUSTER_NAME;
 use super::WireId;
+use super::sessions::HttpPort;
 
 /// The network thread of a node.
 pub struct NodeNet {
@@ -28,6 +29,7 @@ pub struct NodeNet {
     pub random: Random,
     pub touched: Vec<ConnectionId>,
     pub served: Arc<Served>,
+    pub http: HttpPort,
 }
 
 pub struct ClientConversation {
@@ -86,6 +88,7 @@ impl NodeNet {
             credit: PeerCredit::default(),
             random,
             touched: Vec::new(),
+            http: HttpPort::new(Arc::clone(&served)),
             served,
         }
     }

@@ -84,6 +84,7 @@ impl World {
         for connection in touched {
             self.advance(at, connection)?;
         }
+        self.run_sessions(at);
         Ok(())
     }
 

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Chain, Cursor, Read, Seek, Write};
 
 use bolt::{Database, Extent};
-use raftkv_base::limits::{NUMBERED_ROUTINES_LEVEL, TTL_MAX, TTL_MIN};
+use raftkv_base::limits::{ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
 use raftkv_base::packing::Pack;
 use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
 use raftkv_kv::{BadRecord, Digest};
@@ -44,8 +44,8 @@ const KEY_WITH_LEASE_ITEM: u8 = 7;
 const SHOWN_KEY_BYTES_MAX: usize = 200;
 
 /// The feature level of the converted state. The leader of the new cluster raises the level later, as after an upgrade.
-fn feature_level(_longest_value_bytes: usize) -> u32 {
-    NUMBERED_ROUTINES_LEVEL
+fn feature_level(longest_value_bytes: usize) -> u32 {
+    if longest_value_bytes > OLD_VALUE_BYTES_MAX { ETCD_LEVEL } else { NUMBERED_ROUTINES_LEVEL }
 }
 
 /// Whether a file with this beginning is a bbolt database. The first 20 bytes decide.

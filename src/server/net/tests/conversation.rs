@@ -574,9 +574,9 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
 fn a_connection_has_a_bounded_number_of_copying_commands_in_flight() {
     let mut talk = talk();
     talk.says("*3\r\n$6\r\nAPPEND\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(100));
-    assert_eq!(talk.asked.len(), 64);
+    assert_eq!(talk.asked.len(), 43, "the largest copies take 64 MiB");
     talk.answer(0, Reply::refused(raftkv_base::api::ErrorCode::Busy, "try again", None));
-    assert_eq!((talk.asked.len(), talk.asked[63].sequence), (64, 64));
+    assert_eq!((talk.asked.len(), talk.asked[42].sequence), (43, 43));
 }
 
 #[test]

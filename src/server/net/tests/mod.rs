@@ -3,6 +3,7 @@
 
 mod clients;
 mod conversation;
+mod desk;
 mod hostile;
 mod leases;
 mod links;

@@ -36,7 +36,7 @@ pub fn limit() -> Option<u64> {
 }
 
 /// Our resident memory.
-fn resident() -> Option<u64> {
+pub fn resident() -> Option<u64> {
     kibibytes(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 

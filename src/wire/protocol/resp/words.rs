@@ -40,7 +40,7 @@ impl WordReader {
             let end = start.saturating_add(length.try_into().map_err(|_| "invalid bulk length")?);
             if end > RESP_COMMAND_BYTES_MAX {
                 return Err(format!(
-                    "the command has more than {RESP_COMMAND_BYTES_MAX} bytes; a value has at most 1 MiB"
+                    "the command has more than {RESP_COMMAND_BYTES_MAX} bytes; a value has at most 1.5 MiB"
                 ));
             }
             match input.get(end..end + 2) {

@@ -1,8 +1,8 @@
 //! The cluster's time, and the entries that end keys.
 
 use raftkv_base::api::{Action, Lifetime};
-use raftkv_base::limits::EXPIRY_LEVEL;
-use raftkv_base::{CommandKind, Envelope};
+use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL};
+use raftkv_base::{CommandKind, Envelope, Instruction, LeaseCommand};
 
 use super::*;
 
@@ -67,4 +67,35 @@ fn a_new_leader_stamps_nothing_before_it_has_applied_the_older_entries() {
 fn a_cluster_with_an_older_member_takes_no_lifetime() {
     let mut rig = leader_at(EXPIRY_LEVEL - 1);
     assert_eq!(code(replies(&rig.ask(put_for(100)))[0].1), Some(ErrorCode::UpgradeNeeded));
+}
+
+/// The first command of a leader that had a lease of 1 s, and then has known no leader for `leaderless_ms`.
+fn first_command_after_outage(level: u32, leaderless_ms: u64) -> CommandKind {
+    let mut rig = leader_at(level);
+    rig.ask(Request::Lease(LeaseCommand::Grant { ttl: Duration::from_secs(1) }));
+    commit(&mut rig);
+    rig.receive(2, 3, Body::AppendAccepted { matched: LogIndex::ZERO, round: 0 });
+    for _ in 0..leaderless_ms / 10 {
+        rig.now = rig.now + Duration::from_millis(10);
+        rig.tick();
+    }
+    rig.win_term(4, [(2, false), (3, false)]);
+    let next_command = |_| {
+        let matched = rig.replica.view().last;
+        let mut made = Vec::new();
+        for peer in [2, 3] {
+            made.extend(envelopes(rig.receive(peer, 4, Body::AppendAccepted { matched, round: 0 })));
+        }
+        rig.now = rig.now + Duration::from_millis(10);
+        made.into_iter().chain(envelopes(rig.tick())).flat_map(|envelope| envelope.commands).next()
+    };
+    (0..200).find_map(next_command).expect("the leader proposes something").kind
+}
+
+#[test]
+fn after_a_long_outage_the_leader_extends_the_leases_before_it_ends_any() {
+    let is_extension = |kind| matches!(kind, CommandKind::Routine(routine) if matches!(routine.root(), Instruction::ExtendLeases { .. }));
+    assert!(is_extension(first_command_after_outage(ETCD_LEVEL, 3000)));
+    assert_eq!(first_command_after_outage(ETCD_LEVEL, 500), CommandKind::Expire);
+    assert_eq!(first_command_after_outage(ETCD_LEVEL - 1, 3000), CommandKind::Expire);
 }
