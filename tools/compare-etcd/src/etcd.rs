@@ -4,43 +4,54 @@
 //! The messages are written by hand with the field numbers of etcd's rpc.proto, so that the build needs no protoc. They
 //! declare only the fields that are used here. Protobuf skips the others.
 
+use bytes::Bytes;
 use prost::Message;
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic::codegen::tokio_stream::{self, StreamExt};
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status, Streaming};
-use tonic_prost::ProstCodec;
+
+use crate::grpc::{Connection, Failure, Responses};
 
 #[derive(Clone, PartialEq, Message)]
-struct RangeRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
+pub struct RangeRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: Bytes,
+    #[prost(int64, tag = "3")]
+    pub limit: i64,
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
     /// Reads the member's own state without asking a majority, which is not linearizable.
     #[prost(bool, tag = "7")]
-    serializable: bool,
+    pub serializable: bool,
+    #[prost(bool, tag = "8")]
+    pub keys_only: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RangeResponse {
+pub struct RangeResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
-    kvs: Vec<KeyValue>,
+    pub kvs: Vec<KeyValue>,
+    #[prost(bool, tag = "3")]
+    pub more: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct KeyValue {
+pub struct KeyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
     #[prost(int64, tag = "3")]
-    mod_revision: i64,
-    #[prost(bytes = "vec", tag = "5")]
-    value: Vec<u8>,
+    pub mod_revision: i64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub value: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct PutRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    value: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    value: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -49,6 +60,8 @@ struct PutResponse {
     header: Option<ResponseHeader>,
 }
 
+/// `Compare.CompareResult.EQUAL`.
+const RESULT_EQUAL: i32 = 0;
 /// `Compare.CompareResult.LESS`.
 const RESULT_LESS: i32 = 2;
 /// `Compare.CompareTarget.MOD`.
@@ -62,8 +75,8 @@ struct Compare {
     result: i32,
     #[prost(int32, tag = "2")]
     target: i32,
-    #[prost(bytes = "vec", tag = "3")]
-    key: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
     #[prost(int64, tag = "6")]
     mod_revision: i64,
 }
@@ -89,16 +102,24 @@ pub struct TxnRequest {
 
 impl TxnRequest {
     /// Puts `value` at all `keys`, under a condition that reads the record of the first key and always holds.
-    pub fn conditional(keys: Vec<Vec<u8>>, value: &[u8]) -> TxnRequest {
+    pub fn conditional(keys: Vec<Bytes>, value: &Bytes) -> TxnRequest {
         let key = keys[0].clone();
         let compare = Compare { result: RESULT_LESS, target: TARGET_MOD_REVISION, key, mod_revision: DISTANT_REVISION };
-        let put = |key| RequestOp { range: None, put: Some(PutRequest { key, value: value.to_vec() }) };
+        let put = |key| RequestOp { range: None, put: Some(PutRequest { key, value: value.clone() }) };
         TxnRequest { compare: vec![compare], success: keys.into_iter().map(put).collect(), failure: Vec::new() }
+    }
+
+    /// Kubernetes' update: puts `value` if the key still has this mod revision, and otherwise reads the key.
+    pub fn update(key: Bytes, value: &Bytes, mod_revision: i64) -> TxnRequest {
+        let mut request = TxnRequest::conditional(vec![key], value).otherwise_get();
+        request.compare[0].result = RESULT_EQUAL;
+        request.compare[0].mod_revision = mod_revision;
+        request
     }
 
     /// Reads the key of the condition in the else branch.
     pub fn otherwise_get(mut self) -> TxnRequest {
-        let range = RangeRequest { key: self.compare[0].key.clone(), serializable: false };
+        let range = RangeRequest { key: self.compare[0].key.clone(), ..RangeRequest::default() };
         self.failure.push(RequestOp { range: Some(range), put: None });
         self
     }
@@ -106,6 +127,8 @@ impl TxnRequest {
 
 #[derive(Clone, PartialEq, Message)]
 struct TxnResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<ResponseHeader>,
     #[prost(bool, tag = "2")]
     succeeded: bool,
 }
@@ -122,11 +145,11 @@ struct StatusResponse {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ResponseHeader {
+pub struct ResponseHeader {
     #[prost(uint64, tag = "2")]
     member_id: u64,
     #[prost(int64, tag = "3")]
-    revision: i64,
+    pub revision: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -137,8 +160,8 @@ struct WatchRequest {
 
 #[derive(Clone, PartialEq, Message)]
 struct WatchCreateRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -161,66 +184,47 @@ struct Event {
     kv: Option<KeyValue>,
 }
 
-/// One HTTP/2 connection to one member.
+/// One HTTP/2 connection to one member. Clones share the connection.
 #[derive(Clone)]
-pub struct Etcd(Grpc<Channel>);
+pub struct Etcd(Connection);
 
 impl Etcd {
     /// `endpoint` is `HOST:PORT`.
-    pub async fn connect(endpoint: &str) -> Result<Etcd, String> {
-        let named = Endpoint::from_shared(format!("http://{endpoint}")).map_err(|error| error.to_string())?;
-        let channel = named.tcp_nodelay(true).connect().await.map_err(|error| format!("{endpoint}: {error:?}"))?;
-        Ok(Etcd(Grpc::new(channel)))
+    pub async fn connect(endpoint: &str) -> Result<Etcd, Failure> {
+        Ok(Etcd(Connection::open(endpoint).await.map_err(|error| format!("{endpoint}: {error}"))?))
     }
 
     /// Returns the revision of the write.
-    pub async fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<i64, Status> {
-        let response: PutResponse = self.call("/etcdserverpb.KV/Put", PutRequest { key, value }).await?;
+    pub async fn put(&mut self, key: Bytes, value: Bytes) -> Result<i64, Failure> {
+        let response: PutResponse = self.0.call("/etcdserverpb.KV/Put", PutRequest { key, value }).await?;
         Ok(response.header.unwrap_or_default().revision)
     }
 
-    /// Returns after the watch has begun.
-    pub async fn watch(&mut self, key: Vec<u8>) -> Result<Streaming<WatchResponse>, Status> {
+    /// Returns a stream of [`WatchResponse`], after the watch has begun.
+    pub async fn watch(&mut self, key: Bytes) -> Result<Responses, Failure> {
         // A lagging member would deliver earlier writes. The linearizable read makes the member catch up first.
-        self.get(key.clone(), false).await?;
-        self.0.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        self.range(RangeRequest { key: key.clone(), ..RangeRequest::default() }).await?;
         let create = WatchRequest { create: Some(WatchCreateRequest { key }) };
-        let requests = Request::new(tokio_stream::once(create).chain(tokio_stream::pending()));
-        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        let mut responses = self.0.streaming(requests, path, ProstCodec::default()).await?.into_inner();
-        match responses.message().await? {
+        let mut responses = self.0.stream("/etcdserverpb.Watch/Watch", create).await?;
+        match responses.next().await? {
             Some(WatchResponse { created: true, .. }) => Ok(responses),
-            _ => Err(Status::unknown("etcd did not create the watch")),
+            _ => Err("etcd did not create the watch".into()),
         }
     }
 
-    pub async fn get(&mut self, key: Vec<u8>, serializable: bool) -> Result<Option<Vec<u8>>, Status> {
-        let response: RangeResponse = self.call("/etcdserverpb.KV/Range", RangeRequest { key, serializable }).await?;
-        Ok(response.kvs.into_iter().next().map(|kv| kv.value))
+    pub async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Failure> {
+        self.0.call("/etcdserverpb.KV/Range", request).await
     }
 
-    /// Returns whether the condition held.
-    pub async fn transact(&mut self, request: TxnRequest) -> Result<bool, Status> {
-        self.call("/etcdserverpb.KV/Txn", request).await.map(|response: TxnResponse| response.succeeded)
+    /// Returns the revision of the write. An unmet condition is the failure `unmet`.
+    pub async fn transact(&mut self, request: TxnRequest) -> Result<i64, Failure> {
+        let response: TxnResponse = self.0.call("/etcdserverpb.KV/Txn", request).await?;
+        if response.succeeded { Ok(response.header.unwrap_or_default().revision) } else { Err("unmet".into()) }
     }
 
     /// Whether this member leads.
-    pub async fn leads(&mut self) -> Result<bool, Status> {
-        let response: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
+    pub async fn leads(&mut self) -> Result<bool, Failure> {
+        let response: StatusResponse = self.0.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
         Ok(response.header.is_some_and(|header| header.member_id == response.leader && response.leader != 0))
-    }
-
-    async fn call<Q, A>(&mut self, path: &'static str, request: Q) -> Result<A, Status>
-    where
-        Q: Message + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
-    {
-        let ready = self.0.ready().await;
-        ready.map_err(|error| Status::unavailable(error.to_string()))?;
-        let codec: ProstCodec<Q, A> = ProstCodec::default();
-        self.0
-            .unary(Request::new(request), PathAndQuery::from_static(path), codec)
-            .await
-            .map(tonic::Response::into_inner)
     }
 }

@@ -1,6 +1,6 @@
 //! Puts the load of raftkv's loadgen on etcd: the same number of clients, keys, sizes and share of reads, and a report
-//! of the same form. Each client has one connection and one request in flight. One thread drives all clients, as in
-//! loadgen.
+//! of the same form. Each client has one request in flight. One thread drives all clients, as in loadgen. The server
+//! may also be raftkv's gRPC port.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,18 +9,24 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 use serde_json::json;
 
 mod etcd;
+mod grpc;
+mod kubernetes;
 mod report;
 mod watch;
 
-use etcd::{Etcd, TxnRequest};
+use etcd::{Etcd, RangeRequest, TxnRequest};
+use grpc::Failure;
 use report::Report;
 
 /// etcd's default limit on the operations of a transaction.
 const OPERATIONS_MAX: u64 = 128;
+/// A run fails if it exceeds its planned duration by this time. A timer for each request would cost processor time.
+const OVERTIME_MAX: Duration = Duration::from_secs(600);
 
 /// Puts the load of raftkv's loadgen on an etcd cluster
 #[derive(Parser, Debug)]
@@ -38,9 +44,12 @@ struct Arguments {
     /// etcd's client endpoints, separated by commas; name all of them, so that the leader is among them
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
-    /// Number of connections, each with one request in flight
+    /// Number of clients, each with one request in flight
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: u32,
+    /// Number of connections that the clients share [default: one for each client]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    connections: Option<u32>,
     /// Open loop: operations per second over all clients [default: closed loop]
     #[arg(long, value_name = "PER_SECOND")]
     rate: Option<f64>,
@@ -77,6 +86,9 @@ struct Arguments {
     /// Seed for the choice of keys and operations
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
+    /// Instead of the load, list all keys at one revision, in pages of this size; print the time as JSON
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["watchers", "preload"], value_parser = clap::value_parser!(i64).range(1..))]
+    list: Option<i64>,
     /// Instead of the load, write one key that this many connections watch; print all times as JSON
     #[arg(long, value_name = "COUNT", requires = "rate")]
     watchers: Option<usize>,
@@ -98,6 +110,9 @@ impl Arguments {
         if operations > keys {
             return Err(format!("--operations {operations} needs as many keys, but --keys is {keys}; raise --keys"));
         }
+        if write == WriteKind::Update && keys < u64::from(self.clients) {
+            return Err(format!("--write update needs a key for each client, but --keys is {keys}; raise --keys"));
+        }
         Ok(())
     }
 }
@@ -110,6 +125,8 @@ enum WriteKind {
     Conditional,
     /// The same condition on the first key, --operations puts on distinct keys, and a get in the else branch
     Transaction,
+    /// Kubernetes' update: a put if the key has the expected mod revision, else a get; the keys must exist
+    Update,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -128,9 +145,15 @@ async fn main() -> ExitCode {
     };
     // etcd's members forward writes to their leader. loadgen connects to raftkv's leader, and this program to etcd's.
     eprintln!("compare-etcd: all clients connect to the leader at {endpoint}");
-    let done = match arguments.watchers {
-        Some(count) => watch::run(&arguments, count, endpoint).await.map(|()| true).map_err(|why| why.to_string()),
-        None => run(&arguments, &endpoint).await,
+    let done = match (arguments.watchers, arguments.list) {
+        (Some(count), _) => watch::run(&arguments, count, endpoint).await.map(|()| true),
+        (None, Some(page_keys)) => {
+            within(OVERTIME_MAX, kubernetes::time_list(&arguments, &endpoint, page_keys)).await.map(|()| true)
+        }
+        (None, None) => {
+            let planned = Duration::from_secs(arguments.warmup_s + arguments.duration_s);
+            within(planned + OVERTIME_MAX, run(&arguments, &endpoint)).await
+        }
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -142,6 +165,10 @@ async fn main() -> ExitCode {
     }
 }
 
+async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::time::timeout(timeout, work).await.map_err(|_| format!("the run has not ended after {timeout:?}"))?
+}
+
 async fn leader(endpoints: &[String]) -> Result<String, String> {
     let mut failures = Vec::new();
     for endpoint in endpoints {
@@ -151,27 +178,35 @@ async fn leader(endpoints: &[String]) -> Result<String, String> {
                 Ok(false) => {}
                 Err(status) => failures.push(format!("{endpoint}: {status}")),
             },
-            Err(why) => failures.push(why),
+            Err(why) => failures.push(why.to_string()),
         }
     }
     Err(format!("none of --endpoints is the leader {}", failures.join("; ")))
 }
 
-async fn run(arguments: &Rc<Arguments>, endpoint: &str) -> Result<bool, String> {
-    let mut clients = Vec::new();
-    for _ in 0..arguments.clients {
-        clients.push(Etcd::connect(endpoint).await?);
+async fn run(arguments: &Rc<Arguments>, endpoint: &str) -> Result<bool, Failure> {
+    let mut connections = Vec::new();
+    for _ in 0..arguments.connections.unwrap_or(arguments.clients) {
+        connections.push(Etcd::connect(endpoint).await?);
     }
+    let clients: Vec<Etcd> = connections.iter().cycle().take(arguments.clients as usize).cloned().collect();
     if arguments.preload {
         preload(arguments, &clients).await?;
     }
+    let revisions: Rc<[Cell<i64>]> = match arguments.write {
+        WriteKind::Update => {
+            kubernetes::revisions(&mut connections[0], arguments).await?.into_iter().map(Cell::new).collect()
+        }
+        _ => Rc::default(),
+    };
     let report = Rc::new(RefCell::new(Report::default()));
     let pace = Rc::new(Pace { begun: Instant::now(), rate: arguments.rate, issued: Cell::new(0) });
     let from = Instant::now() + Duration::from_secs(arguments.warmup_s);
     let until = from + Duration::from_secs(arguments.duration_s);
     let tasks = tokio::task::LocalSet::new();
-    for (number, client) in (0_u64..).zip(clients) {
-        tasks.spawn_local(ask(client, arguments.clone(), number, pace.clone(), (from, until), report.clone()));
+    for (number, etcd) in (0_u64..).zip(clients) {
+        let client = Client::new(etcd, number, arguments.clone(), revisions.clone());
+        tasks.spawn_local(ask(client, pace.clone(), (from, until), report.clone()));
     }
     let to_stderr = arguments.json.as_deref() == Some("-");
     let say = move |line: &str| if to_stderr { eprintln!("{line}") } else { println!("{line}") };
@@ -223,62 +258,75 @@ impl Pace {
     }
 }
 
-async fn ask(
-    mut client: Etcd,
-    arguments: Rc<Arguments>,
-    number: u64,
-    pace: Rc<Pace>,
-    (from, until): (Instant, Instant),
-    report: Rc<RefCell<Report>>,
-) {
-    let mut random = Random(arguments.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let value: Vec<u8> = (0..arguments.value_bytes).map(|_| b'a' + (random.next() % 26) as u8).collect();
+async fn ask(mut client: Client, pace: Rc<Pace>, (from, until): (Instant, Instant), report: Rc<RefCell<Report>>) {
     loop {
         let sent = pace.next().await;
         if sent >= until {
             return;
         }
-        let first = random.next() % arguments.keys;
-        let is_write = (random.next() >> 11) as f64 / (1_u64 << 53) as f64 >= arguments.read_share;
-        let done = match is_write {
-            true => write(&mut client, &arguments, first, &value, &mut random).await,
-            false => client.get(key(first), arguments.serializable).await.map(|_| ()).map_err(failure_code),
-        };
+        let first = client.random.next() % client.arguments.keys;
+        let is_write = (client.random.next() >> 11) as f64 / (1_u64 << 53) as f64 >= client.arguments.read_share;
+        let done = if is_write { client.write(first).await } else { client.read(first).await };
         match done {
             Ok(()) if sent >= from => report.borrow_mut().on_done(is_write, sent.elapsed()),
-            Ok(()) => {}
-            Err(code) => {
-                report.borrow_mut().on_failed(&code);
+            Ok(()) => report.borrow_mut().on_warmed_up(),
+            Err(why) => {
+                report.borrow_mut().on_failed(&why.to_string());
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
     }
 }
 
-/// Sends one write, whose first key has the number `first`. The error is a code for the report.
-async fn write(
-    client: &mut Etcd,
-    arguments: &Arguments,
-    first: u64,
-    value: &[u8],
-    random: &mut Random,
-) -> Result<(), String> {
-    let request = match arguments.write {
-        WriteKind::Put => return client.put(key(first), value.to_vec()).await.map(drop).map_err(failure_code),
-        WriteKind::Conditional => TxnRequest::conditional(vec![key(first)], value),
-        WriteKind::Transaction => {
-            TxnRequest::conditional(distinct_keys(arguments, first, random), value).otherwise_get()
-        }
-    };
-    if client.transact(request).await.map_err(failure_code)? { Ok(()) } else { Err("unmet".to_string()) }
+/// Sends one request at a time.
+struct Client {
+    etcd: Etcd,
+    number: u64,
+    arguments: Rc<Arguments>,
+    random: Random,
+    value: Bytes,
+    /// The mod revision of each key, for updates.
+    revisions: Rc<[Cell<i64>]>,
 }
 
-fn failure_code(status: tonic::Status) -> String {
-    format!("{:?}", status.code())
+impl Client {
+    fn new(etcd: Etcd, number: u64, arguments: Rc<Arguments>, revisions: Rc<[Cell<i64>]>) -> Client {
+        let mut random = Random(arguments.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let value = (0..arguments.value_bytes).map(|_| b'a' + (random.next() % 26) as u8).collect();
+        Client { etcd, number, arguments, random, value, revisions }
+    }
+
+    async fn read(&mut self, number: u64) -> Result<(), Failure> {
+        let serializable = self.arguments.serializable;
+        self.etcd.range(RangeRequest { key: key(number), serializable, ..RangeRequest::default() }).await.map(drop)
+    }
+
+    /// Sends one write, whose first key has the number `first`.
+    async fn write(&mut self, first: u64) -> Result<(), Failure> {
+        let request = match self.arguments.write {
+            WriteKind::Put => return self.etcd.put(key(first), self.value.clone()).await.map(drop),
+            WriteKind::Update => return self.update(first).await,
+            WriteKind::Conditional => TxnRequest::conditional(vec![key(first)], &self.value),
+            WriteKind::Transaction => {
+                let keys = distinct_keys(&self.arguments, first, &mut self.random);
+                TxnRequest::conditional(keys, &self.value).otherwise_get()
+            }
+        };
+        self.etcd.transact(request).await.map(drop)
+    }
+
+    /// Each client updates only its own share of the keys, so every condition must hold.
+    async fn update(&mut self, choice: u64) -> Result<(), Failure> {
+        let share = self.arguments.keys / u64::from(self.arguments.clients);
+        let number = self.number * share + choice % share;
+        let revision = &self.revisions[number as usize];
+        revision.set(self.etcd.transact(TxnRequest::update(key(number), &self.value, revision.get())).await?);
+        Ok(())
+    }
 }
 
 /// The keys of a transaction. etcd refuses two puts on one key, so the next free key replaces a repeated key.
-fn distinct_keys(arguments: &Arguments, first: u64, random: &mut Random) -> Vec<Vec<u8>> {
+fn distinct_keys(arguments: &Arguments, first: u64, random: &mut Random) -> Vec<Bytes> {
     let mut numbers = Vec::with_capacity(arguments.operations as usize);
     numbers.push(first);
     for _ in 1..arguments.operations {
@@ -291,36 +339,35 @@ fn distinct_keys(arguments: &Arguments, first: u64, random: &mut Random) -> Vec<
     numbers.into_iter().map(key).collect()
 }
 
-async fn preload(arguments: &Rc<Arguments>, clients: &[Etcd]) -> Result<(), String> {
+async fn preload(arguments: &Rc<Arguments>, clients: &[Etcd]) -> Result<(), Failure> {
     let tasks = tokio::task::LocalSet::new();
     let step = clients.len();
     let mut loaders = Vec::new();
     for (at, client) in clients.iter().enumerate() {
         let (mut client, arguments) = (client.clone(), arguments.clone());
         loaders.push(tasks.spawn_local(async move {
+            let value = Bytes::from(vec![b'a'; arguments.value_bytes]);
             for number in (at as u64..arguments.keys).step_by(step) {
-                client
-                    .put(key(number), vec![b'a'; arguments.value_bytes])
-                    .await
-                    .map_err(|status| status.to_string())?;
+                client.put(key(number), value.clone()).await?;
             }
-            Ok::<(), String>(())
+            Ok::<(), Failure>(())
         }));
     }
     tasks.await;
     for loader in loaders {
-        loader.await.map_err(|error| error.to_string())??;
+        loader.await??;
     }
     Ok(())
 }
 
-fn key(number: u64) -> Vec<u8> {
-    format!("load/{number:011}").into_bytes()
+fn key(number: u64) -> Bytes {
+    format!("load/{number:011}").into()
 }
 
 fn plan_json(arguments: &Arguments) -> serde_json::Value {
     let plan: BTreeMap<&str, serde_json::Value> = BTreeMap::from([
-        ("connections", json!(arguments.clients)),
+        ("clients", json!(arguments.clients)),
+        ("connections", json!(arguments.connections.unwrap_or(arguments.clients))),
         ("depth", json!(1)),
         ("rate", json!(arguments.rate)),
         ("value_bytes", json!(arguments.value_bytes)),

@@ -24,12 +24,14 @@ pub struct Report {
     /// Failures by gRPC status, or `unmet`. etcd does not tell which of these requests may have been applied.
     errors: BTreeMap<String, u64>,
     seconds: u64,
+    /// The successful requests of the warm-up.
+    warmup_count: u64,
 }
 
 impl Default for Report {
     fn default() -> Report {
         let (second, writes, reads) = (histogram(), histogram(), histogram());
-        Report { second, writes, reads, errors: BTreeMap::new(), seconds: 0 }
+        Report { second, writes, reads, errors: BTreeMap::new(), seconds: 0, warmup_count: 0 }
     }
 }
 
@@ -38,6 +40,10 @@ impl Report {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.second.saturating_record(nanos);
         if is_write { &mut self.writes } else { &mut self.reads }.saturating_record(nanos);
+    }
+
+    pub fn on_warmed_up(&mut self) {
+        self.warmup_count += 1;
     }
 
     pub fn on_failed(&mut self, code: &str) {
@@ -85,10 +91,18 @@ impl Report {
             "seconds": elapsed.as_secs_f64(),
             "writes": latencies_json(&self.writes, elapsed),
             "reads": latencies_json(&self.reads, elapsed),
+            "answered": self.warmup_count + self.writes.len() + self.reads.len(),
+            "processor_us": processor_us(),
             "errors": self.errors,
             "unknown": {},
         })
     }
+}
+
+/// The processor time of the thread that drives the load. `None`: the system does not report it.
+fn processor_us() -> Option<f64> {
+    let nanos: f64 = std::fs::read_to_string("/proc/self/schedstat").ok()?.split(' ').next()?.parse().ok()?;
+    Some(nanos / 1000.0)
 }
 
 fn latencies_json(latencies: &Histogram<u64>, elapsed: Duration) -> Value {

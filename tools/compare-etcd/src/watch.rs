@@ -4,20 +4,18 @@
 //! The output is JSON: `[[[revision, sent_us, acknowledged_us], ...], [events of a watcher, ...]]`. Each event is
 //! `[revision, arrived_us]`.
 
-use std::error::Error;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use clap::ValueEnum;
-use tonic::Streaming;
 
 use crate::Arguments;
 use crate::etcd::{Etcd, WatchResponse};
+use crate::grpc::{Failure, Responses};
 
 const KEY: &[u8] = b"watched";
 /// The timeout for each answer and each event.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Nodes {
@@ -37,7 +35,9 @@ pub async fn run(arguments: &Arguments, watchers: usize, leader: String) -> Resu
     };
     let mut streams = Vec::new();
     for endpoint in endpoints.iter().cycle().take(watchers) {
-        streams.push(tokio::time::timeout(PATIENCE, Etcd::connect(endpoint).await?.watch(KEY.to_vec())).await??);
+        streams.push(
+            tokio::time::timeout(PATIENCE, Etcd::connect(endpoint).await?.watch(Bytes::from_static(KEY))).await??,
+        );
     }
     let begun = Instant::now();
     let tasks: Vec<_> =
@@ -53,14 +53,10 @@ pub async fn run(arguments: &Arguments, watchers: usize, leader: String) -> Resu
 }
 
 /// Returns fewer than `count` events after a timeout.
-async fn receive(
-    mut stream: Streaming<WatchResponse>,
-    count: u32,
-    begun: Instant,
-) -> Result<Vec<(i64, u128)>, Failure> {
+async fn receive(mut stream: Responses, count: u32, begun: Instant) -> Result<Vec<(i64, u128)>, Failure> {
     let mut events = Vec::new();
     while events.len() < count as usize {
-        let Ok(response) = tokio::time::timeout(PATIENCE, stream.message()).await else { break };
+        let Ok(response) = tokio::time::timeout(PATIENCE, stream.next::<WatchResponse>()).await else { break };
         let arrived_us = begun.elapsed().as_micros();
         events.extend(response?.ok_or("etcd ended a watch")?.revisions().map(|revision| (revision, arrived_us)));
     }
@@ -80,7 +76,9 @@ async fn write_paced(
     for number in 0..count {
         tokio::time::sleep_until((begun + interval * number).into()).await;
         let sent_us = begun.elapsed().as_micros();
-        let revision = tokio::time::timeout(PATIENCE, client.put(KEY.to_vec(), vec![b'v'; value_bytes])).await??;
+        let revision =
+            tokio::time::timeout(PATIENCE, client.put(Bytes::from_static(KEY), vec![b'v'; value_bytes].into()))
+                .await??;
         writes.push((revision, sent_us, begun.elapsed().as_micros()));
     }
     Ok(writes)
