@@ -3,6 +3,8 @@
 use raftkv_base::Operation;
 use raftkv_base::api::{Action, Condition, Request, Transaction};
 
+use crate::grpc::Method;
+
 pub const KEYS: u64 = 10_000;
 /// Requests in flight in a pipeline.
 pub const DEPTH: u64 = 256;
@@ -30,6 +32,8 @@ pub enum Kind {
     Frame(fn(u64) -> Request),
     /// A frame with a number in a session, as the library sends a write.
     InSession(fn(u64) -> Request),
+    /// A call of etcd's gRPC, on the HTTP port.
+    Grpc(Method),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,8 +61,11 @@ const SET: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE]), "+OK
 const SET_EX: Kind = Kind::Resp(|number| words(&["SET", &key(number), VALUE, "EX", "3600"]), "+OK");
 const GET_RESP: Kind = Kind::Resp(|number| words(&["GET", &key(number)]), "$128");
 const INCR: Kind = Kind::Resp(|number| words(&["INCR", &key(number).replace("key", "sum")]), ":");
+const PUT_GRPC: Kind = Kind::Grpc(Method { path: "/etcdserverpb.KV/Put", request: put_request, response_part: "" });
+const GET_GRPC: Kind =
+    Kind::Grpc(Method { path: "/etcdserverpb.KV/Range", request: range_request, response_part: VALUE });
 
-pub const ALL: [Load; 16] = [
+pub const ALL: [Load; 18] = [
     load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
     load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
     load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
@@ -75,6 +82,8 @@ pub const ALL: [Load; 16] = [
     load("GET by TLS", Kind::Frame(get), Setting::Encrypted, None),
     load("single PUT", Kind::Frame(put), Setting::Single, None),
     load("single GET", Kind::Frame(get), Setting::Single, None),
+    load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, None),
+    load("GET in gRPC", GET_GRPC, Setting::Pipelined, None),
 ];
 
 const fn load(name: &'static str, kind: Kind, setting: Setting, goal: Option<u64>) -> Load {
@@ -96,6 +105,16 @@ pub fn put(number: u64) -> Request {
 
 pub fn get(number: u64) -> Request {
     Request::Get { key: key(number).into(), revision: None }
+}
+
+/// etcd's `RangeRequest`: field 1 with the 11 bytes of the key.
+fn range_request(number: u64) -> Vec<u8> {
+    [b"\x0a\x0b", key(number).as_bytes()].concat()
+}
+
+/// etcd's `PutRequest`: the same field, and field 2 with the 128 bytes of the value.
+fn put_request(number: u64) -> Vec<u8> {
+    [&range_request(number)[..], b"\x12\x80\x01", VALUE.as_bytes()].concat()
 }
 
 /// The condition holds, because the warm-up has written all keys.

@@ -1,6 +1,7 @@
 //! Counts the instructions that a node spends on one request, and compares them with `bench/instructions.md`. That page
 //! describes the method. `tools/cost` builds and runs this program.
 
+mod grpc;
 mod loads;
 mod nodes;
 mod record;
@@ -133,7 +134,7 @@ impl Meter {
     }
 
     fn profile(&self, load: &Load) -> io::Result<String> {
-        let nodes = Nodes::start(&self.program, load.setting, &self.scratch)?;
+        let nodes = Nodes::start(&self.program, load, &self.scratch)?;
         let (leader, certificates) = (nodes.leader_address()?, nodes.certificates.as_ref());
         let mut follower = match load.setting {
             Setting::AtFollower => Some(Talk::open(&nodes.addresses[0], certificates)?),
@@ -155,6 +156,9 @@ impl Meter {
         let all_keys = (DEPTH, KEYS.div_ceil(DEPTH));
         send(&mut Talk::open(&leader, certificates)?, Kind::Frame(loads::put), 0, all_keys)?;
         let mut talk = Talk::open(&leader, certificates)?;
+        if let Some(address) = &nodes.http_address {
+            talk.open_grpc(address)?;
+        }
         send(&mut talk, load.kind, 0, all_keys)?;
         nodes.begin_count()?;
         send(&mut talk, load.kind, all_keys.0 * all_keys.1, load.setting.depth_and_batches())?;

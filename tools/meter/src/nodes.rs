@@ -11,7 +11,7 @@ use raftkv_client::{Client, ClientSettings};
 use raftkv_tls::{Certificates, TlsFiles};
 use tempfile::TempDir;
 
-use crate::loads::Setting;
+use crate::loads::{Kind, Load, Setting};
 
 /// The meter gives up if a node needs longer for anything.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -20,19 +20,24 @@ pub struct Nodes {
     processes: Vec<Child>,
     /// Node 1 comes first.
     pub addresses: Vec<String>,
+    /// The HTTP port of node 1. Only a load in gRPC opens it.
+    pub http_address: Option<String>,
     pub certificates: Option<Certificates>,
     directory: TempDir,
 }
 
 impl Nodes {
     /// Starts the nodes, and waits until the cluster knows all features.
-    pub fn start(program: &Path, setting: Setting, parent: &Path) -> io::Result<Nodes> {
+    pub fn start(program: &Path, load: &Load, parent: &Path) -> io::Result<Nodes> {
+        let setting = load.setting;
         let count = if setting == Setting::AtFollower { 3 } else { 1 };
         let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
+        let http = matches!(load.kind, Kind::Grpc(_)).then(|| TcpListener::bind("127.0.0.1:0")?.local_addr());
         let addresses = listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string()));
         let mut nodes = Nodes {
             processes: Vec::new(),
             addresses: addresses.collect::<io::Result<_>>()?,
+            http_address: http.transpose()?.map(|address| address.to_string()),
             certificates: None,
             directory: tempfile::Builder::new().prefix("raftkv-cost-").tempdir_in(parent)?,
         };
@@ -61,6 +66,9 @@ impl Nodes {
         if id == 1 && self.addresses.len() > 1 {
             // The slow node must neither lead nor miss the leader.
             command.args(["--election-timeout-min-ms", "20000", "--election-timeout-max-ms", "30000"]);
+        }
+        if let Some(address) = self.http_address.as_ref().filter(|_| id == 1) {
+            command.args(["--http", address]);
         }
         if self.certificates.is_some() {
             command.args(["--certs", "certs/node1"]);

@@ -10,6 +10,7 @@ use raftkv_base::api::{IfNotLeading, Outcome, Request, WriteId};
 use raftkv_client::Pipeline;
 use raftkv_tls::{Certificates, TlsSession};
 
+use crate::grpc::GrpcTalk;
 use crate::loads::Kind;
 use crate::nodes::PATIENCE;
 
@@ -17,6 +18,7 @@ pub struct Talk {
     stream: BufReader<Stream>,
     pipeline: Pipeline,
     session: Option<SessionId>,
+    grpc: Option<GrpcTalk>,
 }
 
 struct Stream {
@@ -31,7 +33,13 @@ impl Talk {
         socket.set_read_timeout(Some(PATIENCE))?;
         let mut stream = Stream { socket, tls: certificates.map(|own| own.dial(address)).transpose()? };
         stream.shake_hands()?;
-        Ok(Talk { stream: BufReader::new(stream), pipeline: Pipeline::default(), session: None })
+        Ok(Talk { stream: BufReader::new(stream), pipeline: Pipeline::default(), session: None, grpc: None })
+    }
+
+    /// Adds a connection to the HTTP port, for [`Kind::Grpc`].
+    pub fn open_grpc(&mut self, address: &str) -> io::Result<()> {
+        self.grpc = Some(GrpcTalk::open(address)?);
+        Ok(())
     }
 
     /// Sends the requests with these numbers at once, and waits for all answers.
@@ -40,6 +48,7 @@ impl Talk {
             Kind::Line(line, answer) => self.texts(numbers.map(|number| line(number) + "\n").collect(), answer),
             Kind::Resp(words, answer) => self.texts(numbers.map(|number| resp(&words(number))).collect(), answer),
             Kind::Frame(request) => self.frames(numbers.map(request), IfNotLeading::Refuse).map(drop),
+            Kind::Grpc(method) => self.grpc.as_mut().expect("a load in gRPC opens it").batch(method, numbers),
             Kind::InSession(request) => {
                 let (session, confirmed) = (self.session()?, numbers.start);
                 let numbered =

@@ -1,0 +1,115 @@
+//! One connection that sends batches of gRPC calls as fixed HTTP/2 frames, and checks every answer. It decodes no headers:
+//! a refused call has no message.
+//!
+//! ```text
+//! frame:   | length: u24 | type: u8 | flags: u8 | stream: u32 | payload |
+//! message: | 0: not compressed | length: u32 | protobuf |
+//! ```
+
+use std::io::{self, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::ops::Range;
+
+use crate::nodes::PATIENCE;
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
+
+const END_STREAM: u8 = 1;
+const ACK: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// The window for the answers of a whole measurement. The node's window of 16 MiB holds all requests.
+const WINDOW_BYTES: u32 = 1 << 30;
+/// The headers after the path. The first call enters them into HPACK's table.
+const FIRST_HEADERS_END: &[u8] = b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
+/// Later calls name all headers by their index, as real clients do.
+const LATER_HEADERS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
+
+#[derive(Clone, Copy)]
+pub struct Method {
+    pub path: &'static str,
+    /// Encodes the request with this number.
+    pub request: fn(u64) -> Vec<u8>,
+    /// Each response must contain this text.
+    pub response_part: &'static str,
+}
+
+/// All calls of one connection must have the same method.
+pub struct GrpcTalk {
+    stream: BufReader<TcpStream>,
+    calls: u32,
+}
+
+struct Frame {
+    kind: u8,
+    flags: u8,
+    payload: Vec<u8>,
+}
+
+impl GrpcTalk {
+    pub fn open(address: &str) -> io::Result<GrpcTalk> {
+        let mut socket = TcpStream::connect(address)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        let window = frame(WINDOW_UPDATE, 0, 0, &WINDOW_BYTES.to_be_bytes());
+        socket.write_all(&[PREFACE, &frame(SETTINGS, 0, 0, &[]), &window].concat())?;
+        let mut talk = GrpcTalk { stream: BufReader::new(socket), calls: 0 };
+        // A server's first frame has its settings.
+        talk.read_frame()?;
+        talk.stream.get_mut().write_all(&frame(SETTINGS, ACK, 0, &[]))?;
+        Ok(talk)
+    }
+
+    /// Sends the requests with these numbers at once, and waits for all answers.
+    pub fn batch(&mut self, method: Method, numbers: Range<u64>) -> io::Result<()> {
+        let calls: Vec<Vec<u8>> = numbers.map(|number| self.next_call(method, number)).collect();
+        self.stream.get_mut().write_all(&calls.concat())?;
+        let (mut ended, mut answered) = (0, 0);
+        while ended < calls.len() {
+            let Frame { kind, flags, payload } = self.read_frame()?;
+            match kind {
+                DATA if !payload.is_empty() && String::from_utf8_lossy(&payload).contains(method.response_part) => {
+                    answered += 1
+                }
+                HEADERS if flags & END_STREAM != 0 => ended += 1,
+                RST_STREAM | GOAWAY => return Err(io::Error::other(format!("the node aborts a call: {payload:?}"))),
+                _ => {}
+            }
+        }
+        if answered != ended {
+            return Err(io::Error::other(format!("{answered} of {ended} calls have the expected response")));
+        }
+        Ok(())
+    }
+
+    fn next_call(&mut self, Method { path, request, .. }: Method, number: u64) -> Vec<u8> {
+        let headers = match self.calls {
+            0 => [b"\x83\x86\x44", &[path.len() as u8][..], path.as_bytes(), FIRST_HEADERS_END].concat(),
+            _ => LATER_HEADERS.to_vec(),
+        };
+        let stream = 2 * self.calls + 1;
+        self.calls += 1;
+        let request = request(number);
+        let message = [&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat();
+        [frame(HEADERS, END_HEADERS, stream, &headers), frame(DATA, END_STREAM, stream, &message)].concat()
+    }
+
+    fn read_frame(&mut self) -> io::Result<Frame> {
+        let mut head = [0; 9];
+        self.stream.read_exact(&mut head)?;
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        self.stream.read_exact(&mut payload)?;
+        Ok(Frame { kind: head[3], flags: head[4], payload })
+    }
+}
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
