@@ -99,7 +99,7 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
 }
 
 /// The position of the leader among these gateways.
-fn leader(gateways: &[String]) -> io::Result<usize> {
+pub fn leader(gateways: &[String]) -> io::Result<usize> {
     for (at, address) in gateways.iter().enumerate() {
         let mut stream = TcpStream::connect(address)?;
         stream.write_all(b"POST /v3/maintenance/status HTTP/1.0\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}")?;

@@ -1,8 +1,8 @@
 //! Describes the machine and the date, for the lines above the tables, and reads what processes use.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::{fs, io};
 
 /// The unit of /proc/stat on every Linux.
 const TICK_US: f64 = 10_000.0;
@@ -37,8 +37,29 @@ pub fn field(file: &Path, name: &str) -> Option<String> {
 
 /// Resident memory of a process; `None`: the system does not report it.
 pub fn resident_bytes(process: u32) -> Option<f64> {
-    let kibibytes = field(Path::new(&format!("/proc/{process}/status")), "VmRSS")?;
+    status_bytes(process, "VmRSS")
+}
+
+/// The most resident memory of a process since [`reset_resident_peak`].
+pub fn resident_peak_bytes(process: u32) -> Option<f64> {
+    status_bytes(process, "VmHWM")
+}
+
+pub fn reset_resident_peak(process: u32) -> io::Result<()> {
+    fs::write(format!("/proc/{process}/clear_refs"), "5")
+}
+
+fn status_bytes(process: u32, name: &str) -> Option<f64> {
+    let kibibytes = field(Path::new(&format!("/proc/{process}/status")), name)?;
     Some(kibibytes.trim_end_matches(" kB").parse::<f64>().ok()? * 1024.0)
+}
+
+/// The processor time of a process in user mode and in the kernel, including its ended threads.
+pub fn processor_us(process: u32) -> Option<f64> {
+    let text = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    // utime and stime are the 12th and 13th field after the program's name.
+    let ticks = text.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    ticks.map(|ticks| Some(ticks.parse::<f64>().ok()? * TICK_US)).sum()
 }
 
 /// What all processes have used since the machine started.

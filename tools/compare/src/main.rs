@@ -4,8 +4,8 @@
 //!
 //! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `soak` compares the minutes of
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
-//! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `page` runs
-//! a selection and writes bench/README.md.
+//! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
+//! raftkv and etcd with the same client. `page` runs a selection and writes bench/README.md.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use serde_json::json;
 mod cost;
 mod foreign;
 mod grow;
+mod grpc;
 mod leader;
 mod machine;
 mod old;
@@ -53,6 +54,7 @@ Examples:
   compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
   compare leader --times 100               what clients notice when the leader is killed or hands over
   compare watch --out results              the delay of events, and the cost of idle watchers
+  compare grpc --seconds 5                 the same gRPC client on raftkv and on etcd, with goals
   compare old PROGRAM --seconds 3          small and large writes beside an older raftkv
   compare page                             all figures of bench/README.md, written into that page
 
@@ -83,6 +85,8 @@ enum Command {
     Operation(operation::Arguments),
     /// redis-benchmark on raftkv and on Redis; puts through the JSON gateways of raftkv and of etcd
     Foreign(foreign::Arguments),
+    /// etcd's gRPC on raftkv and on etcd, with the same client: puts, updates, gets, a paged list, etcdctl's check
+    Grpc(grpc::Arguments),
     /// Writes of small and large values, beside an older raftkv
     Old(old::Arguments),
     /// Measures every figure of bench/README.md, and rewrites its tables and plots
@@ -189,6 +193,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Watch(watch)) => watch::run(watch),
         Some(Command::Operation(operation)) => operation::run(operation),
         Some(Command::Foreign(foreign)) => foreign::run(foreign),
+        Some(Command::Grpc(grpc)) => grpc::run(grpc),
         Some(Command::Old(old)) => old::run(old),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
         Some(Command::Page(page)) => page::run(page),

@@ -15,7 +15,7 @@ use crate::programs::{self, Programs, installed};
 
 mod comparison;
 mod maintenance;
-mod markdown;
+pub mod markdown;
 mod origin;
 mod sections;
 

@@ -51,6 +51,11 @@ impl Programs {
     /// Adds etcd if it is installed, and `compare-etcd`, which drives it.
     pub fn with_etcd(self) -> io::Result<Programs> {
         let Some(etcd) = installed("etcd") else { return Ok(self) };
+        self.with_etcd_at(etcd)
+    }
+
+    /// Adds this etcd, and `compare-etcd`.
+    pub fn with_etcd_at(self, etcd: PathBuf) -> io::Result<Programs> {
         if !self.is_prebuilt {
             cargo(
                 &repository().join("tools/compare-etcd"),
