@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raftkv_base::api::{ErrorCode, Request};
 use raftkv_base::limits::ELECTION_TAKES_MAX;
-use raftkv_base::{Members, Moment, NodeId};
+use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::View;
 
 use crate::messages::etcdserverpb::ResponseHeader;
@@ -45,9 +45,9 @@ pub trait Node {
     fn leaderless_since(&self) -> Option<Moment>;
     /// The node answers each request within this time, unless it hangs.
     fn answers_within(&self) -> Duration;
-    /// Whether the store is known to have a revision. A store begins at 0, and etcd at 1.
-    fn has_revisions(&self) -> bool;
-    fn note_revisions(&self);
+    /// The highest noted revision, or 0. It includes each write that this port has acknowledged.
+    fn known_revision(&self) -> Revision;
+    fn note_revision(&self, revision: Revision);
     /// Whether the port has memory for further large answers.
     fn has_memory(&self) -> bool;
     /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command.

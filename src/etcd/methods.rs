@@ -180,7 +180,7 @@ impl Method {
     }
 }
 
-/// The first step of each call.
+/// The first step of each call. A store begins at revision 0, and etcd at 1.
 pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
     let Row { needs, handler, .. } = METHODS[method.0];
     let has_leader = cx.node.leaderless_since().is_none();
@@ -188,11 +188,11 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
         return Err(Status::of(ErrorCode::NoLeader, "this node knows no leader"));
     }
     let needs_store = needs == Needs::Store || (needs == Needs::StoreIfLed && has_leader);
-    if !needs_store || cx.node.has_revisions() {
+    if !needs_store || cx.node.known_revision() > Revision::ZERO {
         return handler(cx);
     }
     if cx.local_revision() > Revision::ZERO {
-        cx.node.note_revisions();
+        cx.node.note_revision(Revision(1));
         return handler(cx);
     }
     ask(Instruction::BeginRevisions.into(), move |answer, cx| match answer {

@@ -38,8 +38,12 @@ fn when_current(
     cx: &mut Context<'_>,
     then: impl FnOnce(Revision, &mut Context<'_>) -> Flow + Send + 'static,
 ) -> Flow {
-    // The gateway's reads have always been linearizable.
-    if asked.serializable && !cx.is_gateway() { then(Revision(1), cx) } else { confirm(then) }
+    // The gateway's reads have always been linearizable. A follower acknowledges a write before it has applied it.
+    if asked.serializable && !cx.is_gateway() {
+        then(cx.node.known_revision().max(Revision(1)), cx)
+    } else {
+        confirm(then)
+    }
 }
 
 pub(crate) fn range(cx: &mut Context<'_>) -> Flow {

@@ -33,6 +33,7 @@ pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
     require_key(&asked.key)?;
     ask(Request::Write(Operation::Put { key: asked.key, value: asked.value }), |answer, cx| {
         let Outcome::Put { revision } = answer? else { return Err(Status::unexpected()) };
+        cx.node.note_revision(revision);
         cx.finish(&PutResponse { header: cx.header(revision), prev_kv: None })
     })
 }
@@ -81,6 +82,7 @@ fn result_of(answer: Answer) -> Result<RoutineResult, Status> {
 
 fn read(result: RoutineResult, plan: Plan, attempt: (Level, ListingRestarts), cx: &mut Context<'_>) -> Flow {
     let (revision, has_written) = (result.revision, result.revision > result.began);
+    cx.node.note_revision(revision);
     let report = Report::new(plan.root(), result)?;
     if !report.has_reads() {
         return report.into_answer(cx.header(revision)).finish(cx);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use raftkv_base::api::Request;
-use raftkv_base::{Members, Moment, NodeId};
+use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, Node};
 use raftkv_kv::View;
@@ -55,12 +55,12 @@ impl Node for EtcdNode<'_, '_> {
         self.site.node_timeout
     }
 
-    fn has_revisions(&self) -> bool {
-        self.site.has_revisions.load(Relaxed)
+    fn known_revision(&self) -> Revision {
+        Revision(self.site.known_revision.load(Relaxed))
     }
 
-    fn note_revisions(&self) {
-        self.site.has_revisions.store(true, Relaxed);
+    fn note_revision(&self, revision: Revision) {
+        self.site.known_revision.fetch_max(revision.0, Relaxed);
     }
 
     fn has_memory(&self) -> bool {

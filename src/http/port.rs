@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -45,8 +45,8 @@ pub struct Site {
     pub ready_at: Mutex<Option<Instant>>,
     /// The room that writes in progress hold for their answers.
     pub promised_bytes: AtomicUsize,
-    /// The store is known to have a revision.
-    pub has_revisions: AtomicBool,
+    /// See [`raftkv_etcd::Node::known_revision`].
+    pub known_revision: AtomicU64,
 }
 
 impl Site {

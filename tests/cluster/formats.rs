@@ -15,6 +15,7 @@
 //! | `questions.txt`, `answers.jsonl` | commands that change nothing, and what `raftkv client --json` of that version answered |
 
 use std::fs::{self, OpenOptions};
+use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -28,11 +29,12 @@ use raftkv::base::{
 };
 use raftkv::client::Client;
 use raftkv::disk::{DataDir, Wal, WalSettings, Wanted};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::common::commands::{run, text};
 use crate::common::golden::{expand, from_hex};
-use crate::common::{Processes, RAFTKV, id};
+use crate::common::site::connect;
+use crate::common::{Processes, RAFTKV, free_ports, id};
 
 const ROW_BYTES: usize = 48;
 
@@ -139,8 +141,14 @@ fn damage_last_snapshot(data_dir: &Path) {
 /// another node. Both took their second snapshot themselves. Node 2 does not run.
 /// `snapshots` are the last entries of the two snapshots.
 fn open_from_either_snapshot(nodes: [(usize, &str); 2], snapshots: [u64; 2], check: impl Fn(&Processes)) {
+    open_with_options(nodes, snapshots, &[], check);
+}
+
+/// The same, with further `options` for node 1.
+fn open_with_options(nodes: [(usize, &str); 2], snapshots: [u64; 2], options: &[&str], check: impl Fn(&Processes)) {
     for (is_damaged, used) in [true, false].into_iter().zip(snapshots) {
         let mut cluster = Processes::prepare(3);
+        cluster.add_options(1, options);
         for (node, directory) in nodes {
             expand(directory, &cluster.data_dir(node));
             if is_damaged {
@@ -259,6 +267,39 @@ fn directories_of_format_7_open_with_their_runs_and_the_results_of_their_numbere
             repeat_routines(&mut client, round);
         }
         check_answers(cluster, questions, answers);
+    });
+}
+
+/// A value has 1,400,000 bytes. Then each of three rounds has used etcd's gateway: it has granted the lease with its number, has
+/// replaced a key of that lease, and has deleted a prefix. The last compaction is at revision 3.
+#[test]
+fn directories_of_format_8_open_with_their_compaction_their_addresses_and_the_leases_of_past_versions() {
+    let nodes = [(1, include_str!("../golden/format-8/node1.txt")), (3, include_str!("../golden/format-8/node3.txt"))];
+    let http = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let ask = |method: &str, body: Value| {
+        let mut stream = connect(&http);
+        let body = body.to_string();
+        write!(stream, "POST /v3/{method} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        std::io::read_to_string(stream).unwrap().split_once("\r\n\r\n").unwrap().1.parse::<Value>().unwrap()
+    };
+    open_with_options(nodes, [15, 23], &["--http", &http], |cluster| {
+        assert_eq!(cluster.client().get("large").unwrap().unwrap().value.len(), 1_400_000);
+        cluster.await_log(1, "the page is at", 1);
+        let all_at =
+            |at: u64| ask("kv/range", json!({ "key": "AA==", "range_end": "AA==", "keys_only": true, "revision": at }));
+        for (round, before_delete) in [("1", 7), ("2", 14), ("3", 20)] {
+            let of_round =
+                |at| all_at(at)["kvs"].as_array().unwrap().iter().filter(|pair| pair["lease"] == round).count();
+            assert_eq!(
+                [before_delete - 4, before_delete - 3, before_delete, before_delete + 1].map(of_round),
+                [1, 0, 3, 0]
+            );
+        }
+        assert_eq!((&all_at(2)["code"], &all_at(0)["header"]["revision"]), (&json!(11), &json!("21")));
+        assert_eq!(
+            ask("cluster/member/list", json!({}))["members"][1]["clientURLs"],
+            json!(["http://127.0.0.1:24212"])
+        );
     });
 }
 
