@@ -4,6 +4,8 @@ mod etcd;
 mod etcd_compared;
 mod etcd_snapshots;
 mod etcd_watches;
+mod etcdctl;
+mod grpc;
 mod libraries;
 mod original;
 mod patroni;

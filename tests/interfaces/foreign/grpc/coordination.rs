@@ -1,0 +1,86 @@
+//! The services Lease, Lock and Election.
+
+use raftkv_etcd::messages::v3electionpb::*;
+use raftkv_etcd::messages::v3lockpb::*;
+
+use super::client::ended;
+use super::*;
+
+#[test]
+fn a_lost_lease_has_no_time_to_live_and_causes_no_error() {
+    let (_site, mut client) = single_node();
+    client.grant(7);
+    client.grant(8);
+    client.call::<()>(PUT, &PutRequest { lease: 8, ..put_of("a", "v") });
+    client.call::<()>("/etcdserverpb.Lease/LeaseRevoke", &LeaseRevokeRequest { id: 8 });
+    assert_eq!(client.range(range_of("a")).count, 0);
+
+    let stream = client.open("/etcdserverpb.Lease/LeaseKeepAlive");
+    for _ in 0..2 {
+        client.send_all(stream, &[7, 8, 9, 7].map(|id| LeaseKeepAliveRequest { id }));
+        for expected in [(7, 3600), (8, 0), (9, 0), (7, 3600)] {
+            let answer: LeaseKeepAliveResponse = client.receive(stream);
+            assert_eq!((answer.id, answer.ttl), expected);
+        }
+    }
+    client.end_input(stream);
+    assert_eq!(client.end_of(stream), ended(0, ""));
+
+    let [kept, lost]: [LeaseTimeToLiveResponse; 2] = [7, 8]
+        .map(|id| client.call("/etcdserverpb.Lease/LeaseTimeToLive", &LeaseTimeToLiveRequest { id, keys: false }));
+    assert!(kept.ttl > 0 && kept.granted_ttl == 3600, "{kept:?}");
+    assert_eq!(lost.ttl, -1);
+    let refusal = client.refusal(PUT, &PutRequest { lease: 8, ..put_of("a", "v") });
+    assert_eq!(refusal, ended(5, "etcdserver: requested lease not found"));
+}
+
+#[test]
+fn a_lock_passes_to_its_waiters_in_order_and_skips_a_canceled_one() {
+    let (_site, mut client) = single_node();
+    let queue = client.watch(watch_of(range_below("l")));
+    let [first, canceled, last] = [1, 2, 3].map(|lease| {
+        client.grant(lease);
+        let stream = client.begin("/v3lockpb.Lock/Lock", &LockRequest { name: bytes("l"), lease });
+        client.receive::<WatchResponse>(queue);
+        stream
+    });
+    let held: LockResponse = client.receive(first);
+    assert_eq!(held.key, "l/1");
+    // The node answers in the order of its log. After this write, each waiter knows its place.
+    client.put("other", "v");
+    client.cancel(canceled);
+    let left: WatchResponse = client.receive(queue);
+    assert_eq!(left.events[0].kv.as_ref().unwrap().key, "l/2");
+
+    let released: UnlockResponse = client.call("/v3lockpb.Lock/Unlock", &UnlockRequest { key: held.key });
+    let held: LockResponse = client.receive(last);
+    assert_eq!((held.key, revision(&held.header)), (bytes("l/3"), revision(&released.header)));
+}
+
+#[test]
+fn an_observer_sees_each_value_of_each_leader() {
+    const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
+    const PROCLAIM: &str = "/v3electionpb.Election/Proclaim";
+    const LEADER: &str = "/v3electionpb.Election/Leader";
+    let (_site, mut client) = single_node();
+    client.grant(1);
+    client.grant(2);
+    let election = LeaderRequest { name: bytes("e") };
+    let candidate = |lease, value| CampaignRequest { name: bytes("e"), lease, value: bytes(value) };
+    assert_eq!(client.refusal(LEADER, &election), ended(2, "election: no leader"));
+    let observer = client.begin("/v3electionpb.Election/Observe", &election);
+    let observed = |client: &mut GrpcClient| client.receive::<LeaderResponse>(observer).kv.unwrap().value;
+
+    let CampaignResponse { leader, .. } = client.call(CAMPAIGN, &candidate(1, "first"));
+    assert_eq!(observed(&mut client), "first");
+    let rival = client.begin(CAMPAIGN, &candidate(2, "rival"));
+    let proclamation = ProclaimRequest { leader: leader.clone(), value: bytes("second") };
+    client.call::<()>(PROCLAIM, &proclamation);
+    assert_eq!(observed(&mut client), "second");
+
+    client.call::<()>("/v3electionpb.Election/Resign", &ResignRequest { leader });
+    assert_eq!(client.receive::<CampaignResponse>(rival).leader.unwrap().lease, 2);
+    assert_eq!(observed(&mut client), "rival");
+    assert_eq!(client.call::<LeaderResponse>(LEADER, &election).kv.unwrap().value, "rival");
+    assert_eq!(client.refusal(PROCLAIM, &proclamation), ended(2, "election: not leader"));
+}
