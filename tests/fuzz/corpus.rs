@@ -6,6 +6,7 @@ use raftkv::disk::{DataDir, MemoryDisk, Wanted};
 use raftkv::wire::*;
 
 use super::etcd_writer::Etcd;
+pub use super::grpc_corpus::{grpc_session, http2_connection};
 use super::mutator::{self, Shape};
 use super::protobuf::{self, Field, Value};
 use super::targets::{self, EDIT_BYTES, MAGIC};

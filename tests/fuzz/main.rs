@@ -9,6 +9,10 @@ mod corpus;
 mod decoder_memory;
 #[path = "../../src/disk/image/etcd/tests/writer.rs"]
 mod etcd_writer;
+#[path = "../interfaces/foreign/grpc/frames.rs"]
+mod frames;
+mod grpc_corpus;
+mod grpc_memory;
 mod mutator;
 mod protobuf;
 mod targets;
@@ -69,7 +73,9 @@ targets! {
     etcd_snapshot: etcd_snapshot, Bytes, 10_000;
     http_request: http_request, Bytes, 20_000;
     http_transaction: http_transaction, Bytes, 20_000;
-    gateway_request: gateway_request, Bytes, 20_000;
+    gateway_request: gateway_request, Bytes, 10_000;
+    grpc_session: grpc_session, Bytes, 5000;
+    http2_connection: http2_connection, Bytes, 10_000;
     resp_session: resp_session, Bytes, 10_000;
     config_file: config_file, Bytes, 5000;
     wal_damaged: edits, Bytes, 20_000;

@@ -13,6 +13,8 @@
 //! | `identity`, `suspect_mark` | one byte, odd if the target is to correct the checksum, then the file |
 //! | `http_request`, `http_transaction`, `config_file` | the bytes of a connection; a body; a file |
 //! | `gateway_request`, `resp_session` | a method of etcd, a space and a body; the bytes of a connection to Redis |
+//! | `grpc_session` | the size of the pieces in one byte, flags in one byte, then the bytes of a connection |
+//! | `http2_connection` | the size of the pieces in one byte, eight bytes that choose calls, then the bytes of a connection |
 //! | `term_slots` | flags, then both slots; see the function |
 //! | `image_chunk` | the kind of the chunk in one byte, then its payload |
 //! | `etcd_snapshot` | a database of etcd, without a SHA-256 |
@@ -28,9 +30,12 @@
 
 mod edits;
 mod etcd;
+mod grpc;
+mod http2;
 mod lines;
 pub mod memory;
 mod operation;
+mod port;
 mod resp;
 mod session;
 mod storage;
@@ -39,9 +44,12 @@ mod wire;
 
 pub use edits::EDIT_BYTES;
 pub use etcd::etcd_snapshot;
+pub use grpc::{grpc_session, sent_frames};
+pub use http2::http2_connection;
 pub use lines::line;
 pub use memory::peak_bytes;
 pub use operation::{config_file, gateway_request, http_request, http_transaction};
+pub use port::PurePort;
 pub use resp::resp_session;
 pub use session::session;
 pub use storage::{identity, image_chunk, suspect_mark, term_slots};

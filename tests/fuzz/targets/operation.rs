@@ -3,13 +3,12 @@
 use std::path::Path;
 
 use bytes::BytesMut;
-use raftkv::api::IfNotLeading;
 use raftkv::http::Site;
 use raftkv::http::request::{HttpRequest, RequestParser};
 use raftkv::http::response::HttpError;
 use raftkv::http::routes::{Caller, HttpStep, route};
-use raftkv::wire;
 
+use super::port::{PurePort, check_frame};
 use super::within_memory;
 
 fn first_request(bytes: &[u8], piece_bytes: usize) -> Option<Result<HttpRequest, HttpError>> {
@@ -27,9 +26,7 @@ pub fn http_request(bytes: &[u8]) -> bool {
     let handled =
         within_memory(bytes, || route(whole?.ok()?, Caller::Trusted, &Default::default(), &Site::default()).ok());
     let Some(HttpStep::Ask(request, _)) = handled else { return false };
-    let mut frame = BytesMut::new();
-    wire::encode_request(1, &request, IfNotLeading::Forward, &mut frame);
-    assert_eq!(wire::take_request(&mut frame).unwrap().unwrap().request, Ok(request));
+    check_frame(&request);
     true
 }
 
@@ -38,10 +35,18 @@ pub fn http_transaction(bytes: &[u8]) -> bool {
     http_request(&[head.as_bytes(), bytes].concat())
 }
 
+/// The route only makes a call. A session must run that call, and the port checks the frame for each of its requests.
 pub fn gateway_request(bytes: &[u8]) -> bool {
     let (method, body) = bytes.split_at(bytes.iter().position(|byte| *byte == b' ').unwrap_or(0));
     let head = format!("POST /v3/{} HTTP/1.1\r\nContent-Length: {}\r\n\r\n", method.escape_ascii(), body.len());
-    http_request(&[head.as_bytes(), body].concat())
+    let input = [head.as_bytes(), body].concat();
+    let mut port = PurePort::new("value".into());
+    let client = port.connect();
+    port.send(client, &input);
+    port.close(client);
+    // The first session loads the descriptors of the messages, which must not count as the memory of one request.
+    http_request(&input);
+    port.requests > 0
 }
 
 pub fn config_file(bytes: &[u8]) -> bool {

@@ -1,0 +1,68 @@
+//! The target for HTTP/2 and gRPC. It runs all unsafe code of `src/http2`, so libFuzzer should run it with a sanitizer.
+
+use std::time::Duration;
+
+use bytes::Buf;
+use raftkv::base::limits::HTTP_BUFFERED_BYTES_MAX;
+use raftkv::net::Standing;
+
+use super::port::PurePort;
+
+const GOAWAY: u8 = 7;
+
+/// The bits of the second byte choose the circumstances.
+const STRANGER: u8 = 1;
+const SHORT_OF_MEMORY: u8 = 2;
+const SLOW_CLIENT: u8 = 4;
+const DRAINS_MIDWAY: u8 = 8;
+/// Two pieces arrive in each turn.
+const BUSY_LOOP: u8 = 16;
+
+pub struct SentFrame<'a> {
+    pub kind: u8,
+    pub stream: u32,
+    pub payload: &'a [u8],
+}
+
+/// Panics unless `output` consists of whole frames.
+pub fn sent_frames(mut output: &[u8]) -> Vec<SentFrame<'_>> {
+    let mut frames = Vec::new();
+    while !output.is_empty() {
+        let length = output.get_uint(3) as usize;
+        let kind = output.get_u8();
+        let _flags = output.get_u8();
+        let stream = output.get_u32();
+        frames.push(SentFrame { kind, stream, payload: &output[..length] });
+        output.advance(length);
+    }
+    frames
+}
+
+/// The session must come to rest, send only whole frames, and leave no poll behind.
+pub fn grpc_session(bytes: &[u8]) -> bool {
+    let [piece_size, flags, input @ ..] = bytes else { return false };
+    // Other input would reach HTTP/1, which has its own targets.
+    if !input.starts_with(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n") {
+        return false;
+    }
+    let mut port = PurePort::new(vec![b'v'; 300].into());
+    port.circumstances.is_stranger = flags & STRANGER != 0;
+    port.circumstances.buffered_bytes = if flags & SHORT_OF_MEMORY != 0 { HTTP_BUFFERED_BYTES_MAX } else { 0 };
+    let pause = Duration::from_millis(if flags & SLOW_CLIENT != 0 { 600 } else { 1 });
+    let client = port.connect();
+    let pieces = input.chunks(1 + usize::from(*piece_size));
+    let midway = pieces.len() / 2;
+    for (number, piece) in pieces.enumerate() {
+        port.circumstances.is_draining = flags & DRAINS_MIDWAY != 0 && number > midway;
+        port.feed(client, piece);
+        if flags & BUSY_LOOP == 0 || number % 2 == 1 {
+            port.pass_time(pause);
+        }
+    }
+    port.pass_time(pause);
+    let is_broken = matches!(port.connections[client].session.standing(), Standing::Broken(_));
+    port.close(client);
+    assert_eq!(port.waiting_polls(), 0);
+    let frames = sent_frames(&port.connections[client].output);
+    !is_broken && frames.iter().all(|frame| frame.kind != GOAWAY || frame.payload[4..8] == [0; 4])
+}

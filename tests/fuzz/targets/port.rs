@@ -1,0 +1,169 @@
+//! The HTTP port without sockets, threads or clock: real sessions at a real desk. A fixed store stands for consensus. It
+//! answers reads, and refuses all other requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use raftkv::api::{ErrorCode, IfNotLeading, Reply, Request};
+use raftkv::base::limits::ETCD_LEVEL;
+use raftkv::base::{Command, Moment, Operation};
+use raftkv::http::{Site, open_session};
+use raftkv::net::{Circumstances, ClientSession, ConnectionId, Desk, FromNet, Origin, Standing};
+use raftkv::reads::{Served, answer};
+use raftkv::wire;
+
+/// Sessions that still work after this many turns without input are in an endless loop.
+const TURNS_MAX: usize = 100_000;
+
+pub struct PureConnection {
+    pub session: Box<dyn ClientSession>,
+    pub output: BytesMut,
+}
+
+impl PureConnection {
+    pub fn is_open(&self) -> bool {
+        !matches!(self.session.standing(), Standing::Finished | Standing::Broken(_))
+    }
+}
+
+pub struct PurePort {
+    pub connections: Vec<PureConnection>,
+    pub circumstances: Circumstances,
+    /// The number of requests that have reached consensus.
+    pub requests: usize,
+    site: Arc<Site>,
+    served: Arc<Served>,
+    desk: Desk,
+    waiting_polls: BTreeMap<ConnectionId, (Origin, Request)>,
+}
+
+fn connection_id(client: usize) -> ConnectionId {
+    ConnectionId { slot: client as u32, generation: 0 }
+}
+
+/// The node must be able to read the frame for each request.
+pub fn check_frame(request: &Request) {
+    let mut frame = BytesMut::new();
+    wire::encode_request(1, request, IfNotLeading::Forward, &mut frame);
+    assert_eq!(wire::take_request(&mut frame).unwrap().unwrap().request.as_ref(), Ok(request));
+}
+
+impl PurePort {
+    /// The keys `a`, `b` and `c` have this value.
+    pub fn new(value: Bytes) -> PurePort {
+        let served = Arc::<Served>::default();
+        served.write().store.on_level(ETCD_LEVEL);
+        for key in ["a", "b", "c", "a"] {
+            let operations = [Operation::Put { key: key.into(), value: value.clone() }].into_iter().collect();
+            served.write().store.apply(&Command { operations, ..Command::default() });
+        }
+        served.publish_soundness(true);
+        PurePort {
+            connections: Vec::new(),
+            circumstances: Circumstances::default(),
+            requests: 0,
+            site: Arc::new(Site { node_timeout: Duration::from_secs(10), ..Site::default() }),
+            desk: Desk::new(Arc::clone(&served), Arc::default(), 1 << 16),
+            served,
+            waiting_polls: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the index of the new connection.
+    pub fn connect(&mut self) -> usize {
+        let session = open_session(&self.site, self.circumstances.now);
+        self.connections.push(PureConnection { session, output: BytesMut::new() });
+        self.connections.len() - 1
+    }
+
+    /// Gives the session input, but no turn.
+    pub fn feed(&mut self, client: usize, bytes: &[u8]) {
+        let session = &mut self.connections[client].session;
+        if let Some(successor) = session.on_bytes(bytes) {
+            *session = successor;
+        }
+    }
+
+    pub fn send(&mut self, client: usize, bytes: &[u8]) {
+        self.feed(client, bytes);
+        self.settle();
+    }
+
+    pub fn pass_time(&mut self, time: Duration) {
+        self.circumstances.now = self.circumstances.now + time;
+        self.settle();
+    }
+
+    pub fn close(&mut self, client: usize) {
+        let (id, now) = (connection_id(client), self.circumstances.now);
+        self.connections[client].session.on_close(&mut self.desk.visit(id, self.circumstances, &|| now));
+        self.desk.on_close(id);
+        self.answer_requests();
+    }
+
+    pub fn waiting_polls(&self) -> usize {
+        self.desk.waiting_polls()
+    }
+
+    /// Takes turns until no session has work.
+    fn settle(&mut self) {
+        assert!((0..TURNS_MAX).any(|_| !self.turn()), "a session never rests");
+    }
+
+    /// Returns whether a session has worked.
+    fn turn(&mut self) -> bool {
+        let now: Moment = self.circumstances.now;
+        let mut has_worked = false;
+        for (client, connection) in self.connections.iter_mut().enumerate() {
+            let is_due = connection.session.wakes_at().is_some_and(|at| at <= now);
+            if connection.is_open() && (is_due || connection.session.has_work()) {
+                let mut out = BytesMut::new();
+                let clock = || now;
+                let mut visit = self.desk.visit(connection_id(client), self.circumstances, &clock);
+                connection.session.advance(&mut out, &mut visit);
+                connection.output.extend_from_slice(&out);
+                has_worked = true;
+            }
+        }
+        self.answer_requests();
+        has_worked
+    }
+
+    fn answer_requests(&mut self) {
+        for event in self.desk.take_events().collect::<Vec<_>>() {
+            match event {
+                FromNet::Request { origin, request, .. } => self.on_request(origin, request),
+                FromNet::EndWait { connection } => {
+                    let (origin, poll) = self.waiting_polls.remove(&connection).expect("the poll waits");
+                    self.reply(origin, &poll);
+                }
+                _ => panic!("a desk has no peers"),
+            }
+        }
+    }
+
+    fn on_request(&mut self, origin: Origin, request: Request) {
+        self.requests += 1;
+        // A poll never leaves its node, and its frame lacks the flags for that use.
+        if request.describe().wait().is_some() {
+            self.waiting_polls.insert(origin.connection, (origin, request));
+        } else {
+            check_frame(&request);
+            self.reply(origin, &request);
+        }
+    }
+
+    fn reply(&mut self, origin: Origin, request: &Request) {
+        let reply = match request {
+            Request::Get { .. } | Request::Changes(_) | Request::Routine(_) if !request.is_write() => {
+                answer(self.served.store().view(), request, None)
+            }
+            _ => Reply::refused(ErrorCode::OutcomeUnknown, "this store only reads", None),
+        };
+        self.desk.on_reply(origin, reply, |id, tag, answer| {
+            self.connections[id.slot as usize].session.on_answer(tag, answer);
+        });
+    }
+}
