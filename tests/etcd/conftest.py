@@ -1,0 +1,49 @@
+"""The options and fixtures of all tests."""
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from comparison import Comparison
+from processes import Site
+from stores import Etcd, Raftkv, Store, Stores
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--stand-in", action="store_true", help="test etcd in raftkv's place, to check the tests")
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    print(f"The logs are in {tmp_path}")
+    with ExitStack() as cleanup:
+        yield Site(tmp_path, cleanup)
+    for log in tmp_path.glob("*-raftkv*.log"):
+        assert "panicked" not in log.read_text(errors="replace"), f"a node has panicked: see {log}"
+
+
+@pytest.fixture
+def stores(site: Site, request: pytest.FixtureRequest) -> Stores:
+    assert "RAFTKV" in os.environ, "set RAFTKV to the path of the program raftkv, or run tools/clients"
+    kind: type[Store] = Etcd if request.config.getoption("--stand-in") else Raftkv
+    return Stores(site, Path(os.environ["RAFTKV"]).resolve(), kind)
+
+
+@pytest.fixture
+def raftkv(stores: Stores) -> Raftkv:
+    """Three nodes, for a claim that does not hold for etcd."""
+    if stores.tested_kind is not Raftkv:
+        pytest.skip("etcd can't stand in")
+    store = stores.tested()
+    assert isinstance(store, Raftkv)
+    return store
+
+
+@pytest.fixture
+def both(stores: Stores) -> Comparison:
+    """Compares a follower's answers with those of etcd. The test must call `finish`."""
+    tested = stores.tested()
+    return Comparison(stores.etcd().client(), tested.client(tested.followers()[0]))
