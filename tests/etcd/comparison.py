@@ -5,7 +5,7 @@ from typing import Any
 from rpc import Client, Message
 
 IDS = {"cluster_id", "member_id", "raft_term"}
-DIFFERENCES_MAX = 5
+DIFFERENCES_MAX = 12
 
 
 def without_ids(value: Any) -> Any:

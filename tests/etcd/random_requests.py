@@ -1,6 +1,8 @@
 """Makes seeded random requests. Few keys and values are in use, so that the requests meet each other."""
 
+import itertools
 import random
+from collections.abc import Iterator
 from typing import Any
 
 from rpc import Message, prefix
@@ -12,6 +14,25 @@ LEASES = [1, 2, 3, 2**63 - 1]
 UNKNOWN_LEASE = 99
 OPERATIONS_MAX = 128
 NESTING_MAX = 3
+
+
+def requests_in(txn: Message, kind: str) -> Iterator[Message]:
+    for operation in txn["success"] + txn["failure"]:
+        if kind in operation:
+            yield operation[kind]
+        elif "request_txn" in operation:
+            yield from requests_in(operation["request_txn"], kind)
+
+
+def deletes_key_of_earlier_txn(operations: list[Message]) -> bool:
+    """etcd overlooks this duplicate key between two nested transactions. raftkv refuses it."""
+    nested = [operation["request_txn"] for operation in operations if "request_txn" in operation]
+    return any(
+        delete["key"] <= put["key"] < (delete.get("range_end") or delete["key"] + b"\0")
+        for earlier, later in itertools.combinations(nested, 2)
+        for put in requests_in(earlier, "request_put")
+        for delete in requests_in(later, "request_delete_range")
+    )
 
 
 class RandomRequests:
@@ -60,6 +81,13 @@ class RandomRequests:
             request |= self.some(0.08, **{bound: self.some_revision()})
         return request
 
+    def range_in_txn(self) -> Message:
+        """A negative revision means the current one. Only in a transaction, etcd takes it for a compacted one."""
+        request = self.range()
+        if request.get("revision", 0) < 0:
+            del request["revision"]
+        return request
+
     def put(self) -> Message:
         request = {"key": self.key()} | self.some(0.4, prev_kv=True)
         request |= self.some(0.06, ignore_value=True, ignore_lease=True)
@@ -95,17 +123,23 @@ class RandomRequests:
         if depth < NESTING_MAX and self.chance(0.15):
             return {"request_txn": self.txn(depth + 1)}
         choices = [
-            {"request_range": self.range()},
+            {"request_range": self.range_in_txn()},
             {"request_put": self.put()},
             {"request_delete_range": self.bounded_delete()},
         ]
         return self.random.choices(choices, [4, 4, 1])[0]
 
+    def operations(self, count: int, depth: int) -> list[Message]:
+        while True:
+            operations = [self.operation(depth) for _ in range(count)]
+            if not deletes_key_of_earlier_txn(operations):
+                return operations
+
     def txn(self, depth: int = 0) -> Message:
         return {
             "compare": [self.comparison() for _ in range(self.random.choice([0, 1, 1, 1, 2, 3]))],
-            "success": [self.operation(depth) for _ in range(self.random.randrange(4))],
-            "failure": [self.operation(depth) for _ in range(self.random.randrange(3))],
+            "success": self.operations(self.random.randrange(4), depth),
+            "failure": self.operations(self.random.randrange(3), depth),
         }
 
     def long_txn(self) -> Message:

@@ -33,3 +33,10 @@ def test_grpcurl_lists_describes_and_calls_the_services(stores: Stores, transpor
     assert json.loads(grpcurl(store, "etcdserverpb.KV/Range", request='{"key": "Zm9v"}'))["kvs"][0]["value"] == "YmFy"
     assert "key" in json.loads(grpcurl(store, "v3lockpb.Lock/Lock", request='{"name": "Zm9v"}'))
     assert "header" in json.loads(grpcurl(store, "etcdserverpb.Lease/LeaseKeepAlive", request='{"ID": 1}'))
+
+
+def test_an_authority_that_is_no_host_is_accepted(raftkv: Raftkv) -> None:
+    """Version 3.5.0 of etcd's Go client sends its whole list of endpoints as the authority."""
+    authority = f"#initially=[{';'.join(raftkv.urls())}]"
+    command = [program("grpcurl"), "-plaintext", "-max-time=30", f"-authority={authority}", raftkv.nodes[0].address]
+    assert "SERVING" in raftkv.site.run([*command, "grpc.health.v1.Health/Check"])

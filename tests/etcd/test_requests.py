@@ -11,6 +11,7 @@ from rpc import Client, Message, path_of, prefix
 from stores import Raftkv, Stores
 from watches import Watches
 
+TEN_YEARS_S = 10 * 365 * 86400
 PUT = {"request_put": {"key": b"k", "value": b"new"}}
 DELETE = {"request_delete_range": {"key": b"k"}}
 DELETE_WITHOUT_END = {"request_delete_range": {"key": b"a", "range_end": b"\0"}}
@@ -27,8 +28,6 @@ ODD_REQUESTS: list[tuple[str, Message]] = [
     ("Txn", {}),
     ("Txn", {"success": [{}]}),
     ("Txn", {"compare": [{}]}),
-    ("Txn", {"compare": [{"key": b"k", "target": 9}]}),
-    ("Txn", {"compare": [{"key": b"k", "result": 9}]}),
     ("Txn", {"success": [PUT, PUT]}),
     ("Txn", {"failure": [PUT, DELETE]}),
     ("Txn", {"success": [{"request_txn": {"success": [PUT], "failure": [PUT]}}]}),
@@ -41,7 +40,7 @@ ODD_REQUESTS: list[tuple[str, Message]] = [
     ("Compact", {"revision": 1000}),
     ("LeaseGrant", {"ID": 1, "TTL": 0}),
     ("LeaseGrant", {"ID": 2, "TTL": -5}),
-    ("LeaseGrant", {"ID": 3, "TTL": 9_000_000_000}),
+    ("LeaseGrant", {"ID": 3, "TTL": TEN_YEARS_S}),
     ("LeaseGrant", {"ID": 4, "TTL": 2**63 - 1}),
     ("LeaseGrant", {"ID": -5, "TTL": 3600}),
     ("LeaseTimeToLive", {"ID": -5}),
@@ -79,6 +78,17 @@ def test_requests_that_crash_etcd_3_5_are_refused(raftkv: Raftkv) -> None:
     put_of_deleted_key = {"request_put": {"key": b"k", "ignore_value": True}}
     assert client.attempt("Txn", success=[DELETE_WITHOUT_END, put_of_deleted_key])["code"] == "INVALID_ARGUMENT"
     assert client.call("Range", key=b"k")["kvs"][0]["value"] == b"old"
+
+
+def test_the_intended_differences_from_etcd_hold(raftkv: Raftkv) -> None:
+    client = raftkv.client()
+    for field in ["target", "result"]:
+        assert client.attempt("Txn", compare=[{"key": b"k", field: 9}])["code"] == "INVALID_ARGUMENT"
+    siblings = [{"request_txn": {"success": [operation]}} for operation in [PUT, DELETE]]
+    assert client.attempt("Txn", success=siblings)["sentence"] == "etcdserver: duplicate key given in txn request"
+    assert client.call("LeaseGrant", TTL=9_000_000_000)["TTL"] // TEN_YEARS_S == 1
+    client.call("Compact", revision=client.call("Put", key=b"k")["header"]["revision"])
+    assert client.call("Txn", success=[{"request_range": {"key": b"k", "revision": -1}}])["succeeded"]
 
 
 def code_of_raw_call(client: Client, path: str, request: bytes) -> Any:
@@ -218,7 +228,9 @@ def test_the_election_service_answers_like_etcd(both: Comparison) -> None:
     compare_observers()
     both.call("Proclaim", leader=leader, value=b"late")
     both.call("Resign", leader=leader)
-    both.call("Campaign", name=b"election", lease=11, value=b"fourth")
+    # The headers differ on purpose: etcd names the revision before the put of the new value.
+    again = {"name": b"election", "lease": 11, "value": b"fourth"}
+    both.compare("Campaign", *(client.call("Campaign", **again)["leader"] for client in [both.etcd, both.raftkv]))
     both.call("Leader", name=b"election")
     both.finish()
 
