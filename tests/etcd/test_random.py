@@ -37,9 +37,6 @@ class Run:
         if method == "Compact":
             # Otherwise timing would decide whether the compaction cancels a watch.
             self.compare_events()
-        if "serializable" in repr(request):
-            # A follower may acknowledge a write before it applies the write. A linearizable read lets it catch up.
-            self.comparison.raftkv.revision()
         known_differences = len(self.comparison.differences)
         answer = self.comparison.call(method, **request)
         if len(self.comparison.differences) > known_differences:
