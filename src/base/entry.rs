@@ -264,7 +264,7 @@ impl Operation {
         key
     }
 
-    /// Whether it passes the limits of the versions before [`ETCD_LEVEL`].
+    /// Whether it exceeds the limits of the versions before [`ETCD_LEVEL`].
     #[inline]
     pub(crate) fn needs_etcd_level(&self) -> bool {
         matches!(self, Operation::Put { value, .. } if value.len() > OLD_VALUE_BYTES_MAX)

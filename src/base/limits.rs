@@ -310,7 +310,7 @@ pub const GATEWAY_RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How often Redis's `KEYS` and etcd's `kv/range` begin again because the history has dropped the revision of their first
 /// page. Reached: `busy`.
 pub const LISTING_RESTARTS_MAX: u32 = 3;
-/// Most conditions or operations in one list of etcd's `kv/txn`, as in etcd. Also the most keep-alives in one body.
+/// Most conditions or operations in one list of etcd's transactions, as in etcd. Also the most keep-alives in one body.
 pub const GATEWAY_OPERATIONS_MAX: usize = 128;
 /// Most messages in the body of etcd's `watch`.
 pub const GATEWAY_WATCHES_MAX: usize = 16;

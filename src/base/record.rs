@@ -73,7 +73,7 @@ impl About {
 #[derive(Debug, Default)]
 pub struct RecordMaker {
     buffer: Vec<u8>,
-    has_passed_old_limit: bool,
+    has_exceeded_old_limit: bool,
 }
 
 const KEPT_BYTES: usize = 64 * 1024;
@@ -109,14 +109,14 @@ impl RecordMaker {
         let record = Record(ThinArc::from_header_and_slice(about, &self.buffer));
         if self.buffer.capacity() > KEPT_BYTES {
             self.buffer = Vec::new();
-            self.has_passed_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
+            self.has_exceeded_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
         }
         record
     }
 
     /// Whether it has ever made a value above [`OLD_VALUE_BYTES_MAX`].
-    pub fn has_passed_old_limit(&self) -> bool {
-        self.has_passed_old_limit
+    pub fn has_exceeded_old_limit(&self) -> bool {
+        self.has_exceeded_old_limit
     }
 }
 

@@ -170,7 +170,7 @@ impl Transaction {
         self.conditions.iter().map(Condition::cost_bytes).chain(self.actions().map(Action::cost_bytes)).sum()
     }
 
-    /// Whether it passes the limits of the versions before [`ETCD_LEVEL`](super::limits::ETCD_LEVEL).
+    /// Whether it exceeds the limits of the versions before [`ETCD_LEVEL`](super::limits::ETCD_LEVEL).
     pub(crate) fn needs_etcd_level(&self) -> bool {
         let compared = self.conditions.iter().filter_map(|condition| match &condition.expected {
             Expected::Value(_, value) => Some(value.len()),

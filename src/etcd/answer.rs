@@ -16,7 +16,7 @@ use raftkv_base::{LeaseId, Record, RecordParts};
 
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::mvccpb::KeyValue;
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Context, Flow, Step, Until, wait};
 
 pub const PREFIX_BYTES: usize = 5;
@@ -30,8 +30,8 @@ pub(crate) fn put_prefix(bytes: usize, ready_bytes: usize, out: &mut BytesMut) {
     out.put_u32(u32::try_from(bytes).expect("the caller has checked the length"));
 }
 
-pub(crate) fn too_large(bytes: usize) -> Status {
-    Status::new(
+pub(crate) fn too_large(bytes: usize) -> CallError {
+    CallError::new(
         Code::ResourceExhausted,
         format!("grpc: trying to send message larger than max ({bytes} vs. {MESSAGE_BYTES_MAX})"),
     )

@@ -22,7 +22,7 @@ use raftkv_kv::View;
 
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::methods::{self, Method};
-use crate::status::Status;
+use crate::status::CallError;
 use crate::step::{Answer, Context, Exchange, Flow, Step, Then, Until};
 
 /// A handler goes on only while the output holds less.
@@ -33,7 +33,7 @@ const REPEATING_MAX: Duration = Duration::from_secs(5);
 const RUN_STEPS_MAX: usize = 8;
 
 /// The node, as one call sees it.
-pub trait Node {
+pub trait CallHost {
     fn now(&self) -> Moment;
     /// The time of day.
     fn unix_ms(&self) -> u64;
@@ -80,7 +80,7 @@ pub enum Progress {
     /// The same, and it calls [`Call::on_pause_end`] after about 10 ms.
     Pauses,
     /// It sends the rest of the output, and then this status.
-    Ended(Result<(), Status>),
+    Ended(Result<(), CallError>),
 }
 
 pub struct Call {
@@ -103,7 +103,7 @@ enum CallState {
         is_due: bool,
     },
     /// `None` after the transport has taken the status.
-    Ended(Option<Result<(), Status>>),
+    Ended(Option<Result<(), CallError>>),
 }
 
 /// The requests of one step.
@@ -141,7 +141,7 @@ impl Call {
     }
 
     /// A call that has failed before its handler.
-    pub fn refused(status: Status, options: CallOptions) -> Call {
+    pub fn refused(status: CallError, options: CallOptions) -> Call {
         Call { state: CallState::Ended(Some(Err(status))), ..Call::new(Method::PUT, options) }
     }
 
@@ -175,16 +175,16 @@ impl Call {
     }
 
     /// Ends the call if the node hangs, or lacks the leader that the client requires.
-    pub fn on_sweep(&mut self, node: &mut dyn Node) {
+    pub fn on_sweep(&mut self, node: &mut dyn CallHost) {
         let now = node.now();
         let has_lost_leader = self.exchange.options.requires_leader
             && node.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX);
         match &mut self.state {
             CallState::Asking(questions) if questions.open > 0 && now >= questions.deadline => {
-                self.fail(node, Status::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
+                self.fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
             }
             CallState::Waiting { until: Until::Input, .. } if has_lost_leader => {
-                self.fail(node, Status::of(ErrorCode::NoLeader, "this node knows no leader"));
+                self.fail(node, CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
             }
             CallState::Waiting { until: Until::Sweep, is_due, .. } => *is_due = true,
             _ => {}
@@ -192,21 +192,18 @@ impl Call {
     }
 
     /// Ends the call with `status`, unless it has ended.
-    pub fn fail(&mut self, node: &mut dyn Node, status: Status) {
+    pub fn fail(&mut self, node: &mut dyn CallHost, status: CallError) {
         if let CallState::Asking(Questions { is_waiting: true, .. }) = self.state {
             node.end_wait();
         }
         if !matches!(self.state, CallState::Ended(_)) {
-            self.end(Err(status));
+            self.end(Err(status), node);
         }
     }
 
     /// The client has given up, or is gone.
-    pub fn cancel(mut self, node: &mut dyn Node) {
-        if let Some(request) = self.exchange.if_canceled.take() {
-            node.ask(u16::MAX, request);
-        }
-        self.fail(node, Status::unexpected());
+    pub fn cancel(mut self, node: &mut dyn CallHost) {
+        self.fail(node, CallError::unexpected());
     }
 
     /// Encoded messages with their prefixes. The transport removes the bytes that it has sent.
@@ -237,7 +234,7 @@ impl Call {
     }
 
     /// Does a bounded amount of work.
-    pub fn run(&mut self, node: &mut dyn Node) -> Progress {
+    pub fn run(&mut self, node: &mut dyn CallHost) -> Progress {
         for _ in 0..RUN_STEPS_MAX {
             if !self.is_ready() {
                 break;
@@ -258,7 +255,7 @@ impl Call {
         }
     }
 
-    fn resume(&mut self, node: &mut dyn Node, next: impl FnOnce(&mut Context<'_>) -> Flow) {
+    fn resume(&mut self, node: &mut dyn CallHost, next: impl FnOnce(&mut Context<'_>) -> Flow) {
         let flow = next(&mut Context { node, call: &mut self.exchange });
         let question = |request| Question { request, answer: None };
         let (parts, then) = match flow {
@@ -268,22 +265,24 @@ impl Call {
                 self.state = CallState::Waiting { until, is_due: false, next };
                 return;
             }
-            Ok(Step::Done) => return self.end(Ok(())),
-            Err(status) => return self.end(Err(status)),
+            Ok(Step::Done) => return self.end(Ok(()), node),
+            Err(status) => return self.end(Err(status), node),
         };
         let now = node.now();
         self.send(Questions { parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
     }
 
-    fn end(&mut self, status: Result<(), Status>) {
+    fn end(&mut self, status: Result<(), CallError>, node: &mut dyn CallHost) {
+        if let Some(request) = self.exchange.if_canceled.take().filter(|_| status.is_err()) {
+            node.ask(u16::MAX, request);
+        }
         self.state = CallState::Ended(Some(status.map_err(|status| self.method.report(status))));
         self.exchange.inbox.clear();
-        self.exchange.if_canceled = None;
         self.exchange.gathered_bytes = 0;
     }
 
     /// Asks the requests that have no answer.
-    fn send(&mut self, mut questions: Questions, node: &mut dyn Node) {
+    fn send(&mut self, mut questions: Questions, node: &mut dyn CallHost) {
         let wait = questions.parts.first().and_then(|first| first.request.describe().wait());
         for (part, question) in (0..).zip(&mut questions.parts).filter(|(_, question)| question.answer.is_none()) {
             question.answer = node.ask(part, question.request.clone());
@@ -294,7 +293,7 @@ impl Call {
         self.state = CallState::Asking(questions);
     }
 
-    fn on_questions(&mut self, mut questions: Questions, node: &mut dyn Node) {
+    fn on_questions(&mut self, mut questions: Questions, node: &mut dyn CallHost) {
         if questions.open > 0 {
             node.end_wait();
             self.state = CallState::Asking(Questions { is_waiting: false, ..questions });

@@ -11,7 +11,7 @@ use crate::messages::etcdserverpb::{
 };
 use crate::methods::request;
 use crate::state::confirm;
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Continuation, Flow, ask};
 
 fn member(id: NodeId, address: &str, is_learner: bool, cx: &Context<'_>) -> Member {
@@ -42,20 +42,20 @@ pub(crate) fn list(cx: &mut Context<'_>) -> Flow {
 /// Goes on with the member of this id, as the leader knows it, and with whether it votes.
 fn find_member(id: u64, then: impl Continuation<Option<(NodeId, bool)>>) -> Flow {
     ask(Request::Members, move |answer, cx| {
-        let Outcome::Members(list) = answer? else { return Err(Status::unexpected()) };
+        let Outcome::Members(list) = answer? else { return Err(CallError::unexpected()) };
         let found = list.members.iter().find(|member| u64::from(member.id.get()) == id);
         then(found.map(|member| (member.id, member.role == MemberRole::Voter)), cx)
     })
 }
 
-fn not_found() -> Status {
-    Status::of_etcd(Code::NotFound, "member not found")
+fn not_found() -> CallError {
+    CallError::of_etcd(Code::NotFound, "member not found")
 }
 
 /// The leader refuses a change with raftkv's own reason, such as a majority that would be lost.
-fn check_change(answer: Answer) -> Result<Outcome, Status> {
+fn check_change(answer: Answer) -> Result<Outcome, CallError> {
     answer.map_err(|error| match error.code {
-        ErrorCode::BadArguments => Status::new(Code::FailedPrecondition, error.message),
+        ErrorCode::BadArguments => CallError::new(Code::FailedPrecondition, error.message),
         _ => error.into(),
     })
 }
@@ -63,7 +63,7 @@ fn check_change(answer: Answer) -> Result<Outcome, Status> {
 /// Goes on with the members after the change.
 fn change(change: MemberChange, then: impl Continuation<Vec<Member>>) -> Flow {
     ask(Request::ChangeMembers { change, force: false }, |answer, cx| {
-        let Outcome::Members(list) = check_change(answer)? else { return Err(Status::unexpected()) };
+        let Outcome::Members(list) = check_change(answer)? else { return Err(CallError::unexpected()) };
         let members = list.members.iter().map(|one| member(one.id, &one.address, one.role != MemberRole::Voter, cx));
         then(members.collect(), cx)
     })
@@ -84,7 +84,7 @@ pub(crate) fn promote(cx: &mut Context<'_>) -> Flow {
     find_member(id, |found, _| {
         let (id, is_voter) = found.ok_or_else(not_found)?;
         if is_voter {
-            return Err(Status::of_etcd(Code::FailedPrecondition, "can only promote a learner member"));
+            return Err(CallError::of_etcd(Code::FailedPrecondition, "can only promote a learner member"));
         }
         change(MemberChange::Promote { id }, |members, cx| {
             cx.finish(&MemberPromoteResponse { header: cx.header(Revision::ZERO), members })
@@ -97,7 +97,7 @@ pub(crate) fn move_leader(cx: &mut Context<'_>) -> Flow {
     let MoveLeaderRequest { target_id } = request(cx)?;
     find_member(target_id, |found, _| {
         let Some((id, true)) = found else {
-            return Err(Status::of_etcd(Code::FailedPrecondition, "bad leader transferee"));
+            return Err(CallError::of_etcd(Code::FailedPrecondition, "bad leader transferee"));
         };
         ask(Request::Transfer { to: Some(id) }, |answer, cx| {
             check_change(answer)?;

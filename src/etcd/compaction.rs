@@ -9,12 +9,12 @@ use raftkv_kv::RevisionError;
 
 use crate::messages::etcdserverpb::{CompactionRequest, CompactionResponse};
 use crate::methods::request;
-use crate::status::Status;
+use crate::status::CallError;
 use crate::step::{Context, Flow, ask, routine_result, run};
 
 pub(crate) fn compact(cx: &mut Context<'_>) -> Flow {
     let asked: CompactionRequest = request(cx)?;
-    let negative = |_| Status::of(ErrorCode::RevisionCompacted, "no revision is negative");
+    let negative = |_| CallError::of(ErrorCode::RevisionCompacted, "no revision is negative");
     let wanted = Revision(asked.revision.try_into().map_err(negative)?);
     ask(Instruction::Compact(wanted).into(), move |answer, cx| match answer {
         Err(error) if error.code == ErrorCode::UpgradeNeeded => compact_without_mark(wanted),
@@ -40,5 +40,7 @@ fn trim(oldest: Revision, now: RoutineResult, cx: &mut Context<'_>) -> Flow {
     if now.oldest >= oldest {
         return cx.finish(&CompactionResponse { header: cx.header(now.revision) });
     }
-    run(Instruction::Trim(oldest), move |now, cx| trim(oldest, now, cx))
+    ask(Instruction::Trim(oldest).into(), move |answer, cx| {
+        trim(oldest, routine_result(answer).map_err(CallError::after_write)?, cx)
+    })
 }

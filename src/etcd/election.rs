@@ -15,16 +15,16 @@ use crate::queue::{Place, Waiter, find, has_held, keys_of};
 use crate::range::read::RangeRead;
 use crate::range::require_key;
 use crate::state::{await_change, confirm, glance};
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Context, Flow, Until, run, wait};
 use crate::txn::end_of_lease;
 
-fn not_leader() -> Status {
-    Status::new(Code::Unknown, "election: not leader")
+fn not_leader() -> CallError {
+    CallError::new(Code::Unknown, "election: not leader")
 }
 
-fn place_of(leader: Option<LeaderKey>) -> Result<Place, Status> {
-    let leader = leader.ok_or_else(|| Status::new(Code::Unknown, "\"leader\" field must be provided"))?;
+fn place_of(leader: Option<LeaderKey>) -> Result<Place, CallError> {
+    let leader = leader.ok_or_else(|| CallError::new(Code::Unknown, "\"leader\" field must be provided"))?;
     require_key(&leader.key)?;
     Ok(Place { key: leader.key, created: Revision(leader.rev.cast_unsigned()), lease: leader.lease })
 }
@@ -67,7 +67,7 @@ pub(crate) fn leader(cx: &mut Context<'_>) -> Flow {
     let LeaderRequest { name } = request(cx)?;
     confirm(move |needed, cx| {
         find(first_of(&keys_of(&name)), needed, cx, |(leader, revision), cx| {
-            let leader = leader.ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
+            let leader = leader.ok_or_else(|| CallError::new(Code::Unknown, "election: no leader"))?;
             cx.finish(&answer(&leader, revision, cx))
         })
     })

@@ -12,7 +12,7 @@ use crate::messages::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 use crate::methods::request;
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, run, wait};
 
 /// etcd raises a shorter time to live to this one.
@@ -28,7 +28,7 @@ pub(crate) fn grant(cx: &mut Context<'_>) -> Flow {
     let asked: LeaseGrantRequest = request(cx)?;
     let granted_max_s = TTL_MAX.as_secs().cast_signed();
     if asked.ttl > if cx.is_gateway() { granted_max_s } else { ASKED_TTL_MAX_S } {
-        return Err(Status::of_etcd(Code::OutOfRange, "too large lease TTL"));
+        return Err(CallError::of_etcd(Code::OutOfRange, "too large lease TTL"));
     }
     // The answer tells the client what it has got.
     let ttl_s = asked.ttl.clamp(TTL_MIN_S, granted_max_s);
@@ -41,7 +41,7 @@ pub(crate) fn grant(cx: &mut Context<'_>) -> Flow {
     }
     run(Instruction::Grant { id: lease_of(asked.id), ttl_ms: whole_ms(ttl) }, move |result, cx| match result.returned {
         InstructionResult::Number(1) => granted((result.revision, asked.id), cx),
-        _ => Err(Status::of_etcd(Code::FailedPrecondition, "lease already exists")),
+        _ => Err(CallError::of_etcd(Code::FailedPrecondition, "lease already exists")),
     })
 }
 
@@ -49,15 +49,18 @@ pub(crate) fn grant(cx: &mut Context<'_>) -> Flow {
 pub(crate) fn grant_any(ttl: Duration, then: impl Continuation<(Revision, i64)>) -> Flow {
     ask(Request::Lease(LeaseCommand::Grant { ttl }), |answer, cx| match answer? {
         Outcome::Lease { revision, result: LeaseResult::Granted(id) } => then((revision, id.0.cast_signed()), cx),
-        _ => Err(Status::unexpected()),
+        _ => Err(CallError::unexpected()),
     })
 }
 
 pub(crate) fn revoke(cx: &mut Context<'_>) -> Flow {
     let asked: LeaseRevokeRequest = request(cx)?;
     ask(Request::Lease(LeaseCommand::End(lease_of(asked.id))), |answer, cx| match answer? {
-        Outcome::Lease { revision, .. } => cx.finish(&LeaseRevokeResponse { header: cx.header(revision) }),
-        _ => Err(Status::unexpected()),
+        Outcome::Lease { revision, .. } => {
+            cx.node.note_revision(revision);
+            cx.finish(&LeaseRevokeResponse { header: cx.header(revision) })
+        }
+        _ => Err(CallError::unexpected()),
     })
 }
 
@@ -84,12 +87,12 @@ pub(crate) fn keep_alive(cx: &mut Context<'_>) -> Flow {
 }
 
 /// The answer for a lease that has ended is no error, but has no time to live.
-fn kept(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), Status> {
+fn kept(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), CallError> {
     match answer {
         Ok(Outcome::Lease { revision, result: LeaseResult::Kept { ttl } }) => {
             Ok((revision, ttl.as_secs().max(1).cast_signed()))
         }
-        Ok(_) => Err(Status::unexpected()),
+        Ok(_) => Err(CallError::unexpected()),
         Err(error) if error.code == ErrorCode::LeaseExpired => Ok((cx.local_revision().max(Revision(1)), 0)),
         Err(error) => Err(error.into()),
     }
@@ -108,7 +111,7 @@ pub(crate) fn time_to_live(cx: &mut Context<'_>) -> Flow {
 pub(crate) fn list(cx: &mut Context<'_>) -> Flow {
     let LeaseLeasesRequest {} = request(cx)?;
     run(Instruction::Leases, |result, cx| {
-        let InstructionResult::Leases(ids) = result.returned else { return Err(Status::unexpected()) };
+        let InstructionResult::Leases(ids) = result.returned else { return Err(CallError::unexpected()) };
         let leases = ids.iter().map(|id| LeaseStatus { id: id.0.cast_signed() }).collect();
         cx.finish(&LeaseLeasesResponse { header: cx.header(result.revision), leases })
     })

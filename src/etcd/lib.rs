@@ -1,6 +1,6 @@
 //! The meaning of etcd's services. gRPC and the JSON gateway only carry the messages. `raftkv manual etcd` is for users.
 //!
-//! A [`Call`] takes encoded messages, asks its [`Node`], and writes encoded messages. It uses no socket, thread or clock.
+//! A [`Call`] takes encoded messages, asks its [`CallHost`], and writes encoded messages. It uses no socket, thread or clock.
 //!
 //! **Only writes enter the log.** A read first learns a revision that is new enough, and then reads the node's own state in short
 //! slices. The history keeps that revision readable meanwhile. The reads of a transaction work in the same way, after its
@@ -41,8 +41,8 @@ mod txn;
 mod watch;
 
 pub use answer::PREFIX_BYTES;
-pub use call::{Call, CallOptions, Dialect, Node, Progress};
+pub use call::{Call, CallHost, CallOptions, Dialect, Progress};
 pub use maintenance::GATEWAY_VERSION;
 pub use methods::{Method, Shape};
-pub use status::{Code, Status};
+pub use status::{CallError, Code};
 pub use step::Answer;

@@ -14,7 +14,7 @@ use crate::messages::grpc_health_v1::health_check_response::ServingStatus;
 use crate::messages::grpc_health_v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::methods::request;
 use crate::state::Reading;
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, Flow, Until, ask, revision_of, wait};
 
 /// The version of etcd whose answers gRPC gives. Kubernetes turns features on by it.
@@ -35,7 +35,7 @@ fn with_storage(then: impl Continuation<StoredData>) -> Flow {
 pub(crate) fn status(_: &mut Context<'_>) -> Flow {
     with_storage(|stored, _| {
         ask(Request::Status, move |answer, cx| {
-            let Outcome::Status(status) = answer? else { return Err(Status::unexpected()) };
+            let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
             let leaderless = status.leader.is_none().then(|| "etcdserver: no leader".to_string());
             // etcd's database is never empty, so its clients rely on these fields.
             let size = stored.data_bytes.max(1).cast_signed();
@@ -67,7 +67,7 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
     let asked: AlarmRequest = request(cx)?;
     if asked.action == AlarmAction::Activate as i32 {
         let message = "raftkv raises and clears its alarms by itself; raftkv status shows the problems of all nodes";
-        return Err(Status::new(Code::Unimplemented, message));
+        return Err(CallError::new(Code::Unimplemented, message));
     }
     with_storage(move |stored, cx| {
         let is_full = stored.data_bytes_max > 0 && stored.data_bytes >= stored.data_bytes_max;
@@ -97,7 +97,7 @@ impl Hashing {
 }
 
 impl Reading for Hashing {
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         let at = *self.at.get_or_insert(view.revision());
         self.begun.get_or_insert((view.revision(), view.compacted()));
         view.check_uncompacted(at)?;
@@ -150,14 +150,14 @@ pub(crate) fn auth_status(cx: &mut Context<'_>) -> Flow {
 
 /// Clients go on without a token after this sentence.
 pub(crate) fn authenticate(_: &mut Context<'_>) -> Flow {
-    Err(Status::of_etcd(Code::FailedPrecondition, "authentication is not enabled"))
+    Err(CallError::of_etcd(Code::FailedPrecondition, "authentication is not enabled"))
 }
 
 /// The answer shows that the consensus thread runs. A node without a leader counts as healthy, or Kubernetes would restart it.
 pub(crate) fn check_health(cx: &mut Context<'_>) -> Flow {
     let HealthCheckRequest { service } = request(cx)?;
     if !service.is_empty() {
-        return Err(Status::new(Code::NotFound, "unknown service"));
+        return Err(CallError::new(Code::NotFound, "unknown service"));
     }
     ask(Request::Status, |answer, cx| {
         answer?;

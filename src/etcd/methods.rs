@@ -6,7 +6,7 @@ use raftkv_base::api::{Action, Condition, ErrorCode, Transaction};
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_base::{Instruction, Revision};
 
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Context, Flow, ask, decode};
 use crate::{cluster, compaction, election, lease, maintenance, queue, range, reflection, snapshot, txn, watch};
 
@@ -138,7 +138,7 @@ impl Method {
     pub(crate) const PUT: Method = Method(0);
 
     /// The method with this path of gRPC.
-    pub fn at(path: &[u8]) -> Result<Method, Status> {
+    pub fn at(path: &[u8]) -> Result<Method, CallError> {
         METHODS.iter().position(|row| row.path.as_bytes() == path).map(Method).ok_or_else(|| {
             let other_way = OTHER_WAYS.iter().find(|(start, _)| path.starts_with(start.as_bytes()));
             Method::unknown(other_way.map_or("see raftkv manual etcd", |(_, way)| way))
@@ -146,13 +146,13 @@ impl Method {
     }
 
     /// The method with this path of the gateway, after `/v3/`.
-    pub fn in_gateway(path: &str) -> Result<Method, Status> {
+    pub fn in_gateway(path: &str) -> Result<Method, CallError> {
         let found = METHODS.iter().position(|row| row.gateway.contains(&path));
         found.map(Method).ok_or_else(|| Method::unknown("see raftkv manual etcd"))
     }
 
-    fn unknown(way_out: &str) -> Status {
-        Status::new(Code::Unimplemented, format!("raftkv does not have this method; {way_out}"))
+    fn unknown(way_out: &str) -> CallError {
+        CallError::new(Code::Unimplemented, format!("raftkv does not have this method; {way_out}"))
     }
 
     pub fn all() -> impl Iterator<Item = Method> {
@@ -169,10 +169,10 @@ impl Method {
 
     /// In etcd, the services Lock and Election are clients of the others, and lose the codes of their errors. The codes after
     /// which a client tries again stay.
-    pub(crate) fn report(self, status: Status) -> Status {
+    pub(crate) fn report(self, status: CallError) -> CallError {
         let loses_code =
             self.path().starts_with("/v3") && matches!(status.code, Code::InvalidArgument | Code::NotFound);
-        if loses_code { Status { code: Code::Unknown, ..status } } else { status }
+        if loses_code { CallError { code: Code::Unknown, ..status } } else { status }
     }
 
     pub fn needs_certificate(self) -> bool {
@@ -185,7 +185,7 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
     let Row { needs, handler, .. } = METHODS[method.0];
     let has_leader = cx.node.leaderless_since().is_none();
     if needs == Needs::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
-        return Err(Status::of(ErrorCode::NoLeader, "this node knows no leader"));
+        return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
     }
     let needs_store = needs == Needs::Store || (needs == Needs::StoreIfLed && has_leader);
     if !needs_store || cx.node.known_revision() > Revision::ZERO {
@@ -210,16 +210,16 @@ fn empty_revision() -> Transaction {
 }
 
 /// The bytes of the only request of a call.
-pub(crate) fn only_message(cx: &mut Context<'_>) -> Result<Bytes, Status> {
-    let message = cx.call.inbox.pop_front().ok_or_else(|| Status::new(Code::Internal, "the call has no request"))?;
+pub(crate) fn only_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
+    let message = cx.call.inbox.pop_front().ok_or_else(|| CallError::new(Code::Internal, "the call has no request"))?;
     if message.len() > REQUEST_BYTES_MAX {
         let cause = format!("the request has {} bytes, the limit is {REQUEST_BYTES_MAX}", message.len());
-        return Err(Status::of(ErrorCode::TransactionTooLarge, cause));
+        return Err(CallError::of(ErrorCode::TransactionTooLarge, cause));
     }
     Ok(message)
 }
 
 /// The only request of a call.
-pub(crate) fn request<M: Message + Default>(cx: &mut Context<'_>) -> Result<M, Status> {
+pub(crate) fn request<M: Message + Default>(cx: &mut Context<'_>) -> Result<M, CallError> {
     decode(only_message(cx)?)
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::api::{Comparison, KeyRange, Order};
+use raftkv_base::api::{Comparison, KeyRange, Order, Request};
 use raftkv_base::limits::POLL_WAIT_MAX;
 use raftkv_base::{Attribute, Instruction, InstructionResult, Record, Revision, RoutineCondition, RoutineResult};
 
@@ -17,7 +17,7 @@ use crate::methods::request;
 use crate::range::read::RangeRead;
 use crate::range::require_key;
 use crate::state::{Reading, await_change, confirm, glance};
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, Flow, Then, Until, run, wait};
 use crate::txn::end_of_lease;
 
@@ -76,6 +76,8 @@ pub(crate) struct Waiter {
     keys: KeyRange,
     value: Bytes,
     place: Place,
+    /// The revision at which this call has put the key.
+    put_at: Revision,
     /// Gets the place and the revision at which it leads. `None`: its lease has ended before.
     then: Then<Option<(Place, Revision)>>,
 }
@@ -86,36 +88,45 @@ impl Waiter {
             let sign = if lease < 0 { "-" } else { "" };
             let key = [&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into();
             let place = Place { key, created: Revision::ZERO, lease };
-            Waiter { keys: keys_of(&name), value, place, then: Box::new(then) }.put_key()
+            Waiter { keys: keys_of(&name), value, place, put_at: Revision::ZERO, then: Box::new(then) }.put_key()
         };
         if lease == 0 { grant_any(DEFAULT_TTL, |(_, lease), _| with_lease(lease)) } else { with_lease(lease) }
     }
 
-    /// A caller that asks again with the same lease keeps its place, and only changes its value.
-    fn put_key(self) -> Flow {
-        let Place { key, lease, .. } = &self.place;
-        let put = || vec![Instruction::Put { key: key.clone(), value: self.value.clone(), end: end_of_lease(*lease) }];
-        let attribute = Attribute::Value(self.value.clone());
-        let has_value = RoutineCondition::Each { range: KeyRange::key(key), how: Comparison::Equal, attribute };
-        let write = Instruction::If { conditions: vec![has_value], then: Vec::new(), otherwise: put() };
-        let key = key.clone();
-        run(write, |result, cx| {
+    /// A caller that asks again with the same lease keeps its place. It puts the key again, so that the late cancel of an earlier
+    /// call can't take the lock away.
+    fn put_key(mut self) -> Flow {
+        let key = self.place.key.clone();
+        let put = Instruction::Put { key: key.clone(), value: self.value.clone(), end: end_of_lease(self.place.lease) };
+        run(Instruction::all(vec![put]), |result, cx| {
+            self.put_at = result.revision;
+            // A holder that asks again must keep its lock. So the call withdraws only a new key, until it has to wait.
+            cx.call.if_canceled = Some(self.withdrawal(result.revision));
             let look = move |view: raftkv_kv::View<'_>| view.get(&key).map(Record::create_revision);
             glance(result.revision, cx, look, move |created, cx| self.on_placed(created, result.revision, cx))
         })
     }
 
+    /// Deletes the key if it has this create revision, and if no later call has put it.
+    fn withdrawal(&self, created: Revision) -> Request {
+        let key = &self.place.key;
+        let is_own = RoutineCondition::Unchanged { key: key.clone(), since: self.put_at };
+        Instruction::when(vec![is_created_at(key, created), is_own], vec![Instruction::Delete(key.clone())]).into()
+    }
+
     fn on_placed(mut self, created: Option<Revision>, revision: Revision, cx: &mut Context<'_>) -> Flow {
         let Some(created) = created else { return (self.then)(None, cx) };
         self.place.created = created;
-        cx.call.if_canceled = Some(self.place.leave().into());
         self.find_predecessor(revision.max(created), cx)
     }
 
     fn find_predecessor(self, needed: Revision, cx: &mut Context<'_>) -> Flow {
         let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.place.created));
-        find(read, needed, cx, |(predecessor, revision), _| match predecessor {
-            Some(Pair { record, .. }) => self.await_end_of(record, revision),
+        find(read, needed, cx, |(predecessor, revision), cx| match predecessor {
+            Some(Pair { record, .. }) => {
+                cx.call.if_canceled = Some(self.withdrawal(self.place.created));
+                self.await_end_of(record, revision)
+            }
             None => confirm(|confirmed, cx| self.check_place(confirmed, cx)),
         })
     }
@@ -146,7 +157,7 @@ impl Waiter {
 pub(crate) fn lock(cx: &mut Context<'_>) -> Flow {
     let LockRequest { name, lease } = request(cx)?;
     Waiter::join(name, lease, Bytes::new(), |won, cx| {
-        let (place, revision) = won.ok_or_else(|| Status::new(Code::Unknown, "mutex: session is expired"))?;
+        let (place, revision) = won.ok_or_else(|| CallError::new(Code::Unknown, "mutex: session is expired"))?;
         cx.finish(&LockResponse { header: cx.header(revision), key: place.key })
     })
 }

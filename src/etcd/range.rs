@@ -7,13 +7,13 @@ pub(crate) mod read;
 use raftkv_base::Revision;
 use raftkv_base::api::{KeyRange, ListingRestarts};
 
-use self::read::{Instant, RangeRead};
+use self::read::{RangeRead, ReadAt};
 use crate::answer::Pieces;
 use crate::messages::etcdserverpb::RangeRequest;
 use crate::messages::etcdserverpb::RangeResponse;
 use crate::methods::request;
 use crate::state::{Reading, confirm};
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::{Context, Flow, Until, wait};
 
 /// A message of RangeStream ends after this many bytes.
@@ -28,8 +28,8 @@ pub(crate) fn selected(key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange
     }
 }
 
-pub(crate) fn require_key(key: &[u8]) -> Result<(), Status> {
-    if key.is_empty() { Err(Status::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
+pub(crate) fn require_key(key: &[u8]) -> Result<(), CallError> {
+    if key.is_empty() { Err(CallError::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
 }
 
 /// Goes on with the revision that the state must have.
@@ -91,6 +91,6 @@ fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> Flow {
 impl RangeRead {
     /// The same read before its first slice, if it reads a range at the current revision.
     fn anew_if_current(&self) -> Option<RangeRead> {
-        (self.instant() == &Instant::Current && !self.is_single_key()).then(|| self.anew())
+        (self.instant() == &ReadAt::Current && !self.is_single_key()).then(|| self.anew())
     }
 }

@@ -7,7 +7,7 @@ use raftkv_disk::ImageHead;
 
 use crate::maintenance::GRPC_VERSION;
 use crate::messages::etcdserverpb::SnapshotResponse;
-use crate::status::Status;
+use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, Step, Until, ask, wait};
 
 /// In place of the number of a chunk: the node may forget the image.
@@ -22,7 +22,7 @@ struct Download {
 
 pub(crate) fn snapshot(_: &mut Context<'_>) -> Flow {
     ask(Request::Status, |answer, cx| {
-        let Outcome::Status(status) = answer? else { return Err(Status::unexpected()) };
+        let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
         let head = ImageHead { taken_ms: cx.node.unix_ms(), cluster_name: status.cluster_name_and_id().0.to_string() };
         let download = Download { hasher: Sha256::new(), sent_bytes: 0, head: Some(head.encode().into()) };
         ask(Request::Image { prefix: Bytes::new() }, |answer, cx| download.on_chunk(answer, cx))
@@ -31,7 +31,7 @@ pub(crate) fn snapshot(_: &mut Context<'_>) -> Flow {
 
 impl Download {
     fn on_chunk(mut self, answer: Answer, cx: &mut Context<'_>) -> Flow {
-        let Outcome::ImageChunk(chunk) = answer? else { return Err(Status::unexpected()) };
+        let Outcome::ImageChunk(chunk) = answer? else { return Err(CallError::unexpected()) };
         let image = chunk.image;
         cx.call.if_canceled = Some(Request::ImageChunk { image, chunk: RELEASE });
         for blob in self.head.take().into_iter().chain([chunk.data.clone()]) {

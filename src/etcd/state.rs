@@ -7,7 +7,7 @@ use raftkv_base::api::{ErrorCode, KeyRange, Outcome, Request, WatchPoll};
 use raftkv_base::{Moment, Revision, Role};
 use raftkv_kv::View;
 
-use crate::status::Status;
+use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, Flow, Step, Until, wait};
 
 /// How long a call waits for a node that lacks its data, or works on a long command.
@@ -23,10 +23,10 @@ pub(crate) fn confirmation() -> Request {
 }
 
 /// The revision in the answer to a [`confirmation`]. It includes every write that was acknowledged before the question.
-pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, Status> {
+pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> {
     match answer? {
         Outcome::Value { revision, .. } => Ok(revision),
-        _ => Err(Status::unexpected()),
+        _ => Err(CallError::unexpected()),
     }
 }
 
@@ -37,14 +37,14 @@ pub(crate) fn confirm(then: impl Continuation<Revision>) -> Flow {
 /// Work on the node's own state, in slices. Consensus waits during each slice.
 pub(crate) trait Reading: Sized + Send + 'static {
     /// Does a bounded part of the work. Returns whether the work is complete.
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status>;
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError>;
 
     fn gathered_bytes(&self) -> usize {
         0
     }
 
     /// Runs the slices on a state that has the revision `needed`, and passes the result on.
-    fn run(self, needed: Revision, cx: &mut Context<'_>, then: impl Continuation<Result<Self, Status>>) -> Flow {
+    fn run(self, needed: Revision, cx: &mut Context<'_>, then: impl Continuation<Result<Self, CallError>>) -> Flow {
         Slices { reading: self, needed, stalled_since: None }.go_on(cx, then)
     }
 }
@@ -56,7 +56,7 @@ struct Slices<R> {
 }
 
 impl<R: Reading> Slices<R> {
-    fn go_on(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, Status>>) -> Flow {
+    fn go_on(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> Flow {
         let read = cx.read(|view| (view.revision() >= self.needed).then(|| self.reading.read_some(view)));
         let Some(result) = read.flatten() else { return self.await_state(cx, then) };
         self.stalled_since = None;
@@ -69,7 +69,7 @@ impl<R: Reading> Slices<R> {
     }
 
     /// A follower learns of a commit only with the next append. A confirmation makes it ask, and waits for a long command too.
-    fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, Status>>) -> Flow {
+    fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> Flow {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
             self.stalled_since = Some(now);
@@ -77,18 +77,20 @@ impl<R: Reading> Slices<R> {
         };
         if now.since(since) >= STATE_AWAITED_MAX {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
-            return then(Err(Status::of(ErrorCode::Timeout, cause)), cx);
+            return then(Err(CallError::of(ErrorCode::Timeout, cause)), cx);
         }
         wait(Until::Pause, |cx| self.go_on(cx, then))
     }
 }
 
-fn check_memory(cx: &Context<'_>) -> Result<(), Status> {
+fn check_memory(cx: &Context<'_>) -> Result<(), CallError> {
     match cx.call.gathered_bytes {
         ..=GATHERED_BYTES_SMALL => Ok(()),
-        GATHERED_BYTES_MAX.. => Err(Status::invalid("the answer has too many keys for one message; ask with a limit")),
+        GATHERED_BYTES_MAX.. => {
+            Err(CallError::invalid("the answer has too many keys for one message; ask with a limit"))
+        }
         _ if cx.node.has_memory() => Ok(()),
-        _ => Err(Status::of(ErrorCode::Busy, "other large answers take the memory of the HTTP port; try again")),
+        _ => Err(CallError::of(ErrorCode::Busy, "other large answers take the memory of the HTTP port; try again")),
     }
 }
 
@@ -99,7 +101,7 @@ pub(crate) struct Glance<F, T> {
 }
 
 impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> Reading for Glance<F, T> {
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         self.seen = self.look.take().map(|look| look(view));
         Ok(true)
     }
@@ -132,12 +134,14 @@ pub(crate) fn await_change(range: KeyRange, from: Revision, time: Duration, then
     let poll = Request::Changes(Box::new(WatchPoll::signal(range, from, time.max(Duration::from_millis(1)))));
     let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Changes { revision, page }) => {
-            then(Signal { quiet_before: page.next, revision: Some(revision) }, cx)
+            // A forwarded poll is answered with its changes.
+            let quiet_before = page.changes.first().map_or(page.next, |change| change.revision);
+            then(Signal { quiet_before, revision: Some(revision) }, cx)
         }
-        Ok(_) => Err(Status::unexpected()),
+        Ok(_) => Err(CallError::unexpected()),
         Err(error) => match error.code {
             ErrorCode::RevisionCompacted => then(unknown, cx),
-            ErrorCode::Busy => wait(Until::Pause, move |cx| then(unknown, cx)),
+            ErrorCode::Busy | ErrorCode::Timeout => wait(Until::Pause, move |cx| then(unknown, cx)),
             ErrorCode::NoLeader if !cx.call.options.requires_leader => {
                 outlast(error.into(), move |(), cx| then(unknown, cx))
             }
@@ -148,7 +152,7 @@ pub(crate) fn await_change(range: KeyRange, from: Revision, time: Duration, then
 }
 
 /// Waits a little for a leader. A removed node never gets one again, so its calls end with `status`.
-fn outlast(status: Status, then: impl Continuation<()>) -> Flow {
+fn outlast(status: CallError, then: impl Continuation<()>) -> Flow {
     let on_answer = |answer: Answer, _: &mut Context<'_>| match answer {
         Ok(Outcome::Status(own)) if own.role != Role::Uncounted => Ok(Step::Wait(Until::Sweep, Box::new(then))),
         _ => Err(status),

@@ -19,32 +19,32 @@ pub enum Code {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct CallError {
     pub code: Code,
     pub message: String,
     /// The node's own code and sentence, or nothing.
     pub cause: String,
 }
 
-impl Status {
-    pub fn new(code: Code, message: impl Into<String>) -> Status {
-        Status { code, message: message.into(), cause: String::new() }
+impl CallError {
+    pub fn new(code: Code, message: impl Into<String>) -> CallError {
+        CallError { code, message: message.into(), cause: String::new() }
     }
 
-    pub fn of_etcd(code: Code, sentence: &str) -> Status {
-        Status::new(code, format!("etcdserver: {sentence}"))
+    pub fn of_etcd(code: Code, sentence: &str) -> CallError {
+        CallError::new(code, format!("etcdserver: {sentence}"))
     }
 
-    pub fn invalid(message: impl Into<String>) -> Status {
-        Status::new(Code::InvalidArgument, message)
+    pub fn invalid(message: impl Into<String>) -> CallError {
+        CallError::new(Code::InvalidArgument, message)
     }
 
-    pub(crate) fn unexpected() -> Status {
+    pub(crate) fn unexpected() -> CallError {
         Error::unexpected_answer().into()
     }
 
     /// The status that the node's error with this code and sentence gets.
-    pub fn of(code: ErrorCode, message: impl Into<String>) -> Status {
+    pub fn of(code: ErrorCode, message: impl Into<String>) -> CallError {
         Error::new(code, message).into()
     }
 
@@ -53,16 +53,19 @@ impl Status {
     }
 
     /// Replaces an error that came after the write. A client must not conclude that nothing was done.
-    pub(crate) fn after_write(self) -> Status {
+    pub(crate) fn after_write(self) -> CallError {
         let cause = if self.cause.is_empty() { self.message } else { self.cause };
-        Status::of(ErrorCode::OutcomeUnknown, format!("the write was applied, but its reads have failed: {cause}"))
+        CallError::of(
+            ErrorCode::OutcomeUnknown,
+            format!("the write was applied, but the rest of the call has failed: {cause}"),
+        )
     }
 }
 
 const COMPACTED: &str = "mvcc: required revision has been compacted";
 
-impl From<Error> for Status {
-    fn from(Error { code, message }: Error) -> Status {
+impl From<Error> for CallError {
+    fn from(Error { code, message }: Error) -> CallError {
         use raftkv_base::views::ErrorCodeView::*;
         let (grpc_code, sentence) = match code.view() {
             RevisionCompacted => (Code::OutOfRange, COMPACTED),
@@ -75,19 +78,22 @@ impl From<Error> for Status {
             ShuttingDown => (Code::Unavailable, "server stopped"),
             UpgradeNeeded => (Code::Unavailable, "not capable"),
             KeyTooLarge | ValueTooLarge | TransactionTooLarge => (Code::InvalidArgument, "request is too large"),
-            TooManyLeases => return Status::new(Code::ResourceExhausted, message),
-            TlsRequired => return Status::new(Code::Unauthenticated, message),
-            NoSnapshot => return Status::new(Code::Unavailable, message),
+            TooManyLeases => return CallError::new(Code::ResourceExhausted, message),
+            TlsRequired => return CallError::new(Code::Unauthenticated, message),
+            NoSnapshot => return CallError::new(Code::Unavailable, message),
             UnknownCommand | BadArguments | BadFrame | LineTooLong | ResultTooLarge | TooManyKeys | NotANumber
-            | Overflow | SessionExpired => return Status::invalid(message),
+            | Overflow | SessionExpired => return CallError::invalid(message),
         };
-        Status { cause: format!("{}: {message}", code.as_str()), ..Status::of_etcd(grpc_code, sentence) }
+        CallError { cause: format!("{}: {message}", code.as_str()), ..CallError::of_etcd(grpc_code, sentence) }
     }
 }
 
-impl From<RevisionError> for Status {
-    fn from(error: RevisionError) -> Status {
+impl From<RevisionError> for CallError {
+    fn from(error: RevisionError) -> CallError {
         let is_future = matches!(error, RevisionError::Future { .. });
-        Status::of(if is_future { ErrorCode::RevisionFuture } else { ErrorCode::RevisionCompacted }, error.to_string())
+        CallError::of(
+            if is_future { ErrorCode::RevisionFuture } else { ErrorCode::RevisionCompacted },
+            error.to_string(),
+        )
     }
 }

@@ -9,13 +9,13 @@ use raftkv_base::{Instruction, Revision, RoutineResult};
 use raftkv_kv::View;
 
 use crate::answer::put_prefix;
-use crate::call::{CallOptions, Dialect, Node};
+use crate::call::{CallHost, CallOptions, Dialect};
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 
 /// The node's answer to a request.
 pub type Answer = Result<Outcome, Error>;
-pub(crate) type Flow = Result<Step, Status>;
+pub(crate) type Flow = Result<Step, CallError>;
 pub(crate) type Then<T> = Box<dyn FnOnce(T, &mut Context<'_>) -> Flow + Send>;
 
 /// A closure that goes on with a `T`.
@@ -54,12 +54,12 @@ pub(crate) struct Exchange {
     pub out: BytesMut,
     /// The memory that the handler holds.
     pub gathered_bytes: usize,
-    /// The node gets this request if the client gives up.
+    /// The node gets this request if the call fails, or if the client gives up.
     pub if_canceled: Option<Request>,
 }
 
 pub(crate) struct Context<'a> {
-    pub node: &'a mut dyn Node,
+    pub node: &'a mut dyn CallHost,
     pub call: &'a mut Exchange,
 }
 
@@ -84,7 +84,7 @@ impl Context<'_> {
         Ok(Step::Done)
     }
 
-    /// Consensus waits meanwhile, so `read` must be short. `None`: see [`Node::read`].
+    /// Consensus waits meanwhile, so `read` must be short. `None`: see [`CallHost::read`].
     pub fn read<T>(&self, read: impl FnOnce(View<'_>) -> T) -> Option<T> {
         read_state(&*self.node, read)
     }
@@ -94,21 +94,21 @@ impl Context<'_> {
         self.read(|view| view.revision()).unwrap_or_default()
     }
 
-    pub fn next_message<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
+    pub fn next_message<M: Message + Default>(&mut self) -> Result<Option<M>, CallError> {
         self.call.inbox.pop_front().map(decode).transpose()
     }
 }
 
 /// Like [`Context::read`], for a handler that writes into the output meanwhile.
-pub(crate) fn read_state<T>(node: &dyn Node, read: impl FnOnce(View<'_>) -> T) -> Option<T> {
+pub(crate) fn read_state<T>(node: &dyn CallHost, read: impl FnOnce(View<'_>) -> T) -> Option<T> {
     let (mut read, mut result) = (Some(read), None);
     node.read(&mut |view| result = read.take().map(|read| read(view)));
     result
 }
 
-pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, CallError> {
     M::decode(message)
-        .map_err(|error| Status::new(Code::Internal, format!("grpc: error unmarshalling request: {error}")))
+        .map_err(|error| CallError::new(Code::Internal, format!("grpc: error unmarshalling request: {error}")))
 }
 
 pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> Flow {
@@ -118,13 +118,17 @@ pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> Flow {
 
 /// Runs a routine. An error ends the call.
 pub(crate) fn run(root: Instruction, then: impl Continuation<RoutineResult>) -> Flow {
-    ask(root.into(), |answer, cx| then(routine_result(answer)?, cx))
+    ask(root.into(), |answer, cx| {
+        let result = routine_result(answer)?;
+        cx.node.note_revision(result.revision);
+        then(result, cx)
+    })
 }
 
-pub(crate) fn routine_result(answer: Answer) -> Result<RoutineResult, Status> {
+pub(crate) fn routine_result(answer: Answer) -> Result<RoutineResult, CallError> {
     match answer? {
         Outcome::Routine(result) => Ok(*result),
-        _ => Err(Status::unexpected()),
+        _ => Err(CallError::unexpected()),
     }
 }
 

@@ -14,7 +14,7 @@ mod plan;
 use raftkv_base::api::{ErrorCode, ListingRestarts, Outcome, Request};
 use raftkv_base::{InstructionResult, Operation, Revision, RoutineResult};
 
-use self::outcome::Report;
+use self::outcome::TxnReport;
 pub(crate) use self::plan::end_of_lease;
 use self::plan::{Level, Plan};
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
@@ -22,7 +22,7 @@ use crate::messages::etcdserverpb::{PutRequest, PutResponse};
 use crate::methods::{only_message, request};
 use crate::range::require_key;
 use crate::state::Reading;
-use crate::status::Status;
+use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, ask, decode};
 
 pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
@@ -32,7 +32,7 @@ pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
     }
     require_key(&asked.key)?;
     ask(Request::Write(Operation::Put { key: asked.key, value: asked.value }), |answer, cx| {
-        let Outcome::Put { revision } = answer? else { return Err(Status::unexpected()) };
+        let Outcome::Put { revision } = answer? else { return Err(CallError::unexpected()) };
         cx.node.note_revision(revision);
         cx.finish(&PutResponse { header: cx.header(revision), prev_kv: None })
     })
@@ -62,7 +62,7 @@ fn write(plan: Plan, level: Level, restarts: ListingRestarts) -> Flow {
 }
 
 /// The result of a conditional put, in the form of the routine that it stands for.
-fn result_of(answer: Answer) -> Result<RoutineResult, Status> {
+fn result_of(answer: Answer) -> Result<RoutineResult, CallError> {
     match answer? {
         Outcome::Routine(result) => Ok(*result),
         Outcome::Transaction(result) => {
@@ -76,18 +76,19 @@ fn result_of(answer: Answer) -> Result<RoutineResult, Status> {
                 returned: InstructionResult::Branch { held, results },
             })
         }
-        _ => Err(Status::unexpected()),
+        _ => Err(CallError::unexpected()),
     }
 }
 
 fn read(result: RoutineResult, plan: Plan, attempt: (Level, ListingRestarts), cx: &mut Context<'_>) -> Flow {
     let (revision, has_written) = (result.revision, result.revision > result.began);
     cx.node.note_revision(revision);
-    let report = Report::new(plan.root(), result)?;
+    let report = TxnReport::new(plan.root(), result)?;
     if !report.has_reads() {
         return report.into_answer(cx.header(revision)).finish(cx);
     }
     report.run(revision, cx, move |report, cx| match report {
+        Ok(report) if has_written => report.into_answer(cx.header(revision)).finish(cx).map_err(CallError::after_write),
         Ok(report) => report.into_answer(cx.header(revision)).finish(cx),
         Err(status) if has_written => Err(status.after_write()),
         Err(status) if status.is_compacted() => {

@@ -31,13 +31,15 @@ use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::range::selected;
 use crate::state::{Signal, await_change, confirmation, confirmed_revision};
-use crate::status::Status;
+use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, Step, Until, read_state, revision_of, wait};
 
 /// The id in an answer that belongs to no watch.
 const NO_WATCH: i64 = -1;
 /// A quiet watch gets progress this often if it asks for that. kubeadm gives etcd the same interval.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The stream ends if it can't read the state of its node for this time.
+const STALL_MAX: Duration = Duration::from_secs(30);
 /// Most watches of one stream. Reached: a further watch is canceled at once.
 const WATCHES_MAX: usize = 100_000;
 /// An estimate of the memory of a watch, without its keys.
@@ -69,6 +71,7 @@ struct WatchStream {
     /// The number of progress requests without an answer, and the revision that their answers must reach.
     owed_progress: (usize, Revision),
     progress_at: Moment,
+    stalled_since: Option<Moment>,
 }
 
 pub(crate) fn watch(cx: &mut Context<'_>) -> Flow {
@@ -80,6 +83,7 @@ pub(crate) fn watch(cx: &mut Context<'_>) -> Flow {
         deliveries: VecDeque::new(),
         owed_progress: (0, Revision::ZERO),
         progress_at: cx.node.now() + PROGRESS_INTERVAL,
+        stalled_since: None,
     };
     Box::new(stream).go_on(cx)
 }
@@ -100,10 +104,28 @@ impl WatchStream {
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
         let mut writer = Writer { header, dialect, out: &mut cx.call.out, visits: 0 };
         match read_state(&*cx.node, |view| self.work(view, &mut writer)).transpose()? {
-            None => wait(Until::Pause, |cx| self.go_on(cx)),
-            Some(Work::Left) => wait(Until::Turn, |cx| self.go_on(cx)),
-            Some(Work::Done) => self.rest(cx),
+            None => self.await_state(cx, |stream, cx| stream.go_on(cx)),
+            Some(work) => {
+                self.stalled_since = None;
+                match work {
+                    Work::Left => wait(Until::Turn, |cx| self.go_on(cx)),
+                    Work::Done => self.rest(cx),
+                }
+            }
         }
+    }
+
+    /// The node lacks its data, or works on a long command.
+    fn await_state(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        then: impl FnOnce(Box<Self>, &mut Context<'_>) -> Flow + Send + 'static,
+    ) -> Flow {
+        let now = cx.node.now();
+        if now.since(*self.stalled_since.get_or_insert(now)) >= STALL_MAX {
+            return Err(CallError::of(ErrorCode::Timeout, "this node can't read its data; ask another node"));
+        }
+        wait(Until::Pause, |cx| then(self, cx))
     }
 
     // ---- the client's messages ---------------------------------------------------------------------------------
@@ -123,7 +145,7 @@ impl WatchStream {
 
     fn take_messages(mut self: Box<Self>, count: usize, confirmed: Revision, cx: &mut Context<'_>) -> Flow {
         let Some((local, compacted)) = cx.read(|view| (view.revision(), view.compacted())) else {
-            return wait(Until::Pause, move |cx| self.take_messages(count, confirmed, cx));
+            return self.await_state(cx, move |stream, cx| stream.take_messages(count, confirmed, cx));
         };
         let now = local.max(confirmed).max(Revision(1));
         if self.watches.is_empty() {
@@ -141,9 +163,13 @@ impl WatchStream {
                         cx.send(&WatchResponse { canceled: true, ..answer(asked.watch_id, now, cx) });
                     }
                 }
+                // Without a confirmation, the answer could lag behind other nodes. A client that needs progress asks again.
+                Some(RequestUnion::ProgressRequest(_)) if confirmed == Revision::ZERO => {}
                 Some(RequestUnion::ProgressRequest(_)) => self.owed_progress = (self.owed_progress.0 + 1, confirmed),
                 None if cx.is_gateway() => {
-                    return Err(Status::invalid("a message needs create_request, cancel_request or progress_request"));
+                    return Err(CallError::invalid(
+                        "a message needs create_request, cancel_request or progress_request",
+                    ));
                 }
                 None => {}
             }
@@ -227,7 +253,7 @@ impl WatchStream {
     // ---- events ------------------------------------------------------------------------------------------------
 
     /// Does one slice of steps 1, 3 and 4.
-    fn work(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<Work, Status> {
+    fn work(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<Work, CallError> {
         let first = view.first_watchable().max(view.compacted().unwrap_or_default());
         while writer.has_time() && writer.out.len() < OUTPUT_BYTES_TARGET {
             if let Some(delivery) = self.deliveries.front_mut() {
@@ -288,8 +314,10 @@ impl WatchStream {
             return self.go_on(cx);
         }
         // A node that has stopped applying the log looks like an idle one. Only a read exposes it.
-        let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
-            Err(error) if error.code == ErrorCode::Timeout => Err(error.into()),
+        let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
+            Err(error) if error.code == ErrorCode::Timeout && cx.read(|view| view.revision() < from) == Some(true) => {
+                Err(error.into())
+            }
             _ => self.go_on(cx),
         };
         Ok(Step::Ask(confirmation(), Box::new(on_answer)))

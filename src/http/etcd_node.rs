@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use raftkv_base::api::Request;
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{Answer, Node};
+use raftkv_etcd::{Answer, CallHost};
 use raftkv_kv::View;
 use raftkv_server::net::{Tag, Visit};
 
@@ -20,7 +20,7 @@ pub struct EtcdNode<'a, 'v> {
     pub call: u32,
 }
 
-impl Node for EtcdNode<'_, '_> {
+impl CallHost for EtcdNode<'_, '_> {
     fn now(&self) -> Moment {
         self.visit.port.now
     }

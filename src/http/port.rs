@@ -45,7 +45,7 @@ pub struct Site {
     pub ready_at: Mutex<Option<Instant>>,
     /// The room that writes in progress hold for their answers.
     pub promised_bytes: AtomicUsize,
-    /// See [`raftkv_etcd::Node::known_revision`].
+    /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: AtomicU64,
 }
 

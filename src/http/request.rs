@@ -196,7 +196,7 @@ fn body_length(request: &HttpRequest) -> Result<BodyLength, HttpError> {
 
 fn within_limit(bytes: u64) -> Result<usize, HttpError> {
     let too_large = || {
-        HttpError::bad(format!("the body has more than {HTTP_BODY_BYTES_MAX} bytes; a value has at most 1 MiB"))
+        HttpError::bad(format!("the body has more than {HTTP_BODY_BYTES_MAX} bytes; a value has at most 1.5 MiB"))
             .with_status(413)
     };
     usize::try_from(bytes).ok().filter(|bytes| *bytes <= HTTP_BODY_BYTES_MAX).ok_or_else(too_large)

@@ -15,7 +15,7 @@ const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style
 
 const WATCH_PATH: &str = "/v1/watch";
 
-pub const TLS_REQUIRED: &str =
+const TLS_REQUIRED: &str =
     "this node requires https and a client's certificate: curl --cacert ca.pem --cert cert.pem --key key.pem";
 
 /// The rights of a connection.

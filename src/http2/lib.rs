@@ -48,7 +48,7 @@ pub trait Streams {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct Http2Settings {
     pub streams_max: u32,
     /// The bytes that a client may send on a new stream, and on all streams together, before the server takes them.
     pub stream_window_bytes: u32,
@@ -77,7 +77,7 @@ pub struct Connection(NonNull<sys::nghttp2_session>);
 unsafe impl Send for Connection {}
 
 impl Connection {
-    pub fn new(settings: Settings) -> Connection {
+    pub fn new(settings: Http2Settings) -> Connection {
         let (mut callbacks, mut option, mut session) = (ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
         let entry = |id: u32, value| sys::nghttp2_settings_entry { settings_id: id.cast_signed(), value };
         let entries = [

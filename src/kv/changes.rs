@@ -41,9 +41,11 @@ impl<'a> View<'a> {
         if from > self.revision() {
             return Ok(ChangePage::new(Vec::new(), from, from_key.clone()));
         }
-        // Only the gateway of an older node asks for leases. Its watches may lack the previous values of their first revision.
-        let of_oldest =
-            self.history().filter(|_| poll.with_leases).and_then(|history| history.changes_of_oldest(from, from_key));
+        // Only etcd's calls ask for signals, or in older nodes for leases. They may lack the previous values of their first revision.
+        let of_oldest = self
+            .history()
+            .filter(|_| poll.with_leases || poll.only_signals)
+            .and_then(|history| history.changes_of_oldest(from, from_key));
         let history = self
             .history()
             .filter(|history| history.oldest() < from || of_oldest.is_some() || !holds(Guard::WatchGapReported));

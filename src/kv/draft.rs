@@ -10,6 +10,7 @@ use bytes::Bytes;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
 use raftkv_base::{KeyRange, Lifetime, Order, Record, RecordMaker, Scan, ScanPage};
+use smallvec::SmallVec;
 
 use super::backlog::{Backlog, PendingChanges};
 use super::expiry::tables::KeyEnd;
@@ -17,7 +18,10 @@ use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
 use super::store::Store;
 use super::stored::StoredRecord;
+use super::tree::Path;
 use super::view::View;
+
+const PATHS_MAX: usize = 16;
 
 pub struct Draft<'a> {
     pub stored: View<'a>,
@@ -26,6 +30,8 @@ pub struct Draft<'a> {
     pub changes: BTreeMap<Bytes, Option<Record>>,
     /// The stored keys in these ranges are deleted, unless `changes` has them. The ranges are disjoint, and none is empty.
     cleared: Vec<KeyRange>,
+    /// Hints for some `changes`, by the address of their key. A wrong path costs only a search.
+    paths: SmallVec<[(usize, Path); PATHS_MAX]>,
     /// The changed keys that will expire.
     ends: BTreeMap<Bytes, KeyEnd>,
     /// The number of all keys, with the changes.
@@ -45,7 +51,7 @@ impl Store {
         let maker = std::mem::take(&mut self.maker);
         let mut draft = Draft { maker, ..Draft::over(self.view()) };
         let result = step(&mut draft);
-        let Draft { maker, changes, cleared, ends, visited_keys, worked_bytes, .. } = draft;
+        let Draft { maker, changes, cleared, paths, ends, visited_keys, worked_bytes, .. } = draft;
         self.maker = maker;
         self.hidden_work += (visited_keys.get() + worked_bytes / KEY_WORK_BYTES) as u64;
         if result.is_ok() && !cleared.is_empty() {
@@ -54,6 +60,8 @@ impl Store {
         } else if result.is_ok() && !changes.is_empty() {
             self.revision = self.revision.next();
             for (key, record) in &changes {
+                let hint = paths.iter().find(|(address, _)| *address == key.as_ptr().addr());
+                self.next_path = hint.map_or_else(Path::default, |(_, path)| *path);
                 self.set(key, record.as_ref());
             }
             ends.iter().for_each(|(key, end)| self.expiries.set_end(key, *end));
@@ -70,6 +78,7 @@ impl<'a> Draft<'a> {
             maker,
             changes,
             cleared,
+            paths: SmallVec::new(),
             ends,
             keys: stored.len(),
             named_keys: 0,
@@ -129,8 +138,18 @@ impl<'a> Draft<'a> {
         count
     }
 
+    /// Like [`Draft::get`]. It notes the path of the first keys, so that the store need not search for them again.
+    fn get_for_put(&mut self, key: &Bytes) -> Option<Record> {
+        if self.changes.contains_key(key) || !self.cleared.is_empty() || self.paths.len() == PATHS_MAX {
+            return self.get(key).cloned();
+        }
+        let (stored, path) = self.stored.store.records.locate(key);
+        self.paths.push((key.as_ptr().addr(), path));
+        stored.cloned()
+    }
+
     pub fn put(&mut self, key: &Bytes, value: &[u8], end: Option<KeyEnd>) {
-        let record = match self.get(key).cloned() {
+        let record = match self.get_for_put(key) {
             Some(mut record) => {
                 self.replaced_bytes += record.value().len();
                 // The record is shared, so this makes a new one.

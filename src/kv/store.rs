@@ -235,7 +235,7 @@ impl Store {
             Some(new) => {
                 self.digest.add(new.parts());
                 self.bytes += record_bytes(key.len(), new.value().len());
-                self.records.insert(new)
+                self.records.insert_at(std::mem::take(&mut self.next_path), new)
             }
             None => self.records.remove(key),
         };
@@ -298,8 +298,8 @@ impl Store {
     }
 
     /// Whether a value may be too large for the versions before [`ETCD_LEVEL`].
-    pub fn may_pass_old_limit(&self) -> bool {
-        self.maker.has_passed_old_limit()
+    pub fn may_exceed_old_limit(&self) -> bool {
+        self.maker.has_exceeded_old_limit()
     }
 
     /// Whether a frozen copy exists. Then every write needs memory, because the copy keeps the old record.

@@ -230,10 +230,34 @@ impl<R: Keyed + Clone> Tree<R> {
         }
     }
 
+    /// Like [`Tree::get`], and also returns the path for a later write.
+    pub fn locate(&self, key: &[u8]) -> (Option<&R>, Path) {
+        let (mut node, mut path, mut level) = (&*self.root, Path::default(), 0);
+        loop {
+            match node {
+                Node::Inner(inner) => {
+                    let at = inner.child_of(key);
+                    (node, path) = (&inner.children[at], path.with(level, at));
+                }
+                Node::Leaf(leaf) => {
+                    let sought = leaf.seek(key);
+                    let path = sought.only_place().map_or_else(Path::default, |at| path.with(level, at));
+                    return (sought.found(), path);
+                }
+            }
+            level += 1;
+        }
+    }
+
     /// Stores a clone of `item`. Returns the item that had its key.
     pub fn insert(&mut self, item: &R) -> Option<R> {
+        self.insert_at(Path::default(), item)
+    }
+
+    /// Stores a clone of `item`, and returns the item that had its key. See [`Tree::upsert_at`].
+    pub fn insert_at(&mut self, path: Path, item: &R) -> Option<R> {
         let mut old = None;
-        self.upsert(item.key(), |stored| {
+        self.upsert_at(path, item.key(), |stored| {
             let Some(stored) = stored else { return Some(item.clone()) };
             old = Some(std::mem::replace(stored, item.clone()));
             None

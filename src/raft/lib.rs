@@ -338,6 +338,10 @@ impl Raft {
         self.config.election_timeout_min
     }
 
+    pub fn election_timeout_max(&self) -> Duration {
+        self.config.election_timeout_max
+    }
+
     /// The term of the entry at `index`; `None` after the end of the log, and before its beginning.
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.log.term(index)

@@ -104,7 +104,7 @@ fn crowd_size() -> usize {
 fn an_endless_line_is_cut_off() {
     let mut cluster = Processes::start(1);
     // The node answers `line_too_long` and closes the connection. It never buffers more than the limit.
-    let answer = exchange(&cluster, &vec![b'a'; 6 * 1024 * 1024]);
+    let answer = exchange(&cluster, &vec![b'a'; 7 * 1024 * 1024]);
     assert!(answer.is_empty() || answer.starts_with(b"ERR line_too_long"), "{:?}", String::from_utf8_lossy(&answer));
     is_alive(&cluster);
     assert!(cluster.is_running(1));

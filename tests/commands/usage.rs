@@ -414,7 +414,7 @@ fn a_value_from_standard_input_survives_as_it_is() {
     let value: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     assert_eq!(piped(&server, &["put", "bytes", "-"], &value), done("OK\n"));
     assert_eq!(raftkv(&server, &["get", "--raw", "bytes"], b"").stdout, value);
-    let too_large = vec![b'a'; 1024 * 1024 + 1];
+    let too_large = vec![b'a'; 1536 * 1024 + 1];
     assert_eq!(piped(&server, &["put", "bytes", "-"], &too_large).0, 1);
 }
 

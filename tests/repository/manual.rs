@@ -95,7 +95,11 @@ fn the_table_of_limits_is_the_limits() {
         ("images that clients read from one node", count(limits::IMAGES_MAX)),
         ("time that a request waits for a leader", seconds(limits::LEADER_AWAITED_MAX)),
         ("members of a cluster", count(limits::CLUSTER_MEMBERS_MAX)),
-        ("unapplied commands that copy a value", (limits::UNAPPLIED_COPIES_BYTES_MAX / MIB).to_string()),
+        (
+            "unapplied commands that copy a value",
+            (limits::UNAPPLIED_COPIES_BYTES_MAX / limits::VALUE_BYTES_MAX as u64).to_string(),
+        ),
+        ("answers that wait for the link to one follower", bytes(limits::LINK_QUEUE_BYTES_MAX as u64 / 2)),
         ("cluster name", format!("{} bytes", limits::CLUSTER_NAME_BYTES_MAX)),
         ("free space on the file system", bytes(limits::DISK_LOW_WATER_BYTES)),
     ];

@@ -29,13 +29,6 @@ impl WatchCursor {
         WatchCursor { poll: WatchPoll { watch, ..WatchPoll::default() }, waits: false }
     }
 
-    /// Asks for the lease of each changed key, which only etcd's gateway shows.
-    #[doc(hidden)]
-    pub fn with_leases(mut self) -> WatchCursor {
-        self.poll.with_leases = true;
-        self
-    }
-
     /// The next poll, which waits for `wait` at most.
     pub fn request(&self, wait: Duration) -> Request {
         let wait = if self.waits { wait } else { Duration::ZERO };

@@ -9,7 +9,7 @@ use raftkv_base::api::{KeyRange, Order};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_kv::{View, Walk};
 
-use super::read::Instant;
+use super::read::ReadAt;
 
 pub(super) struct Counting {
     count: isize,
@@ -24,7 +24,7 @@ enum Way {
 }
 
 impl Counting {
-    pub fn begin(view: View<'_>, range: &KeyRange, instant: &Instant) -> Counting {
+    pub fn begin(view: View<'_>, range: &KeyRange, instant: &ReadAt) -> Counting {
         let (count, earliest) = (view.count(range), instant.earliest());
         if (count as u64) < view.revision().0.saturating_sub(earliest.0) {
             return Counting { count: 0, way: Way::Walking(range.clone()) };
@@ -34,7 +34,7 @@ impl Counting {
     }
 
     /// Returns the count after the last slice. The caller has checked that the instant is readable.
-    pub fn count_some(&mut self, view: View<'_>, range: &KeyRange, instant: &Instant) -> Option<usize> {
+    pub fn count_some(&mut self, view: View<'_>, range: &KeyRange, instant: &ReadAt) -> Option<usize> {
         let (count, visits) = (&mut self.count, &mut 0);
         match &mut self.way {
             Way::Walking(rest) => {

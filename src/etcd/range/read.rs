@@ -21,12 +21,12 @@ use crate::call::Dialect;
 use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::messages::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use crate::state::Reading;
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 use crate::step::revision_of;
 
 /// The state that a read shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Instant {
+pub(crate) enum ReadAt {
     /// The revision of the first slice.
     Current,
     /// A client has named this revision, so it must not be compacted.
@@ -39,18 +39,18 @@ pub(crate) enum Instant {
     },
 }
 
-impl Instant {
-    /// Call it only after the first slice has replaced [`Instant::Current`].
+impl ReadAt {
+    /// Call it only after the first slice has replaced [`ReadAt::Current`].
     pub fn earliest(&self) -> Revision {
         match self {
-            Instant::Current => unreachable!("the first slice chooses a revision"),
-            Instant::Named(revision) | Instant::At(revision) | Instant::Within { before: revision, .. } => *revision,
+            ReadAt::Current => unreachable!("the first slice chooses a revision"),
+            ReadAt::Named(revision) | ReadAt::At(revision) | ReadAt::Within { before: revision, .. } => *revision,
         }
     }
 
     pub fn of_key(&self, key: &[u8]) -> Revision {
         match self {
-            Instant::Within { before, written } if written.iter().any(|range| range.contains(key)) => before.next(),
+            ReadAt::Within { before, written } if written.iter().any(|range| range.contains(key)) => before.next(),
             other => other.earliest(),
         }
     }
@@ -102,7 +102,7 @@ enum Stage {
 
 pub(crate) struct RangeRead {
     query: Query,
-    instant: Instant,
+    instant: ReadAt,
     stage: Stage,
     /// The revision of the store at the first slice.
     store_revision: Option<Revision>,
@@ -118,11 +118,11 @@ pub(crate) struct RangeRead {
 }
 
 impl RangeRead {
-    pub fn new(asked: &RangeRequest, dialect: Dialect) -> Result<RangeRead, Status> {
+    pub fn new(asked: &RangeRequest, dialect: Dialect) -> Result<RangeRead, CallError> {
         require_key(&asked.key)?;
         let (Ok(order), Ok(target)) = (SortOrder::try_from(asked.sort_order), SortTarget::try_from(asked.sort_target))
         else {
-            return Err(Status::of_etcd(Code::InvalidArgument, "invalid sort option"));
+            return Err(CallError::of_etcd(Code::InvalidArgument, "invalid sort option"));
         };
         let content = if asked.keys_only { PairContent::WithoutValue } else { PairContent::Whole };
         let mut query = Query {
@@ -138,11 +138,11 @@ impl RangeRead {
         };
         // Without a sort order, etcd sorts only the first keys. The gateway has always sorted all.
         query.limits_keys |= order == SortOrder::None && !query.has_filters() && dialect == Dialect::Grpc;
-        Ok(RangeRead::of(query, revision_of(asked.revision).map_or(Instant::Current, Instant::Named)))
+        Ok(RangeRead::of(query, revision_of(asked.revision).map_or(ReadAt::Current, ReadAt::Named)))
     }
 
     /// Reads all pairs of `range`.
-    pub fn all(range: KeyRange, instant: Instant) -> RangeRead {
+    pub fn all(range: KeyRange, instant: ReadAt) -> RangeRead {
         let query = Query {
             range,
             content: Some(PairContent::Whole),
@@ -160,12 +160,12 @@ impl RangeRead {
     /// Reads the key of `range` that was created first, or with [`Order::Descending`] last, among those created `before`.
     pub fn by_creation(range: KeyRange, order: Order, before: Option<Revision>) -> RangeRead {
         let created = 0..=before.map_or(i64::MAX, |before| before.0.cast_signed() - 1);
-        let all = RangeRead::all(range, Instant::Current).query;
+        let all = RangeRead::all(range, ReadAt::Current).query;
         let query = Query { limit: 1, target: SortTarget::Create, order, limits_keys: false, created, ..all };
-        RangeRead::of(query, Instant::Current)
+        RangeRead::of(query, ReadAt::Current)
     }
 
-    fn of(query: Query, instant: Instant) -> RangeRead {
+    fn of(query: Query, instant: ReadAt) -> RangeRead {
         RangeRead {
             instant,
             stage: Stage::Walking(None),
@@ -181,12 +181,12 @@ impl RangeRead {
     }
 
     /// Makes each reading end after a chunk of pairs. Take them with [`RangeRead::take_pairs`], and read on.
-    pub fn in_chunks_of(mut self, chunk_bytes: usize) -> Result<RangeRead, Status> {
+    pub fn in_chunks_of(mut self, chunk_bytes: usize) -> Result<RangeRead, CallError> {
         if self.query.target != SortTarget::Key || self.query.order != Order::Ascending {
-            return Err(Status::new(Code::Unimplemented, "RangeStream does not support custom sort orders"));
+            return Err(CallError::new(Code::Unimplemented, "RangeStream does not support custom sort orders"));
         }
         if self.query.has_filters() {
-            return Err(Status::new(Code::Unimplemented, "RangeStream does not support revision filters"));
+            return Err(CallError::new(Code::Unimplemented, "RangeStream does not support revision filters"));
         }
         self.query.chunk_bytes = chunk_bytes;
         Ok(self)
@@ -196,13 +196,13 @@ impl RangeRead {
         RangeRead::of(self.query.clone(), self.instant.clone())
     }
 
-    pub fn instant(&self) -> &Instant {
+    pub fn instant(&self) -> &ReadAt {
         &self.instant
     }
 
     /// The same read at `instant`, unless it names its own revision.
-    pub fn at(&self, instant: Instant) -> RangeRead {
-        let instant = if let Instant::Named(revision) = self.instant { Instant::At(revision) } else { instant };
+    pub fn at(&self, instant: ReadAt) -> RangeRead {
+        let instant = if let ReadAt::Named(revision) = self.instant { ReadAt::At(revision) } else { instant };
         RangeRead::of(self.query.clone(), instant)
     }
 
@@ -232,12 +232,12 @@ impl RangeRead {
             .with_fields(&RangeResponse { more, count: self.count as i64, ..RangeResponse::default() })
     }
 
-    fn begin(&mut self, view: View<'_>) -> Result<(), Status> {
+    fn begin(&mut self, view: View<'_>) -> Result<(), CallError> {
         self.store_revision = Some(view.revision());
         match self.instant {
-            Instant::Current => self.instant = Instant::At(view.revision()),
-            Instant::Named(revision) => view.check_uncompacted(revision)?,
-            Instant::At(_) | Instant::Within { .. } => {}
+            ReadAt::Current => self.instant = ReadAt::At(view.revision()),
+            ReadAt::Named(revision) => view.check_uncompacted(revision)?,
+            ReadAt::At(_) | ReadAt::Within { .. } => {}
         }
         if self.query.content.is_none() && !self.is_single_key() {
             self.stage = Stage::Counting(Counting::begin(view, &self.query.range, &self.instant));
@@ -303,7 +303,7 @@ impl RangeRead {
 }
 
 impl Reading for RangeRead {
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         if self.store_revision.is_none() {
             self.begin(view)?;
         }

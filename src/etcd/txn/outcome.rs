@@ -9,9 +9,9 @@ use raftkv_kv::View;
 use super::plan::Planned;
 use crate::answer::{Pairs, Pieces};
 use crate::messages::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader, TxnResponse};
-use crate::range::read::{Instant, RangeRead};
+use crate::range::read::{RangeRead, ReadAt};
 use crate::state::Reading;
-use crate::status::Status;
+use crate::status::CallError;
 
 /// Most reads of single keys in one slice.
 const SLICE_KEYS_MAX: usize = 128;
@@ -30,7 +30,7 @@ enum PerformedKind {
     Txn { succeeded: bool, operations: Vec<Performed> },
 }
 
-pub(super) struct Report {
+pub(super) struct TxnReport {
     root: Performed,
     reads: Vec<RangeRead>,
     /// The number of complete reads, and their memory.
@@ -51,11 +51,11 @@ impl Replay {
         if self.written.is_empty() { self.before } else { self.before.next() }
     }
 
-    fn instant(&self) -> Instant {
-        Instant::Within { before: self.before, written: self.written.clone() }
+    fn instant(&self) -> ReadAt {
+        ReadAt::Within { before: self.before, written: self.written.clone() }
     }
 
-    fn perform(&mut self, planned: &Planned, returned: InstructionResult) -> Result<Performed, Status> {
+    fn perform(&mut self, planned: &Planned, returned: InstructionResult) -> Result<Performed, CallError> {
         let kind = match (planned, returned) {
             (Planned::Range(read), _) => {
                 self.reads.push(read.at(self.instant()));
@@ -63,7 +63,7 @@ impl Replay {
             }
             (Planned::Put(put), _) => {
                 let range = KeyRange::key(&put.key);
-                self.reads.extend(put.prev_kv.then(|| RangeRead::all(range.clone(), Instant::At(self.before))));
+                self.reads.extend(put.prev_kv.then(|| RangeRead::all(range.clone(), ReadAt::At(self.before))));
                 self.written.push(range);
                 PerformedKind::Put { with_previous: put.prev_kv }
             }
@@ -80,7 +80,7 @@ impl Replay {
                     kind: PerformedKind::Txn { succeeded: held, operations },
                 });
             }
-            _ => return Err(Status::unexpected()),
+            _ => return Err(CallError::unexpected()),
         };
         Ok(Performed { revision: self.revision(), kind })
     }
@@ -89,26 +89,26 @@ impl Replay {
         &mut self,
         operations: &[Planned],
         results: Vec<InstructionResult>,
-    ) -> Result<Vec<Performed>, Status> {
+    ) -> Result<Vec<Performed>, CallError> {
         let mut results = results.into_iter();
         let one = |planned: &Planned| {
             let returned = if planned.has_instruction() { results.next() } else { Some(InstructionResult::Done) };
-            self.perform(planned, returned.ok_or_else(Status::unexpected)?)
+            self.perform(planned, returned.ok_or_else(CallError::unexpected)?)
         };
         operations.iter().map(one).collect()
     }
 }
 
-impl Report {
-    pub fn new(root: &Planned, result: RoutineResult) -> Result<Report, Status> {
+impl TxnReport {
+    pub fn new(root: &Planned, result: RoutineResult) -> Result<TxnReport, CallError> {
         let mut replay = Replay { before: result.began, written: Vec::new(), reads: Vec::new() };
         let returned = match (root, result.returned) {
             (Planned::Txn { .. }, branch) => Some(branch),
             (_, InstructionResult::Branch { results, .. }) => results.into_iter().next(),
             _ => None,
         };
-        let root = replay.perform(root, returned.ok_or_else(Status::unexpected)?)?;
-        Ok(Report { root, reads: replay.reads, done: 0, done_bytes: 0 })
+        let root = replay.perform(root, returned.ok_or_else(CallError::unexpected)?)?;
+        Ok(TxnReport { root, reads: replay.reads, done: 0, done_bytes: 0 })
     }
 
     pub fn has_reads(&self) -> bool {
@@ -120,8 +120,8 @@ impl Report {
     }
 }
 
-impl Reading for Report {
-    fn read_some(&mut self, view: View<'_>) -> Result<bool, Status> {
+impl Reading for TxnReport {
+    fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         for read in self.reads[self.done..].iter_mut().take(SLICE_KEYS_MAX) {
             if !read.read_some(view)? {
                 break;

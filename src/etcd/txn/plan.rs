@@ -12,12 +12,12 @@ use crate::call::Dialect;
 use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::messages::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
-use crate::range::read::{Instant, RangeRead};
+use crate::range::read::{RangeRead, ReadAt};
 use crate::range::{require_key, selected};
-use crate::status::{Code, Status};
+use crate::status::{CallError, Code};
 
 /// Most conditions or operations in one list, as in etcd. A nested transaction has what the lists around it leave.
-const OPERATIONS_MAX: usize = 128;
+const OPERATIONS_MAX: usize = raftkv_base::limits::GATEWAY_OPERATIONS_MAX;
 const KEY_NOT_FOUND: &str = "etcdserver: key not found";
 
 /// Which instructions the members of the cluster know.
@@ -38,7 +38,7 @@ pub(super) enum Planned {
 pub(super) struct Plan(Planned);
 
 impl Plan {
-    pub fn new(asked: OperationRequest, dialect: Dialect) -> Result<Plan, Status> {
+    pub fn new(asked: OperationRequest, dialect: Dialect) -> Result<Plan, CallError> {
         let root = planned(asked, OPERATIONS_MAX, dialect)?;
         // etcd reports all other faults first.
         if let Planned::Txn { .. } = root {
@@ -71,12 +71,12 @@ impl Plan {
     }
 }
 
-fn invalid(sentence: &str) -> Status {
-    Status::of_etcd(Code::InvalidArgument, sentence)
+fn invalid(sentence: &str) -> CallError {
+    CallError::of_etcd(Code::InvalidArgument, sentence)
 }
 
 /// Refuses a `TxnRequest` before prost allocates its lists. Two bytes of a message can take a hundred times that memory.
-pub(super) fn check_element_count(message: &[u8]) -> Result<(), Status> {
+pub(super) fn check_element_count(message: &[u8]) -> Result<(), CallError> {
     let (mut unvisited, mut count) = (vec![message], 0);
     while let Some(txn) = unvisited.pop() {
         for field in fields(txn) {
@@ -91,7 +91,7 @@ pub(super) fn check_element_count(message: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
-fn planned(asked: OperationRequest, room: usize, dialect: Dialect) -> Result<Planned, Status> {
+fn planned(asked: OperationRequest, room: usize, dialect: Dialect) -> Result<Planned, CallError> {
     Ok(match asked {
         OperationRequest::RequestRange(range) => Planned::Range(Box::new(RangeRead::new(&range, dialect)?)),
         OperationRequest::RequestPut(put) => {
@@ -116,23 +116,23 @@ fn planned_txn(
     TxnRequest { compare, success, failure }: TxnRequest,
     room: usize,
     dialect: Dialect,
-) -> Result<Planned, Status> {
+) -> Result<Planned, CallError> {
     let longest = compare.len().max(success.len()).max(failure.len());
     let left = room.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
     // The gateway has always given each list the whole limit.
     let left = if dialect == Dialect::Gateway { room } else { left };
     let branch = |operations: Vec<RequestOp>| {
         let one =
-            |RequestOp { request }| planned(request.ok_or_else(|| Status::invalid(KEY_NOT_FOUND))?, left, dialect);
+            |RequestOp { request }| planned(request.ok_or_else(|| CallError::invalid(KEY_NOT_FOUND))?, left, dialect);
         operations.into_iter().map(one).collect::<Result<Vec<_>, _>>()
     };
     let conditions = compare.into_iter().map(condition).collect::<Result<_, _>>()?;
     Ok(Planned::Txn { conditions, success: branch(success)?, failure: branch(failure)? })
 }
 
-fn condition(compare: Compare) -> Result<RoutineCondition, Status> {
+fn condition(compare: Compare) -> Result<RoutineCondition, CallError> {
     require_key(&compare.key)?;
-    let unknown = |_| Status::invalid("the comparison has an unknown result or target");
+    let unknown = |_| CallError::invalid("the comparison has an unknown result or target");
     let how = match CompareResult::try_from(compare.result).map_err(unknown)? {
         CompareResult::Equal => Comparison::Equal,
         CompareResult::Greater => Comparison::Greater,
@@ -170,7 +170,7 @@ impl<'a> WriteSet<'a> {
         self
     }
 
-    fn of_branch(operations: &'a [Planned]) -> Result<WriteSet<'a>, Status> {
+    fn of_branch(operations: &'a [Planned]) -> Result<WriteSet<'a>, CallError> {
         operations.iter().try_fold(WriteSet::default(), |earlier, operation| {
             let own = operation.writes()?;
             if earlier.conflicts_with(&own) {
@@ -184,7 +184,7 @@ impl<'a> WriteSet<'a> {
 
 impl Planned {
     /// Fails if two operations that can both run write one key.
-    fn writes(&self) -> Result<WriteSet<'_>, Status> {
+    fn writes(&self) -> Result<WriteSet<'_>, CallError> {
         Ok(match self {
             Planned::Range(_) => WriteSet::default(),
             Planned::Put(put) => WriteSet { puts: [&put.key[..]].into(), deletes: Vec::new() },
@@ -218,14 +218,14 @@ impl Planned {
 
     /// Whether [`Planned::instruction`] gives one.
     pub fn has_instruction(&self) -> bool {
-        !matches!(self, Planned::Range(read) if *read.instant() == Instant::Current)
+        !matches!(self, Planned::Range(read) if *read.instant() == ReadAt::Current)
     }
 
     fn instruction(&self, level: Level) -> Option<Instruction> {
         Some(match self {
             Planned::Range(read) => match (read.instant(), level) {
-                (Instant::Named(revision), Level::Current) => Instruction::RequireRevision(*revision),
-                (Instant::Named(revision), Level::Older) => {
+                (ReadAt::Named(revision), Level::Current) => Instruction::RequireRevision(*revision),
+                (ReadAt::Named(revision), Level::Older) => {
                     let nothing = raftkv_base::api::Scan::count(KeyRange::between("", ""));
                     Instruction::Page { scan: Box::new(nothing), at: Some(*revision) }
                 }

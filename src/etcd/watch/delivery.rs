@@ -22,7 +22,7 @@ use crate::answer::{MESSAGE_BYTES_MAX, PairView, nested_bytes, put_nested, put_n
 use crate::call::{Dialect, OUTPUT_BYTES_TARGET};
 use crate::messages::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::messages::mvccpb::event::EventType;
-use crate::status::Status;
+use crate::status::CallError;
 
 /// The field `events` of a `WatchResponse`.
 const EVENTS: u32 = 11;
@@ -176,13 +176,13 @@ impl Delivery {
         view: View<'_>,
         watch: &Subscription,
         writer: &mut Writer<'_>,
-    ) -> Result<Delivered, Status> {
+    ) -> Result<Delivered, CallError> {
         let Some(&first) = self.revisions.front() else { return Ok(Delivered::Wholly) };
         let lacks_previous = first <= view.oldest_revision() && self.misses_previous(view, watch, writer);
         // A state from another node's snapshot may lag.
         if first < view.first_watchable() || first > view.revision() || lacks_previous {
             if self.has_begun() || first > view.revision() {
-                return Err(Status::of(ErrorCode::Timeout, "the history has changed within a message; watch again"));
+                return Err(CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again"));
             }
             return Ok(Delivered::Compacted(first.next()));
         }
@@ -238,7 +238,7 @@ impl Delivery {
         from: &[u8],
         source @ (_, watch): (View<'_>, &Subscription),
         writer: &mut Writer<'_>,
-    ) -> Result<Option<(LargeStage, Bytes)>, Status> {
+    ) -> Result<Option<(LargeStage, Bytes)>, CallError> {
         let place @ (revision, _) = (self.revisions[0], from);
         let head = writer.head(self.id, revision);
         let next = match stage {
@@ -293,7 +293,7 @@ fn write_measured(
     source: (View<'_>, &Subscription),
     place: (Revision, &[u8]),
     Writer { out, visits, .. }: &mut Writer<'_>,
-) -> Result<Option<(LargeStage, Bytes)>, Status> {
+) -> Result<Option<(LargeStage, Bytes)>, CallError> {
     let mut left = Some(bytes_left);
     let next = offer_events(source, place, visits, |event| {
         if out.len() >= 2 * OUTPUT_BYTES_TARGET {
@@ -306,6 +306,6 @@ fn write_measured(
         (Some(0), None) => Ok(None),
         (Some(bytes_left), Some(next)) => Ok(Some((LargeStage::Writing { bytes_left }, next))),
         // Below `ETCD_LEVEL`, a version loses its lease when it is replaced.
-        _ => Err(Status::of(ErrorCode::Timeout, "the history has changed within a message; watch again")),
+        _ => Err(CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again")),
     }
 }

@@ -38,7 +38,7 @@ struct Group {
 
 /// The result of one search.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct Searched {
     pub deliveries: VecDeque<Delivery>,
     /// The watches that need a revision which the history has dropped.
     pub compacted: Vec<i64>,
@@ -95,7 +95,7 @@ impl Groups {
     }
 
     /// Searches a bounded part of the history for one group. `None`: all groups have reached the revision of the node.
-    pub fn search(&mut self, view: View<'_>, watches: &mut Subscriptions, visits: &mut usize) -> Option<Found> {
+    pub fn search(&mut self, view: View<'_>, watches: &mut Subscriptions, visits: &mut usize) -> Option<Searched> {
         let has_news = self.current.next.0 <= view.revision();
         self.is_laggards_turn = !self.is_laggards_turn;
         // A lagging group can join only between two revisions.
@@ -127,14 +127,14 @@ impl Group {
         self.index.add(range, id);
     }
 
-    fn search(&mut self, view: View<'_>, until: Revision, watches: &mut Subscriptions, visits: &mut usize) -> Found {
+    fn search(&mut self, view: View<'_>, until: Revision, watches: &mut Subscriptions, visits: &mut usize) -> Searched {
         self.has_searched = true;
         *visits += 1;
         let first = view.first_watchable();
         if self.next.0 < first {
             self.next = (first, Bytes::new());
             let compacted = self.ids.iter().copied().filter(|id| watches[id].from < first).collect();
-            return Found { compacted, ..Found::default() };
+            return Searched { compacted, ..Searched::default() };
         }
         let (revision, key) = std::mem::replace(&mut self.next, (until.next(), Bytes::new()));
         let mut revisions: BTreeMap<i64, VecDeque<Revision>> = BTreeMap::new();
@@ -157,6 +157,6 @@ impl Group {
         }
         let complete = self.next.0.prev();
         let deliveries = revisions.into_iter().map(|(id, revisions)| Delivery::new(id, revisions, complete)).collect();
-        Found { deliveries, compacted: Vec::new() }
+        Searched { deliveries, compacted: Vec::new() }
     }
 }

@@ -1,6 +1,6 @@
 //! Errors in the form of etcd's gateway. Clients compare etcd's sentences, so raftkv's own goes into the field `raftkv`.
 
-use raftkv_etcd::{Code, Status};
+use raftkv_etcd::{CallError, Code};
 use serde_json::{Value, json};
 
 use super::super::response::HttpResponse;
@@ -18,7 +18,7 @@ fn http_status(code: Code) -> u16 {
     }
 }
 
-fn object(status: &Status) -> Value {
+fn object(status: &CallError) -> Value {
     let mut object = json!({ "message": status.message, "code": status.code as u8 });
     if !status.cause.is_empty() {
         object["raftkv"] = json!(status.cause);
@@ -26,14 +26,14 @@ fn object(status: &Status) -> Value {
     object
 }
 
-pub fn response(status: &Status) -> HttpResponse {
+pub fn response(status: &CallError) -> HttpResponse {
     let mut object = object(status);
     object["error"] = json!(status.message);
     HttpResponse::json(http_status(status.code), &object)
 }
 
 /// The last line of a stream.
-pub fn in_stream(status: &Status) -> String {
+pub fn in_stream(status: &CallError) -> String {
     let mut object = object(status);
     (object["grpc_code"], object["http_code"]) = (json!(status.code as u8), json!(http_status(status.code)));
     format!("{}\n", json!({ "error": object }))

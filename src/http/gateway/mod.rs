@@ -19,7 +19,7 @@ use bytes::BytesMut;
 use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 use raftkv_etcd::schema::SCHEMA;
-use raftkv_etcd::{Answer, Call, CallOptions, Dialect, GATEWAY_VERSION, Method, Node, Progress, Shape, Status};
+use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, GATEWAY_VERSION, Method, Progress, Shape};
 use raftkv_server::net::Circumstances;
 
 use super::events::{check_room, stream_head};
@@ -44,7 +44,7 @@ pub struct GatewayCall {
     awaits_memory_until: Option<Moment>,
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
-    end: Option<Result<(), Status>>,
+    end: Option<Result<(), CallError>>,
 }
 
 pub enum GatewayProgress {
@@ -73,7 +73,7 @@ pub fn serve(request: &HttpRequest, port: &Circumstances) -> HttpStep {
 }
 
 impl GatewayCall {
-    fn new(request: &HttpRequest, port: &Circumstances) -> Result<GatewayCall, Status> {
+    fn new(request: &HttpRequest, port: &Circumstances) -> Result<GatewayCall, CallError> {
         let method = Method::in_gateway(method_of(&request.path).unwrap_or_default())?;
         let [asked, answered] = SCHEMA.messages_of(method.path()).expect("a test finds each method in the schema");
         let shape = method.shape();
@@ -127,12 +127,12 @@ impl GatewayCall {
         self.call.on_answer(part, answer);
     }
 
-    pub fn cancel(self, node: &mut dyn Node) {
+    pub fn cancel(self, node: &mut dyn CallHost) {
         self.call.cancel(node);
     }
 
     /// Does a bounded amount of work.
-    pub fn advance(&mut self, out: &mut BytesMut, node: &mut dyn Node) -> GatewayProgress {
+    pub fn advance(&mut self, out: &mut BytesMut, node: &mut dyn CallHost) -> GatewayProgress {
         let wakes_at = self.run(node);
         if self.must_await_memory(node) {
             return GatewayProgress::Waits(node.now() + PAUSE);
@@ -171,7 +171,7 @@ impl GatewayCall {
     }
 
     /// Reserves the memory for the whole text of a large answer, or waits a little for it.
-    fn must_await_memory(&mut self, node: &dyn Node) -> bool {
+    fn must_await_memory(&mut self, node: &dyn CallHost) -> bool {
         let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
         if self.shape.has_output_stream() || !(ENCODED_BYTES_TARGET..=GATHERED_BYTES_MAX).contains(&text_bytes) {
             return false;
@@ -184,7 +184,7 @@ impl GatewayCall {
     }
 
     /// Runs the call, and returns the time for its next pause or sweep.
-    fn run(&mut self, node: &mut dyn Node) -> Moment {
+    fn run(&mut self, node: &mut dyn CallHost) -> Moment {
         let now = node.now();
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
             self.call.on_pause_end();

@@ -7,29 +7,31 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use raftkv_etcd::Status;
+use raftkv_etcd::CallError;
 use raftkv_etcd::schema::{FieldDescriptor, FieldType, MessageDescriptor};
 use serde_json::{Deserializer, Map, Value};
 
 use super::super::transaction::has_too_many_values;
 
 /// The messages of a call, which follow each other in the body.
-pub fn encode_all(body: &[u8], message: &MessageDescriptor, count_max: usize) -> Result<Vec<Bytes>, Status> {
+pub fn encode_all(body: &[u8], message: &MessageDescriptor, count_max: usize) -> Result<Vec<Bytes>, CallError> {
     if has_too_many_values(body) {
-        return Err(Status::invalid("the body has too many values for one request"));
+        return Err(CallError::invalid("the body has too many values for one request"));
     }
     let objects = Deserializer::from_slice(raftkv_wire::without_mark(body)).into_iter();
     match objects.take(count_max + 1).collect::<Result<Vec<Map<String, Value>>, _>>() {
         Ok(objects) if objects.len() <= count_max => {
             objects.iter().map(|object| encode(object, message).map(Bytes::from)).collect()
         }
-        Ok(_) => Err(Status::invalid(format!("the body has too many messages, the limit is {count_max}"))),
-        Err(error) => Err(Status::invalid(format!("the body is no JSON object in UTF-8: {:.200}", error.to_string()))),
+        Ok(_) => Err(CallError::invalid(format!("the body has too many messages, the limit is {count_max}"))),
+        Err(error) => {
+            Err(CallError::invalid(format!("the body is no JSON object in UTF-8: {:.200}", error.to_string())))
+        }
     }
 }
 
 /// The parser limits the depth of `object`.
-fn encode(object: &Map<String, Value>, message: &MessageDescriptor) -> Result<Vec<u8>, Status> {
+fn encode(object: &Map<String, Value>, message: &MessageDescriptor) -> Result<Vec<u8>, CallError> {
     let mut out = Vec::new();
     for field in &message.fields {
         match object.get(&field.name).or_else(|| object.get(&field.json_name)) {
@@ -49,7 +51,7 @@ enum Encoded {
     Content(Vec<u8>),
 }
 
-fn put_field(field: &FieldDescriptor, value: &Value, out: &mut Vec<u8>) -> Result<(), Status> {
+fn put_field(field: &FieldDescriptor, value: &Value, out: &mut Vec<u8>) -> Result<(), CallError> {
     let encoded = match field.field_type() {
         FieldType::Bool => value.as_bool().map(|flag| Encoded::Number(flag.into())),
         FieldType::Int64 | FieldType::Small => {
@@ -86,10 +88,10 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text).or_else(|_| BASE64_STANDARD.decode(text.replace(['\r', '\n'], ""))).ok()
 }
 
-fn wrong_form(field: &FieldDescriptor) -> Status {
+fn wrong_form(field: &FieldDescriptor) -> CallError {
     let one = match field.field_type() {
         FieldType::Message(_) if field.is_repeated() => {
-            return Status::invalid(format!("'{}' needs a list of objects", field.name));
+            return CallError::invalid(format!("'{}' needs a list of objects", field.name));
         }
         FieldType::Message(_) => "an object".to_string(),
         FieldType::Bool => "true or false".to_string(),
@@ -101,5 +103,5 @@ fn wrong_form(field: &FieldDescriptor) -> Status {
         }
     };
     let list = if field.is_repeated() { "a list, and in it " } else { "" };
-    Status::invalid(format!("'{}' needs {list}{one}", field.name))
+    CallError::invalid(format!("'{}' needs {list}{one}", field.name))
 }

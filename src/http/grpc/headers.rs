@@ -1,7 +1,7 @@
 //! The headers of a request in gRPC, and the headers and trailers of its answer. Pure.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use raftkv_etcd::{Call, CallOptions, Code, Dialect, Method, Shape, Status};
+use raftkv_etcd::{Call, CallError, CallOptions, Code, Dialect, Method, Shape};
 use raftkv_http2::{Header, StreamId};
 
 const CONTENT_TYPE: Header<'_> = ("content-type", "application/grpc");
@@ -16,7 +16,7 @@ const SENTENCE_CHARACTERS_MAX: usize = 600;
 #[derive(Default)]
 pub struct RequestHead {
     stream: StreamId,
-    method: Option<Result<Method, Status>>,
+    method: Option<Result<Method, CallError>>,
     is_post: bool,
     is_grpc: bool,
     requires_leader: bool,
@@ -54,13 +54,13 @@ impl RequestHead {
                 return OpenedCall { call: Call::new(method, options), shape, needs_certificate, http_status: "200" };
             }
             Some(Err(status)) => (status, "200"),
-            None => (Status::new(Code::Internal, "this port speaks HTTP/2 only for gRPC; use HTTP/1.1"), "415"),
+            None => (CallError::new(Code::Internal, "this port speaks HTTP/2 only for gRPC; use HTTP/1.1"), "415"),
         };
         OpenedCall { call: Call::refused(status, options), shape: Shape::Unary, needs_certificate: false, http_status }
     }
 }
 
-pub fn with_trailers(end: &Result<(), Status>, send: &mut dyn FnMut(&[Header<'_>])) {
+pub fn with_trailers(end: &Result<(), CallError>, send: &mut dyn FnMut(&[Header<'_>])) {
     let Err(status) = end else { return send(&[("grpc-status", "0")]) };
     let escaped = |text: &str| {
         let short: String = text.chars().take(SENTENCE_CHARACTERS_MAX).collect();
@@ -72,6 +72,6 @@ pub fn with_trailers(end: &Result<(), Status>, send: &mut dyn FnMut(&[Header<'_>
 }
 
 /// An answer without messages has its trailers among its headers.
-pub fn with_whole_response(http_status: &str, end: &Result<(), Status>, mut send: impl FnMut(&[Header<'_>])) {
+pub fn with_whole_response(http_status: &str, end: &Result<(), CallError>, mut send: impl FnMut(&[Header<'_>])) {
     with_trailers(end, &mut |trailers| send(&[&[(":status", http_status), CONTENT_TYPE], trailers].concat()));
 }

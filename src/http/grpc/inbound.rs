@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BytesMut};
 use raftkv_base::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
-use raftkv_etcd::{Call, Code, PREFIX_BYTES, Status};
+use raftkv_etcd::{Call, CallError, Code, PREFIX_BYTES};
 
 #[derive(Default)]
 pub struct Inbound {
@@ -53,15 +53,15 @@ impl Inbound {
     }
 
     /// Gives `call` the complete messages, and the end of the input.
-    pub fn pass_to(&mut self, call: &mut Call) -> Result<(), Status> {
+    pub fn pass_to(&mut self, call: &mut Call) -> Result<(), CallError> {
         let passed = self.pass_messages(call);
         if passed.is_err() {
-            (self.input, self.has_failed, self.reserved_bytes) = (BytesMut::new(), true, 0);
+            *self = Inbound { has_failed: true, ..Inbound::default() };
         }
         passed
     }
 
-    fn pass_messages(&mut self, call: &mut Call) -> Result<(), Status> {
+    fn pass_messages(&mut self, call: &mut Call) -> Result<(), CallError> {
         while let Some(bytes) = self.next_bytes() {
             check_prefix(self.input[0], bytes - PREFIX_BYTES)?;
             if self.input.len() < bytes {
@@ -71,11 +71,12 @@ impl Inbound {
                 if self.input.len() == bytes { std::mem::take(&mut self.input) } else { self.input.split_to(bytes) };
             message.advance(PREFIX_BYTES);
             call.on_message(message.freeze());
-            (self.has_passed, self.reserved_bytes) = (true, 0);
+            self.has_passed = true;
+            self.reserved_bytes = 0;
             self.passed_bytes += bytes;
         }
         if self.has_ended && self.is_within_message() {
-            return Err(Status::new(Code::Internal, "the request ends within a message"));
+            return Err(CallError::new(Code::Internal, "the request ends within a message"));
         }
         if self.has_ended {
             call.on_input_end();
@@ -98,13 +99,13 @@ impl Inbound {
 }
 
 /// The sentences are those of gRPC's server for Go.
-fn check_prefix(flags: u8, bytes: usize) -> Result<(), Status> {
+fn check_prefix(flags: u8, bytes: usize) -> Result<(), CallError> {
     if bytes > GRPC_MESSAGE_BYTES_MAX {
         let message = format!("grpc: received message larger than max ({bytes} vs. {GRPC_MESSAGE_BYTES_MAX})");
-        return Err(Status::new(Code::ResourceExhausted, message));
+        return Err(CallError::new(Code::ResourceExhausted, message));
     }
     if flags != 0 {
-        return Err(Status::new(
+        return Err(CallError::new(
             Code::Unimplemented,
             "grpc: Decompressor is not installed; send the message uncompressed",
         ));

@@ -22,15 +22,14 @@ use raftkv_base::limits::{
     GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
 };
 use raftkv_base::{CloseReason, Moment};
-use raftkv_etcd::{Progress, Shape, Status};
-use raftkv_http2::{Connection, Settings, StreamId};
+use raftkv_etcd::{CallError, Progress, Shape};
+use raftkv_http2::{Connection, Http2Settings, StreamId};
 use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit};
 use streams::{OpenStreams, Response, Stream};
 
 use super::etcd_node::EtcdNode;
 use super::events::check_room;
 use super::port::{PAUSE, SWEEP_INTERVAL, Site, has_memory};
-use super::routes::TLS_REQUIRED;
 
 /// A connection runs this many calls, or writes this much, before the next one has its turn.
 const TURN_CALLS_MAX: usize = 256;
@@ -42,6 +41,8 @@ const SESSION_BYTES: usize = 32 * 1024;
 const FRAME_BYTES: usize = 256;
 /// A stream that has been stuck for this many sweeps is reset.
 const STUCK_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
+const TLS_REQUIRED: &str =
+    "this node requires https and a client's certificate: etcdctl --cacert ca.pem --cert cert.pem --key key.pem";
 
 pub struct GrpcConnection {
     site: Arc<Site>,
@@ -58,7 +59,7 @@ pub struct GrpcConnection {
 
 impl GrpcConnection {
     pub fn new(site: Arc<Site>) -> GrpcConnection {
-        let http2 = Connection::new(Settings {
+        let http2 = Connection::new(Http2Settings {
             streams_max: GRPC_STREAMS_MAX,
             stream_window_bytes: GRPC_STREAM_WINDOW_BYTES as u32,
             connection_window_bytes: GRPC_CONNECTION_BYTES_MAX as u32,
@@ -90,7 +91,7 @@ impl GrpcConnection {
         self.http2.go_away();
         self.streams.change_all(|id, stream| {
             if matches!(stream.shape, Shape::Watch | Shape::Subscription | Shape::Dialogue) {
-                let status = Status::of(ErrorCode::ShuttingDown, "this node is stopping; ask another one");
+                let status = CallError::of(ErrorCode::ShuttingDown, "this node is stopping; ask another one");
                 stream.call.fail(&mut EtcdNode { site: &self.site, visit, call: id.cast_unsigned() }, status);
             }
         });
@@ -144,12 +145,12 @@ impl GrpcConnection {
 }
 
 /// Checks a new stream against the rules of the port.
-fn admit(stream: &mut Stream, node: &EtcdNode<'_, '_>) -> Result<(), Status> {
+fn admit(stream: &mut Stream, node: &EtcdNode<'_, '_>) -> Result<(), CallError> {
     if std::mem::replace(&mut stream.is_admitted, true) {
         return Ok(());
     }
     if node.visit.port.is_stranger && stream.needs_certificate {
-        return Err(Status::of(ErrorCode::TlsRequired, TLS_REQUIRED));
+        return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
     }
     if stream.is_endless() {
         check_room(&node.visit.port)?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
 use raftkv_base::limits::GRPC_CONNECTION_BYTES_MAX;
-use raftkv_etcd::{Call, Shape, Status};
+use raftkv_etcd::{Call, CallError, Shape};
 use raftkv_http2::{Header, StreamId, Streams};
 
 use super::headers::{self, RequestHead};
@@ -34,7 +34,7 @@ pub struct Stream {
     pub inbound: Inbound,
     pub response: Response,
     /// The result of the call, which follows its output.
-    pub end: Option<Result<(), Status>>,
+    pub end: Option<Result<(), CallError>>,
     pub is_admitted: bool,
     pub is_pausing: bool,
     is_ready: bool,

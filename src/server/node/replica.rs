@@ -489,7 +489,7 @@ impl Replica {
         self.maybe_expire(now, effects);
         self.maybe_note_urls(now, effects);
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
-        self.outage.on_tick(now, self.leaderless_since, self.raft.term_and_leader().1.is_some_and(|id| id != self.id));
+        self.tend_outage(now);
         self.tend_held(now, effects);
         self.tend_polls(now);
         self.tend_transfers(now, effects);

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
-use raftkv_http2::{Connection, Header, Settings, StreamId, Streams};
+use raftkv_http2::{Connection, Header, Http2Settings, StreamId, Streams};
 
-const SETTINGS: Settings = Settings {
+const SETTINGS: Http2Settings = Http2Settings {
     streams_max: 4,
     stream_window_bytes: 1024,
     connection_window_bytes: 100_000,

@@ -56,17 +56,22 @@ fn a_range_and_a_compaction_cover_many_pages() {
 fn the_history_reaches_back_to_a_compaction_within_its_share_of_the_memory() {
     let site = Site::prepare(1).start(&["--history-mib", "1", "--data-mib", "100"]);
     let (mut client, mut gateway) = (site.cluster.client(), Gateway::to(&site.http(1)));
-    let mut write_mib = |count: usize| (0..8 * count).for_each(|_| _ = client.put("k", vec![0; 128 * 1024]).unwrap());
+    let mut write = |count: usize| (0..count).for_each(|_| _ = client.put("k", vec![0; 128 * 1024]).unwrap());
     let mut has =
         |at: u64| gateway.ask(&format!(r#"kv/range {{"key":"aw==","keys_only":true,"revision":{at}}}"#)).0 == 200;
-    write_mib(2);
+    write(16);
     eventually("the leader trims", || !has(1));
     Gateway::to(&site.http(1)).succeed(r#"kv/compaction {"revision":16}"#);
-    write_mib(13);
+    let is_warned =
+        || site.cluster.client().status(&site.cluster.address(1)).unwrap().problems.concat().contains("compact more");
+    let written = (1..200).find(|_| {
+        write(1);
+        is_warned()
+    });
+    assert!(written.is_some_and(|count| count > 64), "the warning has come after {written:?} writes");
     site.cluster.await_log(1, "compact more often", 1);
     assert_eq!([15, 16, 17].map(&mut has), [false, true, true]);
-    site.expect("raftkv status || true", 0, "compact more often");
-    write_mib(4);
+    write(40);
     eventually("the leader trims beyond the share", || !has(16));
 }
 
@@ -177,7 +182,7 @@ fn each_watch_gets_a_large_revision_once_and_the_end_of_its_fragments() {
         |message: Value| json!([message["watch_id"], message["events"].as_array().map(Vec::len), message["fragment"]]);
     assert_eq!(
         watch.skip(2).take(4).map(brief).collect::<Value>(),
-        json!([[null, 1, true], ["1", 3, true], [null, null, null], ["1", 2, null]])
+        json!([[null, 1, null], ["1", 2, true], ["1", 2, true], ["1", 1, null]])
     );
 }
 
@@ -187,7 +192,7 @@ fn a_compaction_cancels_a_slow_watch_without_a_gap() {
     let (watch, mut client) = (Gateway::watch(&site.http(1), &create(ALL)), site.cluster.client());
     (0..30).for_each(|_| assert!(client.put("k", vec![0; 1 << 20]).is_ok()));
     Gateway::to(&site.http(1)).succeed(r#"kv/compaction {"revision":30}"#);
-    let (_, last) = (0..).zip(watch).skip(1).find(|(at, message)| revision(message) != Some(*at)).unwrap();
+    let (_, last) = (1..).zip(watch).skip(1).find(|(at, message)| revision(message) != Some(*at)).unwrap();
     assert_eq!(last["compact_revision"], "30");
 }
 
@@ -224,7 +229,7 @@ fn wrong_requests_get_their_cause_and_other_sites_stay_out() {
         (&format!("kv/txn -d '{nested}'"), "nested levels"),
         ("watch -d '{}'", "create_request"),
         ("auth/authenticate -d '{}'", "authentication is not enabled"),
-        ("lock/lock -d '{}'", "\"code\":12"),
+        ("maintenance/snapshot -d '{}'", "\"code\":12"),
     ] {
         site.expect(&format!("curl $HTTP/v3/{options}"), 0, part);
     }

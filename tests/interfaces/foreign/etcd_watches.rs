@@ -69,13 +69,13 @@ fn requested_progress_follows_the_events_of_the_slowest_watch() {
 fn a_watch_from_a_future_revision_gets_no_progress_before_its_start() {
     let site = Site::prepare(1).start(&[]);
     let mut gateway = Gateway::to(&site.http(1));
-    let future = create(r#""key":"Yg==","watch_id":5,"start_revision":5,"progress_notify":true"#);
+    let future = create(r#""key":"Yg==","watch_id":5,"start_revision":6,"progress_notify":true"#);
     let mut watch = Gateway::watch(&site.http(1), &(create(r#""key":"YQ==""#) + &future + PROGRESS_REQUEST)).skip(2);
-    for written in 1..=4 {
+    for written in 2..=5 {
         gateway.succeed(PUT_A);
         assert_eq!(watch.next().unwrap()["events"][0]["kv"]["mod_revision"], written.to_string());
     }
-    assert_eq!(revision(&watch.find(|message| is_progress_of("-1", message)).unwrap()), Some(4));
+    assert_eq!(revision(&watch.find(|message| is_progress_of("-1", message)).unwrap()), Some(5));
 }
 
 #[test]
@@ -118,14 +118,14 @@ fn an_idle_cluster_keeps_the_deletes_of_its_current_revision_and_cancels_older_w
 }
 
 #[test]
-fn a_watch_is_cancelled_if_the_changes_of_the_current_revision_are_unknown() {
+fn a_watch_is_cancelled_if_it_begins_before_the_first_revision_of_a_restored_cluster() {
     let mut site = Site::prepare(1).start(&[]);
     site.succeed("raftkv put a 1; raftkv delete a");
     crate::common::talk::back_up(&site.cluster);
     crate::common::talk::restore(&mut site.cluster);
     let current = revision(&Gateway::to(&site.http(1)).succeed("maintenance/status")).unwrap();
-    let watch = Gateway::watch(&site.http(1), &create(&format!(r#"{ALL},"start_revision":{current}"#)));
-    assert_eq!(watch.last().unwrap()["compact_revision"], (current + 1).to_string());
+    let watch = Gateway::watch(&site.http(1), &create(&format!(r#"{ALL},"start_revision":{}"#, current - 1)));
+    assert_eq!(watch.last().unwrap()["compact_revision"], current.to_string());
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn keys_scan_and_flushdb_cover_more_keys_than_one_step_takes() {
 #[test]
 fn a_command_beyond_a_limit_names_it_and_changes_nothing() {
     let (_cluster, mut redis) = single();
-    redis.expect("SETRANGE large 1048575 x", ":1048576");
+    redis.expect("SETRANGE large 1572863 x", ":1572864");
     let transaction = |count, command: fn(usize) -> String| format!("MULTI;SET new v;{};EXEC", each(count, command));
     for (commands, answer) in [
         ("SET '' v".into(), "-ERR bad_arguments: the key is empty"),
@@ -72,7 +72,7 @@ fn malformed_input_gets_its_cause_after_the_earlier_answers() {
     for (input, cause) in [
         ("*1\n", "CR LF"),
         ("GET k\r\n", "expected '*'"),
-        ("*1\r\n$99999999\r\n", "1 MiB"),
+        ("*1\r\n$99999999\r\n", "1.5 MiB"),
         ("*99999999\r\n", "words"),
         ("*1\r\n$1\r\nab\r\n", "longer"),
     ] {

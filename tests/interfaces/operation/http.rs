@@ -18,7 +18,7 @@ fn check(site: &Site, cases: &[(&str, u16, &str)]) {
 #[test]
 fn curl_reads_and_writes_keys_under_conditions() {
     let site = Site::prepare(3).start(&[]);
-    site.succeed("head -c 1048576 /dev/urandom > most; cat most most > more; cat more more > huge");
+    site.succeed("head -c 1048576 /dev/urandom > most; cat most most > more; cat more more most > huge");
     check(
         &site,
         &[

@@ -64,6 +64,6 @@ fn incomplete_bodies_fill_only_the_budget() {
         (0..HTTP_BUFFERED_BYTES_MAX / HTTP_BODY_BYTES_MAX + 2).map(|_| connect(&site.http(1))).collect();
     // The node may close a connection during its write.
     large.iter_mut().for_each(|stream| _ = stream.write_all(request.as_bytes()));
-    site.cluster.await_log(1, "the buffers of the HTTP port are full", 1);
+    site.cluster.await_log(1, "the largest", 1);
     assert!(ask(&mut small, "HEAD /health").ends_with("OK"));
 }

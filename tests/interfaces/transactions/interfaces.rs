@@ -151,7 +151,7 @@ fn the_largest_transaction_fits_an_entry_and_a_larger_one_is_refused() {
     let room = TRANSACTION_BYTES_MAX - with(0).cost_bytes();
     assert_eq!(cluster.client().transact(with(room)).unwrap().revision, Revision(1));
     assert_eq!(cluster.client().transact(with(room + 1)).unwrap_err().code(), "transaction_too_large");
-    let half = "v".repeat(600_000);
+    let half = "v".repeat(TRANSACTION_BYTES_MAX / 2);
     let answer = netcat(&cluster, 1, &format!("TXN\nIF VALUE != {half} k\nPUT a {half}\nPUT b 1\nCOMMIT\nCOUNT\n"));
     assert!(answer.starts_with("ERR transaction_too_large") && answer.ends_with("\n1\n"), "{answer}");
 }

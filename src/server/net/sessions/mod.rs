@@ -183,7 +183,8 @@ impl Net {
 
     pub(in crate::net) fn on_drain(&mut self) {
         let Some(port) = self.sessions.as_mut().filter(|port| !port.is_draining) else { return };
-        (port.is_draining, port.drains_until) = (true, Some(self.now + DRAIN_MAX));
+        port.is_draining = true;
+        port.drains_until = Some(self.now + DRAIN_MAX);
         for id in self.connections.ids() {
             if let Some(open) = self.session_of(id) {
                 open.is_due = true;
@@ -229,7 +230,8 @@ impl Net {
         let ConnectionRole::Session(open) = &mut connection.role else { return };
         self.spent_bytes += length;
         if length == 0 {
-            (connection.readable, open.input_ended) = (false, true);
+            connection.readable = false;
+            open.input_ended = true;
             open.session.on_end();
         } else if let Some(successor) = open.session.on_bytes(&self.chunk[..length]) {
             open.session = successor;

@@ -58,6 +58,24 @@ fn a_lock_passes_to_its_waiters_in_order_and_skips_a_canceled_one() {
 }
 
 #[test]
+fn the_cancel_of_an_earlier_call_leaves_the_key_of_a_later_one() {
+    let (_site, mut client) = single_node();
+    let queue = client.watch(watch_of(range_below("l")));
+    (1..=2).for_each(|lease| client.grant(lease));
+    let [holder, earlier, later] = [1, 2, 2].map(|lease| {
+        let stream = client.begin("/v3lockpb.Lock/Lock", &LockRequest { name: bytes("l"), lease });
+        client.receive::<WatchResponse>(queue);
+        stream
+    });
+    let held: LockResponse = client.receive(holder);
+    client.put("other", "v");
+    client.cancel(earlier);
+    client.put("other", "v");
+    client.call::<UnlockResponse>("/v3lockpb.Lock/Unlock", &UnlockRequest { key: held.key });
+    assert_eq!(client.receive::<LockResponse>(later).key, "l/2");
+}
+
+#[test]
 fn an_observer_sees_each_value_of_each_leader() {
     const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
     const PROCLAIM: &str = "/v3electionpb.Election/Proclaim";

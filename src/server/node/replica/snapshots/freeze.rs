@@ -24,7 +24,7 @@ impl Replica {
     /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large.
     pub(crate) fn freeze_for_image(&self) -> Option<FrozenState> {
         let mut state = self.freeze_with(Store::freeze_for_backup)?;
-        if !self.served.store().may_pass_old_limit() {
+        if !self.served.store().may_exceed_old_limit() {
             state.about.level = state.about.level.min(ROUTINES_LEVEL);
         }
         Some(state)

@@ -95,7 +95,7 @@ fn first_command_after_outage(level: u32, leaderless_ms: u64) -> CommandKind {
 #[test]
 fn after_a_long_outage_the_leader_extends_the_leases_before_it_ends_any() {
     let is_extension = |kind| matches!(kind, CommandKind::Routine(routine) if matches!(routine.root(), Instruction::ExtendLeases { .. }));
-    assert!(is_extension(first_command_after_outage(ETCD_LEVEL, 3000)));
+    assert!(is_extension(first_command_after_outage(ETCD_LEVEL, 1900)), "the election timeout counts too");
     assert_eq!(first_command_after_outage(ETCD_LEVEL, 500), CommandKind::Expire);
     assert_eq!(first_command_after_outage(ETCD_LEVEL - 1, 3000), CommandKind::Expire);
 }

@@ -2,7 +2,7 @@
 //!
 //! | outage | event | next state |
 //! |---|---|---|
-//! | closed | this node has known no leader for [`OUTAGE_MIN`] | open |
+//! | closed | the cluster may have had no leader for [`OUTAGE_MIN`] | open |
 //! | open, also at the start of the process | this node leads, and proposes the extension or needs none | closed |
 //! | open | this node follows a leader, whose duty the extension is | closed |
 //!
@@ -36,9 +36,9 @@ impl Outage {
         self.is_open
     }
 
-    pub fn on_tick(&mut self, now: Moment, leaderless_since: Option<Moment>, is_following: bool) {
+    fn on_tick(&mut self, now: Moment, leaderless_for: Option<Duration>, is_following: bool) {
         self.following_since = is_following.then(|| self.following_since.unwrap_or(now));
-        if leaderless_since.is_some_and(|since| now.since(since) > OUTAGE_MIN) {
+        if leaderless_for.is_some_and(|time| time > OUTAGE_MIN) {
             self.is_open = true;
         }
         // A leader that fails at once may not have committed its extension.
@@ -49,6 +49,12 @@ impl Outage {
 }
 
 impl Replica {
+    pub(crate) fn tend_outage(&mut self, now: Moment) {
+        // A node notices the loss of its leader only after an election timeout.
+        let leaderless_for = self.leaderless_since.map(|since| now.since(since) + self.raft.election_timeout_max());
+        self.outage.on_tick(now, leaderless_for, self.raft.term_and_leader().1.is_some_and(|id| id != self.id));
+    }
+
     pub(crate) fn maybe_extend_leases(&mut self, now: Moment, effects: &mut Effects) {
         if !self.outage.is_open || !self.has_applied_own_entry() {
             return;
