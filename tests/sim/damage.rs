@@ -8,7 +8,7 @@
 //!
 //! Memory can be damaged, too. Then one node has a wrong value, and the others must tell.
 
-use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{LogIndex, RecordParts, Term};
 use raftkv_disk::Wal;
 use raftkv_kv::{AnnexCursor, StoreBuilder};
@@ -57,9 +57,8 @@ impl World {
         let Some(running) = self.nodes[at].running() else { return };
         let mut state = running.actors.net.served.write();
         let frozen = state.store.freeze();
-        let level = if state.store.view().history().is_some() { TRANSACTIONS_LEVEL } else { SNAPSHOTS_LEVEL };
         let time_ms = self.checks.cluster_time_ms(running.replica().applied());
-        let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(level, time_ms);
+        let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(running.replica().level(), time_ms);
         let mut is_wrong = false;
         for record in frozen.records_after(None) {
             let mut value = record.value().to_vec();
