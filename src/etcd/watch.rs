@@ -159,7 +159,8 @@ impl WatchStream {
                     too_old.extend(self.on_create(&asked, now, cx).filter(|_| is_compacted));
                 }
                 Some(RequestUnion::CancelRequest(asked)) => {
-                    if self.remove(asked.watch_id) {
+                    let has_existed = self.remove(asked.watch_id);
+                    if has_existed {
                         cx.send(&WatchResponse { canceled: true, ..answer(asked.watch_id, now, cx) });
                     }
                 }

@@ -118,7 +118,7 @@ impl Store {
     /// Takes the changes up to the key `last`, or all of them.
     fn take_changes_until(&mut self, pending: &mut PendingChanges, last: Option<&[u8]>) {
         while let Some(first) = pending.changes.first_entry()
-            && last.is_none_or(|last| first.key() <= &last)
+            && last.is_none_or(|last| first.key()[..] <= *last)
         {
             let (key, record) = first.remove_entry();
             self.set(&key, record.as_ref());
