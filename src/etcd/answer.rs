@@ -224,6 +224,11 @@ impl Pieces {
         if self.bytes > MESSAGE_BYTES_MAX {
             return Err(too_large(self.bytes));
         }
+        if cx.is_gateway() && self.bytes > 2 * OUTPUT_BYTES_TARGET {
+            // The gateway may first wait for the memory of the whole text. Meanwhile the call must hold no copy of a value.
+            put_prefix(self.bytes, 0, &mut cx.call.out);
+            return wait(Until::Turn, |cx| self.send_rest(cx, then));
+        }
         put_prefix(self.bytes, self.bytes.min(2 * OUTPUT_BYTES_TARGET), &mut cx.call.out);
         self.send_rest(cx, then)
     }

@@ -15,6 +15,7 @@
 use std::mem::{replace, take};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_base::api::{Error, ErrorCode, Request};
@@ -30,13 +31,15 @@ use raftkv_wire::input::take_with;
 use super::etcd_node::EtcdNode;
 use super::gateway::{GatewayCall, GatewayProgress};
 use super::grpc::GrpcConnection;
-use super::port::{MEMORY_AWAITED_MAX, PAUSE, Site, has_memory};
+use super::port::{PAUSE, Site, has_memory};
 use super::request::RequestParser;
 use super::response::HttpResponse;
 use super::routes::{Caller, Continuation, Handled, HttpStep, is_watch, route};
 
 /// A connection takes this many steps before the next one has its turn.
 const TURN_STEPS_MAX: usize = 4;
+/// A large answer waits this long for memory. Then the loop may close the connections that hold it.
+const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
 
 pub struct HttpConnection {
     site: Arc<Site>,

@@ -17,8 +17,6 @@ use super::connection::HttpConnection;
 
 /// A session that waits for memory, or for a leader, looks again after this time.
 pub const PAUSE: Duration = Duration::from_millis(10);
-/// A large answer waits this long for memory.
-pub const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
 /// A session looks at the deadlines of its calls this often.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -23,7 +23,7 @@ use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, GATEW
 use raftkv_server::net::Circumstances;
 
 use super::events::{check_room, stream_head};
-use super::port::{MEMORY_AWAITED_MAX, PAUSE, SWEEP_INTERVAL};
+use super::port::{PAUSE, SWEEP_INTERVAL};
 use super::request::{HttpRequest, HttpVersion};
 use super::response::HttpResponse;
 use super::routes::HttpStep;
@@ -133,10 +133,11 @@ impl GatewayCall {
 
     /// Does a bounded amount of work.
     pub fn advance(&mut self, out: &mut BytesMut, node: &mut dyn CallHost) -> GatewayProgress {
-        let wakes_at = self.run(node);
-        if self.must_await_memory(node) {
+        // The call stands still while its answer waits for memory.
+        let wakes_at = (!self.must_await_memory(node)).then(|| self.run(node));
+        let Some(wakes_at) = wakes_at.filter(|_| !self.must_await_memory(node)) else {
             return GatewayProgress::Waits(node.now() + PAUSE);
-        }
+        };
         let reserved_bytes = self.text.capacity();
         while self.writer.write_some(self.call.output(), &mut self.text) {
             if self.shape.is_endless() && self.shape.has_output_stream() {
@@ -170,7 +171,7 @@ impl GatewayCall {
         }
     }
 
-    /// Reserves the memory for the whole text of a large answer, or waits a little for it.
+    /// Reserves the memory for the whole text of a large answer, or waits for it as long as for the node.
     fn must_await_memory(&mut self, node: &dyn CallHost) -> bool {
         let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
         if self.shape.has_output_stream() || !(ENCODED_BYTES_TARGET..=GATHERED_BYTES_MAX).contains(&text_bytes) {
@@ -180,7 +181,7 @@ impl GatewayCall {
             self.text.reserve_exact(text_bytes);
             return false;
         }
-        node.now() < *self.awaits_memory_until.get_or_insert(node.now() + MEMORY_AWAITED_MAX)
+        node.now() < *self.awaits_memory_until.get_or_insert(node.now() + node.answers_within())
     }
 
     /// Runs the call, and returns the time for its next pause or sweep.

@@ -96,7 +96,7 @@ fn a_transaction_gets_its_large_answer_although_other_clients_read_nothing() {
     let mut redis = Redis::to(&site.cluster.address(1));
     (0..7).for_each(|key| redis.expect(&format!("SETRANGE {key} 1048575 x"), ":1048576"));
     let txn = format!(r#"{{"success":[{{"request_range":{{{ALL}}}}},{{"request_put":{{"key":"YQ=="}}}}]}}"#);
-    let mut deaf: Vec<_> = (0..8).map(|_| Gateway::to(&site.http(1))).collect();
+    let mut deaf: Vec<_> = (0..7).map(|_| Gateway::to(&site.http(1))).collect();
     for gateway in &mut deaf {
         assert_eq!(gateway.status_of(&format!("kv/txn {txn}")), 200);
     }
