@@ -171,7 +171,7 @@ impl Connection {
         !self.wants_to_send() && unsafe { sys::nghttp2_session_want_read(self.0.as_ptr()) == 0 }
     }
 
-    /// Begins a response whose body comes from [`Streams::body`].
+    /// Begins a response whose body comes from [`Streams::send_body`].
     pub fn respond(&mut self, stream: StreamId, headers: &[Header<'_>]) {
         let provider =
             sys::nghttp2_data_provider2 { source: sys::nghttp2_data_source { fd: 0 }, read_callback: Some(read_body) };

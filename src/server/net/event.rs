@@ -128,7 +128,7 @@ pub enum Letter {
     Event(ToNet),
     /// The result of looking up a peer's name.
     Resolved(Resolved),
-    /// The node is about to stop. See [`super::sessions`].
+    /// The node is about to stop. The module `sessions` describes the steps.
     Drain,
 }
 
