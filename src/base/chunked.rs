@@ -5,7 +5,8 @@
 //! chunk.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 /// Number of items in a full chunk.
 const CHUNK: usize = 1024;

@@ -22,9 +22,10 @@
 
 use std::ops::Bound;
 use std::slice;
-use std::sync::Arc;
 
 use raftkv_base::prefetch::prefetch;
+// Without weak references, the test for a single owner is a plain load. The standard library needs an atomic exchange.
+use triomphe::Arc;
 
 pub use self::build::TreeBuilder;
 pub use self::path::Path;
@@ -279,15 +280,23 @@ impl<R: Keyed + Clone> Tree<R> {
 }
 
 impl<R: Keyed + Clone> Node<R> {
-    /// Copies the node if a clone of the tree shares it. The copy changes the reference count of every item, and each
-    /// count is in other memory. So all counts are prefetched together.
+    /// Copies the node if a clone of the tree shares it.
+    #[inline(always)]
     fn unshared(node: &mut Arc<Node<R>>) -> &mut Node<R> {
-        if let Node::Leaf(leaf) = &**node
-            && Arc::strong_count(node) > 1
-        {
+        if !node.is_unique() {
+            Node::unshare(node);
+        }
+        Arc::get_mut(node).expect("only this tree can share the node again")
+    }
+
+    /// The copy changes the reference count of every item, and each count is in other memory. So all counts are
+    /// prefetched together.
+    #[cold]
+    fn unshare(node: &mut Arc<Node<R>>) {
+        if let Node::Leaf(leaf) = &**node {
             leaf.iter_from(0).for_each(Keyed::prefetch_count);
         }
-        Arc::make_mut(node)
+        Arc::make_mut(node);
     }
 
     fn upsert(

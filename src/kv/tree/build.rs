@@ -1,7 +1,7 @@
 //! Makes a tree from items in ascending order, from the leaves up. All leaves are full except the last two. On the
 //! levels above, the nodes share their children evenly.
 
-use std::sync::Arc;
+use triomphe::Arc;
 
 use super::{Inner, KEYS_MAX, KEYS_MIN, Keyed, Node, Separator, Tree, separator_between};
 

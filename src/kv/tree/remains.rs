@@ -1,12 +1,12 @@
 //! Frees a tree in steps, because a drop would free all its nodes at once.
 
-use std::sync::Arc;
+use triomphe::{Arc, UniqueArc};
 
 use super::{Node, Tree};
 
 /// The nodes of a tree that is no longer needed. Other trees may share some of them.
 #[derive(Debug)]
-pub struct Remains<R>(Vec<Arc<Node<R>>>);
+pub struct Remains<R>(pub(super) Vec<Arc<Node<R>>>);
 
 impl<R> Default for Remains<R> {
     fn default() -> Remains<R> {
@@ -26,7 +26,7 @@ impl<R> Remains<R> {
         for _ in 0..nodes {
             let Some(node) = self.0.pop() else { break };
             // The nodes below a shared node are shared, too.
-            if let Some(Node::Inner(inner)) = Arc::into_inner(node) {
+            if let Some(Node::Inner(inner)) = Arc::into_unique(node).map(UniqueArc::into_inner) {
                 self.0.extend(inner.children);
             }
         }

@@ -1,8 +1,7 @@
 //! Compares the tree with `BTreeMap`, and checks the rules of the tree after each change.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_base::Random;
 
@@ -189,27 +188,31 @@ fn a_tree_is_freed_in_bounded_steps_without_the_nodes_that_another_tree_shares()
     for at in 0..5_000 {
         put(&mut tree, &number(at), 0);
     }
-    let (mut of_frozen, mut of_tree) = (Vec::new(), Vec::new());
-    collect_nodes(&frozen.root, &mut of_frozen);
-    collect_nodes(&tree.root, &mut of_tree);
-    let shared = of_frozen.iter().filter(|node| of_tree.iter().any(|other| other.ptr_eq(node))).count();
-    assert!(shared > 100 && of_frozen.len() - shared > 50, "{shared} of {} nodes are shared", of_frozen.len());
-    let alive = || of_frozen.iter().filter(|node| node.strong_count() > 0).count();
-    let (mut remains, mut before) = (Remains::from(frozen), alive());
+    let of_tree = addresses_below(slice::from_ref(&tree.root));
+    let unshared = |remains: &Remains<Row>| addresses_below(&remains.0).difference(&of_tree).count();
+    let mut remains = Remains::from(frozen);
+    let (all, mut before) = (addresses_below(&remains.0).len(), unshared(&remains));
+    assert!(before > 50 && all - before > 100, "{before} of {all} nodes are not shared");
     while !remains.free_some(STEP) {
-        assert!(before - alive() <= STEP, "one step freed {} nodes", before - alive());
-        before = alive();
+        let after = unshared(&remains);
+        assert!(before - after <= STEP, "one step freed {} nodes", before - after);
+        before = after;
     }
-    assert_eq!(alive(), shared);
+    assert!(before <= STEP, "the last step freed {before} nodes");
     check(&tree);
     assert!(tree.iter_from(Bound::Unbounded).map(|row| row.value).skip(5_000).eq(5_000..20_000));
 }
 
-fn collect_nodes(node: &Arc<Node<Row>>, nodes: &mut Vec<Weak<Node<Row>>>) {
-    nodes.push(Arc::downgrade(node));
-    if let Node::Inner(inner) = &**node {
-        inner.children.iter().for_each(|child| collect_nodes(child, nodes));
+/// The addresses of these nodes, and of all nodes below them.
+fn addresses_below(nodes: &[Arc<Node<Row>>]) -> BTreeSet<*const Node<Row>> {
+    let mut addresses = BTreeSet::new();
+    for node in nodes {
+        addresses.insert(Arc::as_ptr(node));
+        if let Node::Inner(inner) = &**node {
+            addresses.extend(addresses_below(&inner.children));
+        }
     }
+    addresses
 }
 
 #[test]
