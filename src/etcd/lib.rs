@@ -37,6 +37,8 @@ mod snapshot;
 mod state;
 mod status;
 mod step;
+#[cfg(test)]
+mod tests;
 mod txn;
 mod watch;
 

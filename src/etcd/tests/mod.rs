@@ -1,0 +1,112 @@
+//! Calls in situations that real nodes can't be brought into on purpose. `tests/interfaces` has the others.
+
+mod node;
+
+use std::time::Duration;
+
+use node::Follower;
+use raftkv_base::api::ErrorCode;
+
+use crate::messages::etcdserverpb::watch_request::RequestUnion;
+use crate::messages::etcdserverpb::*;
+use crate::messages::v3electionpb::{
+    CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse, ProclaimRequest,
+};
+use crate::messages::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use crate::{CallError, CallHost};
+
+const LOCK: &str = "/v3lockpb.Lock/Lock";
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const LEASE: i64 = 7;
+
+fn node_with_lease() -> Follower {
+    let mut node = Follower::new();
+    node.call::<()>("/etcdserverpb.Lease/LeaseGrant", &LeaseGrantRequest { id: LEASE, ttl: 600 });
+    node
+}
+
+fn lock_request() -> LockRequest {
+    LockRequest { name: "lock".into(), lease: LEASE }
+}
+
+fn watch_request(request: RequestUnion) -> WatchRequest {
+    WatchRequest { request_union: Some(request) }
+}
+
+fn create_request() -> WatchRequest {
+    watch_request(RequestUnion::CreateRequest(WatchCreateRequest { key: "a".into(), ..Default::default() }))
+}
+
+fn serializable_count(node: &mut Follower, key: bytes::Bytes) -> i64 {
+    let range = RangeRequest { key, serializable: true, ..Default::default() };
+    node.call::<RangeResponse>("/etcdserverpb.KV/Range", &range).count
+}
+
+#[test]
+fn a_failed_lock_withdraws_its_key() {
+    let mut node = node_with_lease();
+    node.is_readable = false;
+    let mut caller = node.begin(LOCK, &lock_request());
+    assert!(node.leader.view().get(b"lock/7").is_some());
+    node.pass(Duration::from_secs(11), &mut caller);
+    assert!(matches!(&caller.end, Some(Err(status)) if status.cause.contains("lacks the data")), "{:?}", caller.end);
+    assert!(node.leader.view().get(b"lock/7").is_none());
+}
+
+#[test]
+fn a_serializable_read_sees_an_unlock_through_the_same_node() {
+    let mut node = node_with_lease();
+    let LockResponse { key, .. } = node.call(LOCK, &lock_request());
+    assert_eq!(serializable_count(&mut node, key.clone()), 1);
+    node.call::<()>("/v3lockpb.Lock/Unlock", &UnlockRequest { key: key.clone() });
+    assert_eq!(serializable_count(&mut node, key), 0);
+}
+
+#[test]
+fn a_serializable_read_sees_the_end_of_a_lease_through_the_same_node() {
+    let mut node = node_with_lease();
+    let LockResponse { key, .. } = node.call(LOCK, &lock_request());
+    node.call::<()>("/etcdserverpb.Lease/LeaseRevoke", &LeaseRevokeRequest { id: LEASE });
+    assert_eq!(serializable_count(&mut node, key), 0);
+}
+
+#[test]
+fn a_node_without_a_leader_sends_no_progress() {
+    let mut node = node_with_lease();
+    let mut caller = node.begin(WATCH, &create_request());
+    assert!(caller.receive::<WatchResponse>().unwrap().created);
+    let progress = watch_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    node.leaderless_since = Some(node.now());
+    node.send(&mut caller, &progress);
+    assert_eq!(caller.receive::<WatchResponse>(), None);
+    node.leaderless_since = None;
+    node.send(&mut caller, &progress);
+    assert_eq!(caller.receive::<WatchResponse>().unwrap().watch_id, -1);
+}
+
+#[test]
+fn a_watch_ends_if_its_node_stays_unreadable() {
+    let mut node = node_with_lease();
+    node.is_readable = false;
+    let mut caller = node.begin(WATCH, &create_request());
+    node.pass(Duration::from_secs(29), &mut caller);
+    assert_eq!(caller.end, None);
+    node.pass(Duration::from_secs(1), &mut caller);
+    let stalled = CallError::of(ErrorCode::Timeout, "this node can't read its data; ask another node");
+    assert_eq!(caller.end, Some(Err(stalled)));
+}
+
+#[test]
+fn an_observer_sees_the_value_of_the_oldest_revision() {
+    let mut node = node_with_lease();
+    let campaign = CampaignRequest { name: "vote".into(), lease: LEASE, value: "first".into() };
+    let CampaignResponse { leader, .. } = node.call("/v3electionpb.Election/Campaign", &campaign);
+    let mut caller = node.begin("/v3electionpb.Election/Observe", &LeaderRequest { name: "vote".into() });
+    assert_eq!(caller.receive::<LeaderResponse>().unwrap().kv.unwrap().value, "first");
+    node.meanwhile(|node| {
+        node.call::<()>("/v3electionpb.Election/Proclaim", &ProclaimRequest { leader, value: "second".into() });
+        node.trim(node.known_revision());
+    });
+    node.run(&mut caller);
+    assert_eq!(caller.receive::<LeaderResponse>().unwrap().kv.unwrap().value, "second");
+}

@@ -1,0 +1,216 @@
+//! A follower without threads, whose clock, lag and faults the test controls.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Buf;
+use prost::Message;
+use raftkv_base::api::{Answer, Error, ErrorCode, Outcome, Request};
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::{Command, CommandKind, Members, Moment, NodeId, Revision};
+use raftkv_kv::{CommandResult, Store, View};
+
+use crate::messages::etcdserverpb::ResponseHeader;
+use crate::{Call, CallError, CallHost, CallOptions, Dialect, Method, Progress};
+
+/// A call that is still ready after this many runs spins.
+const RUNS_MAX: usize = 100;
+
+/// As a real follower, it acknowledges a write before it has applied it. A linearizable read makes it catch up.
+pub struct Follower {
+    pub leader: Store,
+    own: Store,
+    unapplied: Vec<Command>,
+    known_revision: Cell<Revision>,
+    pub now: Moment,
+    pub leaderless_since: Option<Moment>,
+    pub is_readable: bool,
+    /// The poll that waits for a change.
+    poll: Option<Request>,
+}
+
+/// One call, as its client sees it.
+pub struct Caller {
+    pub call: Call,
+    pub end: Option<Result<(), CallError>>,
+}
+
+impl Follower {
+    pub fn new() -> Follower {
+        let [leader, own] = [(); 2].map(|()| {
+            let mut store = Store::new();
+            store.on_level(PEER_PROTOCOL_LEVEL);
+            store
+        });
+        let (unapplied, known_revision) = Default::default();
+        let now = Moment::ZERO + Duration::from_secs(1);
+        Follower { leader, own, unapplied, known_revision, now, leaderless_since: None, is_readable: true, poll: None }
+    }
+
+    /// Begins a call, and runs it until it waits.
+    pub fn begin(&mut self, path: &str, request: &impl Message) -> Caller {
+        let options = CallOptions { dialect: Dialect::Grpc, requires_leader: false };
+        let mut caller = Caller { call: Call::new(Method::at(path.as_bytes()).unwrap(), options), end: None };
+        self.send(&mut caller, request);
+        caller
+    }
+
+    pub fn send(&mut self, caller: &mut Caller, message: &impl Message) {
+        caller.call.on_message(message.encode_to_vec().into());
+        self.run(caller);
+    }
+
+    #[track_caller]
+    pub fn call<A: Message + Default>(&mut self, path: &str, request: &impl Message) -> A {
+        let mut caller = self.begin(path, request);
+        assert_eq!(caller.end, Some(Ok(())), "{path}");
+        caller.receive().expect("the call has an answer")
+    }
+
+    /// Runs the call until it waits for a change, for its client, or for the clock.
+    pub fn run(&mut self, caller: &mut Caller) {
+        for _ in 0..RUNS_MAX {
+            if let Some(answer) = self.answer_poll() {
+                caller.call.on_answer(0, answer);
+            }
+            if !caller.call.is_ready() {
+                return;
+            }
+            if let Progress::Ended(end) = caller.call.run(self) {
+                caller.end = Some(end);
+            }
+        }
+        panic!("the call spins");
+    }
+
+    /// Lets `time` pass, and ends the pause of the call.
+    pub fn pass(&mut self, time: Duration, caller: &mut Caller) {
+        self.now = self.now + time;
+        caller.call.on_pause_end();
+        self.run(caller);
+    }
+
+    /// Runs `work`, which no waiting poll notices before its end.
+    pub fn meanwhile(&mut self, work: impl FnOnce(&mut Follower)) {
+        let poll = self.poll.take();
+        work(self);
+        self.catch_up();
+        self.poll = poll;
+    }
+
+    /// The leader drops the history before `oldest`.
+    pub fn trim(&mut self, oldest: Revision) {
+        let command = CommandKind::Trim { oldest }.into();
+        self.leader.apply(&command);
+        self.unapplied.push(command);
+    }
+
+    fn catch_up(&mut self) {
+        for command in self.unapplied.drain(..) {
+            self.own.apply(&command);
+        }
+    }
+
+    fn answer_poll(&mut self) -> Option<Answer> {
+        let Some(Request::Changes(poll)) = &self.poll else { return None };
+        let revision = self.own.view().revision();
+        let answer = match self.own.view().changes(poll, &mut 0) {
+            Ok(page) if page.next > revision && !poll.wait.is_zero() => return None,
+            Ok(page) => Ok(Outcome::Changes { revision, page: Box::new(page) }),
+            Err(error) => Err(Error::new(ErrorCode::RevisionCompacted, error.to_string())),
+        };
+        self.poll = None;
+        Some(answer)
+    }
+
+    fn write(&mut self, request: Request) -> Outcome {
+        let command = Command::of_write(request);
+        let result = self.leader.apply(&command);
+        self.unapplied.push(command);
+        match result {
+            CommandResult::Routine(Ok(result)) => Outcome::Routine(result),
+            CommandResult::Lease { revision, result } => Outcome::Lease { revision, result },
+            CommandResult::Written { revision, .. } => Outcome::Put { revision },
+            other => panic!("no test expects {other:?}"),
+        }
+    }
+}
+
+impl Caller {
+    pub fn receive<A: Message + Default>(&mut self) -> Option<A> {
+        let output = self.call.output();
+        let length = output.get(1..5)?.get_u32() as usize;
+        output.advance(5);
+        Some(A::decode(output.split_to(length)).unwrap())
+    }
+}
+
+impl CallHost for Follower {
+    fn now(&self) -> Moment {
+        self.now
+    }
+
+    fn unix_ms(&self) -> u64 {
+        0
+    }
+
+    fn header(&self) -> ResponseHeader {
+        ResponseHeader::default()
+    }
+
+    fn members(&self) -> Arc<Members> {
+        unimplemented!("no test lists the members")
+    }
+
+    fn url_of(&self, _: NodeId) -> Option<String> {
+        None
+    }
+
+    fn leaderless_since(&self) -> Option<Moment> {
+        self.leaderless_since
+    }
+
+    fn answers_within(&self) -> Duration {
+        Duration::from_secs(1)
+    }
+
+    fn known_revision(&self) -> Revision {
+        self.known_revision.get()
+    }
+
+    fn note_revision(&self, revision: Revision) {
+        self.known_revision.set(self.known_revision.get().max(revision));
+    }
+
+    fn has_memory(&self) -> bool {
+        true
+    }
+
+    fn read(&self, read: &mut dyn FnMut(View<'_>)) {
+        if self.is_readable {
+            read(self.own.view());
+        }
+    }
+
+    fn ask(&mut self, _: u16, request: Request) -> Option<Answer> {
+        if let Request::Changes(_) = request {
+            self.poll = Some(request);
+            return None;
+        }
+        if self.leaderless_since.is_some() {
+            return Some(Err(Error::new(ErrorCode::NoLeader, "there is no leader")));
+        }
+        if request.is_write() {
+            return Some(Ok(self.write(request)));
+        }
+        self.catch_up();
+        Some(Ok(Outcome::Value { revision: self.own.view().revision(), found: None }))
+    }
+
+    fn end_wait(&mut self) {
+        if let Some(Request::Changes(poll)) = &mut self.poll {
+            poll.wait = Duration::ZERO;
+        }
+    }
+}
