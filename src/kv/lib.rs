@@ -49,7 +49,7 @@ mod transaction;
 mod tree;
 mod view;
 
-pub use annex::AnnexCursor;
+pub use annex::{AnnexCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
 pub use builder::{BadRecord, StoreBuilder};
 pub use digest::Digest;
 pub use frozen::Frozen;

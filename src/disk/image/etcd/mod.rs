@@ -29,7 +29,7 @@ use bolt::{Database, Extent};
 use raftkv_base::limits::{ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
 use raftkv_base::packing::Pack;
 use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
-use raftkv_kv::{BadRecord, Digest};
+use raftkv_kv::{BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM};
 use schema::{ChangeKind, KeyValue, Lease};
 use sort::{Put, Run, SORT_BYTES_MAX, Sorter};
 
@@ -37,9 +37,6 @@ use super::super::snapshot::{ChunkSink, SnapshotAbout};
 use super::head::ImageHead;
 use super::read::ImageError;
 
-/// The tags of the annex's items; see `kv/annex.rs`.
-const LEASE_ITEM: u8 = 5;
-const KEY_WITH_LEASE_ITEM: u8 = 7;
 /// Most bytes of a key that a message shows.
 const SHOWN_KEY_BYTES_MAX: usize = 200;
 
