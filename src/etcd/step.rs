@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use raftkv_base::api::{Error, Outcome, Request};
+pub use raftkv_base::api::Answer;
+use raftkv_base::api::{Outcome, Request};
 use raftkv_base::{Instruction, Revision, RoutineResult};
 use raftkv_kv::View;
 
@@ -13,8 +14,6 @@ use crate::call::{CallHost, CallOptions, Dialect};
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::status::{CallError, Code};
 
-/// The node's answer to a request.
-pub type Answer = Result<Outcome, Error>;
 pub(crate) type Flow = Result<Step, CallError>;
 pub(crate) type Then<T> = Box<dyn FnOnce(T, &mut Context<'_>) -> Flow + Send>;
 

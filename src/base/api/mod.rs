@@ -34,6 +34,8 @@ pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
 #[doc(hidden)]
 pub use paged_scan::{ListingRestarts, PagedScan};
 pub use reports::{Report, StoredData, StoredSnapshot, TakenBackup};
+#[doc(hidden)]
+pub use request::Answer;
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
 #[doc(hidden)]
 pub use watch_cursor::WatchCursor;

@@ -5,8 +5,9 @@
 //! | `requests`, `answers` | JSON to protobuf, and back; both follow the descriptors |
 //! | `error` | the JSON of errors |
 //!
-//! An answer has a `Content-Length` unless it is very large, or finds no memory. A stream has one chunk for each message, because some clients parse
-//! each chunk by itself. HTTP/1.0 has no chunks: there, the body ends with the connection.
+//! An answer has a `Content-Length` unless it is very large, or finds no memory. A stream has one chunk for each
+//! message, because some clients parse each chunk by itself. HTTP/1.0 has no chunks: there, the body ends with the
+//! connection.
 
 mod answers;
 mod error;
@@ -75,7 +76,7 @@ pub fn serve(request: &HttpRequest, port: &Circumstances) -> HttpStep {
 impl GatewayCall {
     fn new(request: &HttpRequest, port: &Circumstances) -> Result<GatewayCall, CallError> {
         let method = Method::in_gateway(method_of(&request.path).unwrap_or_default())?;
-        let [asked, answered] = SCHEMA.messages_of(method.path()).expect("a test finds each method in the schema");
+        let [asked, answered] = SCHEMA.messages_of(method.path()).expect("the schema has each method of the table");
         let shape = method.shape();
         if shape.is_endless() {
             check_room(port)?;

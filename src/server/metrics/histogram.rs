@@ -102,25 +102,39 @@ impl Histogram {
         fine.chain(&self.buckets).chain([&self.sum_ns]).for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
 
-    pub fn buckets(&self) -> Buckets {
-        let cumulative = self.buckets.iter().scan(0, |sum, bucket| {
-            *sum += bucket.load(Ordering::Relaxed);
+    pub fn summed_with<'a>(&'a self, other: Option<&'a Histogram>) -> Summed<'a> {
+        Summed(self, other)
+    }
+}
+
+/// Histograms of the same stage that different threads write. A reader sees their sum.
+#[derive(Clone, Copy)]
+pub struct Summed<'a>(&'a Histogram, Option<&'a Histogram>);
+
+impl<'a> Summed<'a> {
+    fn parts(self) -> impl Iterator<Item = &'a Histogram> {
+        [self.0].into_iter().chain(self.1)
+    }
+
+    pub fn buckets(self) -> Buckets {
+        let cumulative = (0..self.0.buckets.len()).scan(0, |sum, at| {
+            *sum += self.parts().map(|part| part.buckets[at].load(Ordering::Relaxed)).sum::<u64>();
             Some(*sum)
         });
-        Buckets { cumulative: cumulative.collect(), sum: Duration::from_nanos(self.sum_ns.load(Ordering::Relaxed)) }
+        let sum = self.parts().map(|part| Duration::from_nanos(part.sum_ns.load(Ordering::Relaxed))).sum();
+        Buckets { cumulative: cumulative.collect(), sum }
     }
 
     /// The percentiles since the start.
-    pub fn total(&self) -> Percentiles {
-        let [even, odd] = &self.periods;
-        percentiles([&self.before, &even.counts, &odd.counts].into_iter())
+    pub fn total(self) -> Percentiles {
+        percentiles(self.parts().flat_map(|part| [&part.before, &part.periods[0].counts, &part.periods[1].counts]))
     }
 
     /// The percentiles of the present period and the one before.
-    pub fn lately(&self, now: Moment) -> Percentiles {
+    pub fn lately(self, now: Moment) -> Percentiles {
         let newest = period_of(now);
         let is_late = |period: &&Period| (newest - 1..=newest).contains(&period.number.load(Ordering::Relaxed));
-        percentiles(self.periods.iter().filter(is_late).map(|period| &period.counts))
+        percentiles(self.parts().flat_map(|part| &part.periods).filter(is_late).map(|period| &period.counts))
     }
 }
 
@@ -226,7 +240,7 @@ mod tests {
             histogram.record(START, Duration::from_micros(micros), 1);
         }
         histogram.record(START, Duration::from_secs(100), 1);
-        let Percentiles { count, p50, p90, p99, p999, max } = histogram.total();
+        let Percentiles { count, p50, p90, p99, p999, max } = histogram.summed_with(None).total();
         assert_eq!((count, max), (1001, Duration::from_secs(100)));
         for (said, micros) in [(p50, 501), (p90, 901), (p99, 991), (p999, 1000)] {
             let exact = Duration::from_micros(micros);
@@ -237,11 +251,11 @@ mod tests {
     #[test]
     fn nothing_is_said_beyond_what_the_longest_was() {
         let histogram = Histogram::default();
-        assert_eq!(histogram.total(), Percentiles::default());
+        assert_eq!(histogram.summed_with(None).total(), Percentiles::default());
         histogram.record(START, Duration::from_nanos(1_000_001), 5);
         let exact = Duration::from_nanos(1_000_001);
         assert_eq!(
-            histogram.total(),
+            histogram.summed_with(None).total(),
             Percentiles { count: 5, p50: exact, p90: exact, p99: exact, p999: exact, max: exact }
         );
     }
@@ -253,15 +267,27 @@ mod tests {
         let record = |periods, millis| histogram.record(at(periods), Duration::from_millis(millis), 1);
         record(0, 900);
         record(1, 5);
-        assert_eq!((histogram.lately(at(1)).count, histogram.lately(at(1)).max), (2, Duration::from_millis(900)));
+        assert_eq!(
+            (histogram.summed_with(None).lately(at(1)).count, histogram.summed_with(None).lately(at(1)).max),
+            (2, Duration::from_millis(900))
+        );
         record(2, 6);
-        assert_eq!((histogram.lately(at(2)).count, histogram.lately(at(2)).max), (2, Duration::from_millis(6)));
+        assert_eq!(
+            (histogram.summed_with(None).lately(at(2)).count, histogram.summed_with(None).lately(at(2)).max),
+            (2, Duration::from_millis(6))
+        );
         // From here on, nothing is recorded.
-        assert_eq!(histogram.lately(at(3)).count, 1);
-        assert_eq!(histogram.lately(at(4)), Percentiles::default());
+        assert_eq!(histogram.summed_with(None).lately(at(3)).count, 1);
+        assert_eq!(histogram.summed_with(None).lately(at(4)), Percentiles::default());
         // Period 40 uses the counters of period 2. The older counts move to the total.
         record(40, 7);
-        assert_eq!((histogram.lately(at(40)).count, histogram.lately(at(40)).max), (1, Duration::from_millis(7)));
-        assert_eq!((histogram.total().count, histogram.total().max), (4, Duration::from_millis(900)));
+        assert_eq!(
+            (histogram.summed_with(None).lately(at(40)).count, histogram.summed_with(None).lately(at(40)).max),
+            (1, Duration::from_millis(7))
+        );
+        assert_eq!(
+            (histogram.summed_with(None).total().count, histogram.summed_with(None).total().max),
+            (4, Duration::from_millis(900))
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Measures the stages of requests that pass through the net thread ([`Stages`]): "decode" and "apply to reply".
+//! Measures the stages of requests that pass through an event loop ([`Stages`]): "decode" and "apply to reply".
 //!
 //! The meter reads the clock rarely: once for every few connections that deliver requests, and once after a turn that
 //! wrote answers. Without stages, it does nothing.
@@ -9,8 +9,8 @@ use std::time::Instant;
 use raftkv_base::api::{Latency, Outcome, Reply};
 use raftkv_base::{Members, Moment, NodeId, Stage};
 
-use super::Stages;
 use super::stages::is_current;
+use super::{MeasuringLoop, Stages};
 
 /// Number of connections that share one reading of the clock. So the measured time of the later ones is some
 /// microseconds too short.
@@ -19,6 +19,7 @@ const CONNECTIONS_A_LOOK: usize = 8;
 #[derive(Debug, Default)]
 pub struct NetMeter {
     stages: Option<Arc<Stages>>,
+    pub measuring: MeasuringLoop,
     /// The start of this turn.
     began: Moment,
     /// The last reading of the clock.
@@ -74,7 +75,7 @@ impl NetMeter {
             }
             self.connections += 1;
         }
-        stages.record(Stage::Decode, self.looked, self.looked.since(self.began), requests.into());
+        stages.record_in(self.measuring, Stage::Decode, self.looked, self.looked.since(self.began), requests.into());
         self.looked
     }
 
@@ -87,7 +88,7 @@ impl NetMeter {
         let Some(stages) = self.stages.as_ref().filter(|_| !self.written.is_empty()) else { return };
         let now = stages.now();
         for (ready, count) in self.written.drain(..) {
-            stages.record(Stage::ApplyToReply, now, now.since(ready), count.into());
+            stages.record_in(self.measuring, Stage::ApplyToReply, now, now.since(ready), count.into());
         }
     }
 

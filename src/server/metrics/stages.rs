@@ -14,6 +14,8 @@
 //! | commit to apply | consensus | after each turn that has applied entries |
 //! | apply to reply | net | after each turn that has written answers |
 //!
+//! The loop of the HTTP port has histograms of its own for the two stages of "net". A reader sees the sums.
+//!
 //! While the leader holds a lease, its net thread answers reads itself. These reads pass through none of the stages and
 //! are not counted.
 //!
@@ -31,13 +33,26 @@ use raftkv_base::api::{Latency, StageLatency};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, LATENCY_PERIOD};
 use raftkv_base::{Members, Moment, NodeId, Stage};
 
-use super::histogram::{Buckets, Histogram};
+use super::histogram::{Buckets, Histogram, Summed};
+
+/// The event loop that has measured a stage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MeasuringLoop {
+    #[default]
+    Net,
+    Sessions,
+}
+
+/// The stages that each event loop measures.
+const OF_LOOPS: [Stage; 2] = [Stage::Decode, Stage::ApplyToReply];
 
 #[derive(Debug)]
 pub struct Stages {
     clock: fn() -> Moment,
     /// One histogram for each stage. The one of [`Stage::SendToAck`] stays empty.
     own: [Histogram; Stage::ALL.len()],
+    /// The histograms of [`MeasuringLoop::Sessions`], in the order of [`OF_LOOPS`].
+    of_sessions: [Histogram; OF_LOOPS.len()],
     /// One histogram for each follower that has acknowledged an append since the start.
     acks: [PeerAcks; CLUSTER_MEMBERS_MAX],
 }
@@ -54,7 +69,7 @@ struct PeerAcks {
 impl Stages {
     /// `clock` must never go back, and must show the same time to all threads.
     pub fn new(clock: fn() -> Moment) -> Stages {
-        Stages { clock, own: Default::default(), acks: Default::default() }
+        Stages { clock, own: Default::default(), of_sessions: Default::default(), acks: Default::default() }
     }
 
     pub fn now(&self) -> Moment {
@@ -70,6 +85,19 @@ impl Stages {
     /// call this.
     pub fn record(&self, stage: Stage, now: Moment, took: Duration, times: u64) {
         self.own[place(stage)].record(now, took, times);
+    }
+
+    /// Like [`Stages::record`], for a stage that each event loop measures.
+    pub fn record_in(&self, measuring: MeasuringLoop, stage: Stage, now: Moment, took: Duration, times: u64) {
+        let histogram = match measuring {
+            MeasuringLoop::Net => &self.own[place(stage)],
+            MeasuringLoop::Sessions => self.of_sessions(stage).expect("a loop measures only its stages"),
+        };
+        histogram.record(now, took, times);
+    }
+
+    fn of_sessions(&self, stage: Stage) -> Option<&Histogram> {
+        OF_LOOPS.iter().position(|of_loops| *of_loops == stage).map(|at| &self.of_sessions[at])
     }
 
     /// Records how long `peer` took to acknowledge an append. Only the consensus thread may call this. It measures
@@ -96,7 +124,7 @@ impl Stages {
     /// The answer to a client. `id`: this node.
     pub fn latency(&self, id: NodeId) -> Latency {
         let now = self.now();
-        let said = |(stage, peer, histogram): (_, _, &Histogram)| StageLatency {
+        let said = |(stage, peer, histogram): (_, _, Summed<'_>)| StageLatency {
             stage,
             peer,
             lately: histogram.lately(now),
@@ -113,15 +141,14 @@ impl Stages {
     }
 
     /// In the order of the stages, and then of the followers.
-    fn histograms(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, &Histogram)> {
+    fn histograms(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, Summed<'_>)> {
         let own = Stage::ALL
             .into_iter()
             .filter(|stage| *stage != Stage::SendToAck)
-            .map(|stage| (stage, None, &self.own[place(stage)]));
-        let acks = self
-            .acks
-            .iter()
-            .filter_map(|acks| Some((Stage::SendToAck, Some(NodeId::new(acks.peer.load(Relaxed))?), &acks.histogram)));
+            .map(|stage| (stage, None, self.own[place(stage)].summed_with(self.of_sessions(stage))));
+        let acks = self.acks.iter().filter_map(|acks| {
+            Some((Stage::SendToAck, Some(NodeId::new(acks.peer.load(Relaxed))?), acks.histogram.summed_with(None)))
+        });
         let mut all: Vec<_> = own.chain(acks).collect();
         all.sort_by_key(|(stage, peer, _)| (*stage, *peer));
         all.into_iter()

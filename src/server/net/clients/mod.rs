@@ -40,7 +40,7 @@ impl Net {
     /// A port of sessions has no reserve. There, the longest idle connection gives way.
     fn may_take_another(&self) -> bool {
         if self.sessions.is_some() {
-            return self.clients_open < self.limits.connections_max || self.longest_idle_session().is_some();
+            return self.clients_open < self.limits.connections_max || self.has_idle_session();
         }
         let reserve = 2 * self.links.len().max(1);
         self.clients_open < self.limits.connections_max + reserve
@@ -242,7 +242,7 @@ impl Net {
     pub(in crate::net) fn on_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
         self.add_certificate_facts(&mut reply);
         if self.sessions.is_some() {
-            return self.on_ticket_reply(origin, reply);
+            return self.on_ticket_reply(origin, reply, ready);
         }
         self.counters.count_reply(&reply, origin.requests);
         // Consensus has finished the request, even if the connection is closed.

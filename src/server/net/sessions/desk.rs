@@ -13,12 +13,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftkv_base::api::{Error, ErrorCode, Outcome, ReadBy, Reply, Request};
+use raftkv_base::api::{Answer, Error, ErrorCode, Outcome, ReadBy, Reply, Request};
 use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_base::{Moment, SIMPLE_BYTES_MAX, WriteRun};
 use smallvec::{SmallVec, smallvec};
 
-use super::session::{Answer, Tag};
+use super::session::Tag;
 use crate::metrics::NetCounters;
 use crate::net::{Admission, ConnectionId, FromNet, Origin, Slots};
 use crate::reads::{AppliedState, Served, answer};
@@ -136,10 +136,7 @@ impl Desk {
             Ok(Outcome::Run(results)) if kind == TicketKind::Run && results.len() == askers.len() => {
                 return askers.into_iter().zip(results).for_each(|((id, tag), result)| pass(id, tag, result));
             }
-            Ok(_) if kind == TicketKind::Run => {
-                let message = "the leader has sent the answer to another request; the write may have been applied";
-                Err(Error::new(ErrorCode::OutcomeUnknown, message))
-            }
+            Ok(_) if kind == TicketKind::Run => Err(Error::unexpected_answer()),
             answer => answer,
         };
         let (last_id, last_tag) = askers.pop().expect("a ticket has an asker");

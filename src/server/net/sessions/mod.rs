@@ -17,12 +17,13 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 pub use desk::{Circumstances, Desk, Visit, is_ticket};
+pub use raftkv_base::api::Answer;
 use raftkv_base::api::Reply;
 use raftkv_base::{CloseReason, Moment};
 use raftkv_tls::Anonymous;
-pub use session::{Answer, ClientSession, Standing, Tag};
+pub use session::{ClientSession, Standing, Tag};
 
-use crate::metrics::NetCounters;
+use crate::metrics::{MeasuringLoop, NetCounters};
 use crate::net::event_loop::Net;
 use crate::net::event_loop::connection::ConnectionRole;
 use crate::net::event_loop::gate::Gate;
@@ -49,7 +50,6 @@ pub(in crate::net) struct SessionPort {
     now: Moment,
     /// The number of connections that are [`Standing::Endless`].
     endless: usize,
-    is_measured: bool,
     is_draining: bool,
     drains_until: Option<Instant>,
     after_drain: Box<dyn FnMut() + Send>,
@@ -124,23 +124,21 @@ impl SessionPort {
 impl Net {
     /// A loop for sessions. `config` names no peers. `after_drain` must make the node stop.
     pub fn for_sessions(
-        mut config: NetConfig,
+        config: NetConfig,
         open: Box<dyn FnMut(Moment) -> Box<dyn ClientSession> + Send>,
         shared: (SharedRoster, Arc<NetCounters>),
         to_consensus: Box<dyn Deliver>,
         after_drain: Box<dyn FnMut() + Send>,
     ) -> io::Result<(Net, Mailbox)> {
-        // Each histogram has one writer, which is the first loop.
-        let is_measured = config.stages.take().is_some();
         let (mut net, mailbox) = Net::new(config, to_consensus, PeerCredit::default())?;
         (net.roster, net.counters) = shared;
+        net.stopwatch.measuring = MeasuringLoop::Sessions;
         net.gate = Gate::new(net.gate.tls.take(), Anonymous::Admitted, net.limits.connections_max);
         net.sessions = Some(Box::new(SessionPort {
             open,
             desk: Desk::new(Arc::clone(&net.served), net.counters(), net.limits.requests_max),
             now: (net.clock)(),
             endless: 0,
-            is_measured,
             is_draining: false,
             drains_until: None,
             after_drain,
@@ -159,10 +157,11 @@ impl Net {
     /// Passes the requests of the sessions to consensus.
     pub(in crate::net) fn deliver_from_desk(&mut self) {
         let Some(port) = &mut self.sessions else { return };
-        let now = if port.is_measured { port.now } else { Moment::ZERO };
+        // All sessions share one reading of the clock.
+        self.stopwatch.begin_connection();
         for mut event in port.desk.take_events() {
-            if let FromNet::Request { handed_on, .. } = &mut event {
-                *handed_on = now;
+            if let FromNet::Request { origin, handed_on, .. } = &mut event {
+                *handed_on = self.stopwatch.hand_on(self.now, origin.requests);
             }
             self.to_consensus.deliver(event);
         }
@@ -195,20 +194,24 @@ impl Net {
 
     // ---- answers -----------------------------------------------------------------------------------------------
 
-    pub(in crate::net) fn on_ticket_reply(&mut self, origin: Origin, reply: Reply) {
-        self.pass_answers(|desk, pass| desk.on_reply(origin, reply, pass));
+    pub(in crate::net) fn on_ticket_reply(&mut self, origin: Origin, reply: Reply, ready: Moment) {
+        self.pass_answers(ready, |desk, pass| desk.on_reply(origin, reply, pass));
     }
 
     pub(in crate::net) fn stop_sessions(&mut self) {
         self.on_drain();
-        self.pass_answers(|desk, pass| desk.stop(pass));
+        self.pass_answers(Moment::ZERO, |desk, pass| desk.stop(pass));
     }
 
-    fn pass_answers(&mut self, find: impl FnOnce(&mut Desk, &mut dyn FnMut(ConnectionId, Tag, Answer))) {
+    /// `ready`: the time at which consensus had the answers, or zero.
+    fn pass_answers(&mut self, ready: Moment, find: impl FnOnce(&mut Desk, &mut dyn FnMut(ConnectionId, Tag, Answer))) {
         let Some(mut port) = self.sessions.take() else { return };
         find(&mut port.desk, &mut |id, tag, answer| {
-            if let Some(open) = self.session_of(id) {
+            if let Some(connection) = self.connections.get_mut(id)
+                && let ConnectionRole::Session(open) = &mut connection.role
+            {
                 open.session.on_answer(tag, answer);
+                connection.unwritten.add(ready, 1);
                 self.touch(id);
             }
         });
@@ -286,6 +289,9 @@ impl Net {
         let (may_write_more, has_unread_input) = (connection.may_write_more(), connection.has_wanted_input());
         let ConnectionRole::Session(open) = &mut connection.role else { return };
         open.on_written(written);
+        if open.output.is_empty() {
+            self.stopwatch.on_written(&mut connection.unwritten);
+        }
         match open.session.standing() {
             Standing::Broken(reason) => self.close(id, reason),
             Standing::Finished if open.output.is_empty() && open.input_ended => self.close(id, CloseReason::Finished),
@@ -311,13 +317,21 @@ impl Net {
 
     // ---- making room -------------------------------------------------------------------------------------------
 
+    pub(in crate::net) fn has_idle_session(&self) -> bool {
+        self.idle_sessions().next().is_some()
+    }
+
     pub(in crate::net) fn longest_idle_session(&self) -> Option<ConnectionId> {
+        self.idle_sessions().min().map(|(_, id)| id)
+    }
+
+    fn idle_sessions(&self) -> impl Iterator<Item = (Moment, ConnectionId)> {
         let idle_since = |id: ConnectionId| {
             let connection = self.connections.get(id).filter(|open| !open.readable && !open.has_output())?;
             let ConnectionRole::Session(open) = &connection.role else { return None };
             if let Standing::Idle { since } = open.session.standing() { Some((since, id)) } else { None }
         };
-        self.connections.ids().into_iter().filter_map(idle_since).min().map(|(_, id)| id)
+        self.connections.ids().into_iter().filter_map(idle_since)
     }
 
     fn close_largest_session(&mut self) {

@@ -1,13 +1,10 @@
 //! The contract between the event loop and a protocol whose requests may be answered in any order. Pure.
 
 use bytes::BytesMut;
-use raftkv_base::api::{Error, Outcome};
+use raftkv_base::api::Answer;
 use raftkv_base::{CloseReason, Moment};
 
 use super::desk::Visit;
-
-/// The node's answer to a request.
-pub type Answer = Result<Outcome, Error>;
 
 /// Names a request within its session. A call has at most one request that waits for a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

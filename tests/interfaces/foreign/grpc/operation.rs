@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
+use raftkv::base::Stage;
 use raftkv_etcd::Method;
 use raftkv_etcd::messages::grpc_health_v1::health_check_response::ServingStatus;
 use raftkv_etcd::messages::grpc_health_v1::{HealthCheckRequest, HealthCheckResponse};
@@ -125,4 +126,19 @@ fn a_client_without_a_certificate_gets_only_the_health() {
         assert_eq!(stranger.refusal(path, &put_of("a", "v")).0, 16, "{path}");
     }
     assert_eq!(site.cluster.client().get("a").unwrap(), None);
+}
+
+#[test]
+fn the_first_and_the_last_stage_count_the_requests_of_the_http_port() {
+    const PUTS: u64 = 50;
+    let (site, mut client) = single_node();
+    for _ in 0..PUTS {
+        client.put("a", "b");
+    }
+    let operator = site.cluster.client();
+    eventually("both stages count the puts", || {
+        let latency = operator.latency(&site.cluster.address(1)).unwrap();
+        let counts = |stage| latency.stages.iter().any(|said| said.stage == stage && said.total.count >= PUTS);
+        counts(Stage::Decode) && counts(Stage::ApplyToReply)
+    });
 }

@@ -7,7 +7,7 @@
 //! bulk load must not get `busy`.
 
 use bytes::BytesMut;
-use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_base::api::{Error, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::limits::RESP_MERGED_SETS_MAX;
 use raftkv_base::{Operation, RUN_WRITES_MAX, SimpleWrite, Step, WriteRun};
 use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
@@ -119,10 +119,7 @@ pub(super) fn answer_each(writes: u32, reply: &mut Reply, protocol: &mut dyn Pro
     let mut results = Vec::new().into_iter();
     match &mut reply.result {
         Ok(Outcome::Run(all)) if all.len() == writes as usize => results = std::mem::take(all).into_iter(),
-        Ok(_) => {
-            let message = "the leader has sent the answer to another request; the write may have been applied";
-            reply.result = Err(Error::new(ErrorCode::OutcomeUnknown, message));
-        }
+        Ok(_) => reply.result = Err(Error::unexpected_answer()),
         // The error holds for each write.
         Err(_) => {}
     }
