@@ -2,12 +2,12 @@
 
 use std::fs;
 
+use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL};
+
 use crate::common::Processes;
+use crate::common::site::eventually;
 use crate::common::talk::netcat;
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
-
-/// The log line about the new feature level.
-const LEVEL: &str = "feature level 10";
 
 /// The node runs the old program from its next start on.
 fn use_old_program(cluster: &mut Processes, node: usize) {
@@ -21,6 +21,14 @@ fn restart(cluster: &mut Processes, node: usize, change: impl FnOnce(&mut Proces
     change(cluster);
     cluster.spawn(node);
     await_caught_up(cluster, node);
+    // A follower may connect again later than the leader.
+    let has_all_links = |node| {
+        cluster
+            .client()
+            .status(&cluster.address(node))
+            .is_ok_and(|status| status.peers.iter().all(|peer| peer.down_because.is_empty()))
+    };
+    eventually("all links are up", || (1..=3).all(has_all_links));
 }
 
 /// The log lines about connections of all nodes.
@@ -59,6 +67,7 @@ fn delete_by_resp(cluster: &Processes, node: usize) -> String {
 
 /// Upgrades all nodes. The first one goes back to the old version once. Returns the number of restarts.
 fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
+    let level = format!("feature level {PEER_PROTOCOL_LEVEL}");
     let last = cluster.leader();
     let [first, second] = [last % 3 + 1, (last + 1) % 3 + 1];
     let new = |node| move |cluster: &mut Processes| cluster.run_old_program(node, None);
@@ -76,14 +85,14 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     }
     assert_links_stay(cluster, progress);
     assert_eq!(formats(cluster), ["2", "2", "2"], "node {last} still runs the old version");
-    assert!((1..=3).all(|node| !cluster.log(node).contains(LEVEL)), "the level has risen too early");
+    assert!((1..=3).all(|node| !cluster.log(node).contains(&level)), "the level has risen too early");
     assert_eq!(transact(cluster), Err("upgrade_needed"));
     assert!(delete_by_resp(cluster, first).starts_with("-ERR upgrade_needed"));
 
     restart(cluster, last, new(last));
-    (1..=3).for_each(|node| cluster.await_log(node, LEVEL, 1));
+    (1..=3).for_each(|node| cluster.await_log(node, &level, 1));
     assert_links_stay(cluster, progress);
-    assert_eq!(formats(cluster), ["7", "7", "7"]);
+    assert_eq!(formats(cluster), [DATA_FORMAT_VERSION; 3].map(|format| format.to_string()));
     assert_eq!(transact(cluster), Ok(()));
     assert_eq!(delete_by_resp(cluster, first), ":0");
 
@@ -92,8 +101,9 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     use_old_program(cluster, first);
     cluster.spawn(first);
     assert_eq!(cluster.end(first), Some(10), "{}", cluster.log(first));
-    let sentence = "format version 8 (use a raftkv whose --version shows data format 8)";
-    assert!(cluster.log(first).contains(sentence), "{}", cluster.log(first));
+    let format = DATA_FORMAT_VERSION;
+    let sentence = format!("format version {format} (use a raftkv whose --version shows data format {format})");
+    assert!(cluster.log(first).contains(&sentence), "{}", cluster.log(first));
     cluster.run_old_program(first, None);
     cluster.spawn(first);
     restarts
