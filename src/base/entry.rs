@@ -9,11 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
+use super::access::Caller;
+use super::access::limits::CALLER_BYTES_MAX;
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION, ETCD_LEVEL,
-    EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL, NUMBERED_ROUTINES_ENVELOPE_VERSION,
-    NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES,
-    TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
+    ACCESS_LEVEL, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, ENVELOPE_VERSION,
+    ETCD_ENVELOPE_VERSION, ETCD_LEVEL, EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL,
+    NUMBERED_ROUTINES_ENVELOPE_VERSION, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, ROUTINES_ENVELOPE_VERSION,
+    ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
 };
 use super::{LeaseCommand, LogIndex, NodeId, Revision, Routine, SessionId, Term, Transaction};
 
@@ -89,8 +91,7 @@ pub struct HardState {
 
 /// The data of a `Commands` entry: a batch of commands from several clients, in the order in which they take effect.
 ///
-/// Some fields are still empty: group, principal, auth revision. With them, access control and more Raft groups will
-/// need no new format. They are in each [`Command`], because one entry has the commands of many clients.
+/// The fields group, principal and auth revision of a [`Command`] are always empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Envelope {
     /// Tells which operations a reader must know: the highest [`Command::version`].
@@ -110,7 +111,8 @@ impl Envelope {
             EXPIRY_ENVELOPE_VERSION => EXPIRY_LEVEL,
             ROUTINES_ENVELOPE_VERSION => ROUTINES_LEVEL,
             NUMBERED_ROUTINES_ENVELOPE_VERSION => NUMBERED_ROUTINES_LEVEL,
-            ETCD_ENVELOPE_VERSION.. => ETCD_LEVEL,
+            ETCD_ENVELOPE_VERSION => ETCD_LEVEL,
+            CALLERS_ENVELOPE_VERSION.. => ACCESS_LEVEL,
         }
     }
 }
@@ -159,6 +161,9 @@ pub enum CommandKind {
     /// Ends a bounded number of the keys and leases whose time is over.
     Expire,
     Routine(Arc<Routine>),
+    /// Names the caller of the following commands of this envelope. The commands before the first one are anonymous. It has no
+    /// result. So a run keeps the bytes that its client has sent, and can't name a caller.
+    Caller(Caller),
 }
 
 impl From<CommandKind> for Command {
@@ -181,6 +186,7 @@ impl Command {
         let operations: usize = self.operations.iter().map(Operation::cost_bytes).sum();
         match self.version_of_kind() {
             ENVELOPE_VERSION => operations,
+            CALLERS_ENVELOPE_VERSION => CALLER_BYTES_MAX,
             ROUTINES_ENVELOPE_VERSION.. => {
                 self.routine().map_or(0, |routine| routine.demands().cost_bytes) + SESSION_OVERHEAD_BYTES
             }
@@ -193,7 +199,7 @@ impl Command {
     pub fn version(&self) -> u32 {
         let needs_etcd_level = match &self.kind {
             CommandKind::Transaction(transaction) => transaction.needs_etcd_level(),
-            CommandKind::Routine(routine) => routine.demands().needs_etcd_level,
+            CommandKind::Routine(routine) => return self.version_of_kind().max(routine.demands().version),
             _ => self.operations.iter().any(Operation::needs_etcd_level),
         };
         if needs_etcd_level { ETCD_ENVELOPE_VERSION } else { self.version_of_kind() }
@@ -203,6 +209,7 @@ impl Command {
     fn version_of_kind(&self) -> u32 {
         match (&self.kind, self.session) {
             (CommandKind::Plain, 0) => ENVELOPE_VERSION,
+            (CommandKind::Caller(_), _) => CALLERS_ENVELOPE_VERSION,
             (CommandKind::Routine(_), 0) => ROUTINES_ENVELOPE_VERSION,
             (CommandKind::Routine(_), _) => NUMBERED_ROUTINES_ENVELOPE_VERSION,
             (CommandKind::Lease { .. } | CommandKind::Expire, _) => EXPIRY_ENVELOPE_VERSION,

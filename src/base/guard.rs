@@ -422,6 +422,20 @@ guards! {
     SecretHidden,
     /// After a reload, each port checks its open connections again.
     OpenConnectionsRechecked,
+
+    // ---- users -------------------------------------------------------------------------------------------------
+    /// Each node judges a write when it applies it.
+    JudgedAtApply,
+    /// A read is judged by the state that it reads, and not only when it arrives.
+    JudgedAtRead,
+    /// A forwarded request keeps its caller.
+    CallerForwarded,
+    /// A caller ends with its user, password or token.
+    CredentialEnds,
+    /// Only its owner and root may use a lease.
+    LeaseOwned,
+    /// Only its owner may use a session.
+    SessionOwned,
 }
 
 /// Whether production code applies the rule.

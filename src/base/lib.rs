@@ -12,6 +12,8 @@
 //! several crates need.
 
 #[doc(hidden)]
+pub mod access;
+#[doc(hidden)]
 pub mod address;
 pub mod api;
 #[doc(hidden)]

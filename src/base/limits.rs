@@ -23,7 +23,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        ETCD_LEVEL.. => 8,
+        ACCESS_LEVEL.. => 9,
+        ETCD_LEVEL => 8,
         RUNS_LEVEL => 7,
         RETIRED_IDS_LEVEL => 6,
         EXPIRY_LEVEL => 5,
@@ -48,11 +49,15 @@ pub const ROUTINES_ENVELOPE_VERSION: u32 = 4;
 pub const NUMBERED_ROUTINES_ENVELOPE_VERSION: u32 = 5;
 /// Version of an envelope with an instruction for etcd's clients, or with a command beyond the old limits on bytes.
 pub const ETCD_ENVELOPE_VERSION: u32 = 6;
+/// Version of an envelope that names callers, or has an instruction for them.
+pub const CALLERS_ENVELOPE_VERSION: u32 = 7;
+/// Version of an envelope that changes users, roles or quotas. A follower applies such an entry as soon as it can.
+pub const ACCESS_ENVELOPE_VERSION: u32 = 8;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = ETCD_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = ACCESS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 10;
+pub const PEER_PROTOCOL_LEVEL: u32 = 11;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -80,6 +85,8 @@ pub const NUMBERED_ROUTINES_LEVEL: u32 = 9;
 /// The first level with all that etcd's clients need: values of 1.5 MiB, deletes of any range, and the leases of past versions.
 /// Entries before the one that announces it keep the limits whose names begin with `OLD_`.
 pub const ETCD_LEVEL: u32 = 10;
+/// The first level with users, roles and quotas.
+pub const ACCESS_LEVEL: u32 = 11;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:

@@ -9,10 +9,13 @@
 
 use bytes::Bytes;
 
+use super::access::limits::ACCESS_BYTES_MAX;
+use super::access::{AccessChange, AccessQuery, AccessReport, PackAccess};
 use super::decimal::Decimal;
 use super::limits::{
-    COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES, OLD_TRANSACTION_BYTES_MAX,
-    OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
+    ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX,
+    ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES, OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX,
+    ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
 };
 use super::{Comparison, KeyRange, LeaseId, NodeId, Revision, Scan, ScanPage, Value};
 
@@ -119,6 +122,15 @@ pub enum Instruction {
         node: NodeId,
         url: Bytes,
     },
+    // All later instructions need `ACCESS_LEVEL`.
+    /// Returns the number of keys in a range.
+    Count(KeyRange),
+    /// Does nothing, but needs the right to read the range. The caller reads it from the history afterwards.
+    RequireRead(KeyRange),
+    /// Returns a report only if it has failed. It must be the whole routine.
+    ChangeAccess(Box<AccessChange>),
+    /// Returns a report. It must be the whole routine.
+    DescribeAccess(Box<AccessQuery>),
 }
 
 /// When a written key expires.
@@ -187,6 +199,7 @@ pub enum InstructionResult {
         keys: Vec<Bytes>,
     },
     Leases(Vec<LeaseId>),
+    Access(Box<AccessReport>),
 }
 
 /// The numbers are part of the wire format.
@@ -223,6 +236,7 @@ impl InstructionResult {
             InstructionResult::Page { page, .. } => page.cost_bytes(),
             InstructionResult::Lease { keys, .. } => keys.iter().map(|key| key.len() + FOUND_OVERHEAD_BYTES).sum(),
             InstructionResult::Leases(ids) => ids.len() * FOUND_OVERHEAD_BYTES,
+            InstructionResult::Access(report) => Vec::new().report(report).len(),
         }
     }
 }
@@ -287,11 +301,24 @@ impl Instruction {
             }
             Copy { from, to } | Move { from, to } => [from, to].map(Operand::Key).into_iter().for_each(visit),
             Scan { scan, .. } | Page { scan, .. } => visit(Operand::Range(&scan.range)),
-            DeleteRange(range) | Clear(range) => visit(Operand::Range(range)),
+            DeleteRange(range) | Clear(range) | Count(range) | RequireRead(range) => visit(Operand::Range(range)),
             NoteUrl { url, .. } => visit(Operand::Key(url)),
             CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
             HoldHistory | RequireRevision(_) | Compact(_) | BeginRevisions | ExtendLeases { .. } => {}
+            ChangeAccess(_) | DescribeAccess(_) => {}
         }
+    }
+}
+
+impl From<AccessChange> for Instruction {
+    fn from(change: AccessChange) -> Instruction {
+        Instruction::ChangeAccess(Box::new(change))
+    }
+}
+
+impl From<AccessQuery> for Instruction {
+    fn from(query: AccessQuery) -> Instruction {
+        Instruction::DescribeAccess(Box::new(query))
     }
 }
 
@@ -321,7 +348,8 @@ pub struct Demands {
     pub grows: bool,
     /// Its work has no bound, so it needs a log entry of its own.
     pub is_long: bool,
-    pub needs_etcd_level: bool,
+    /// The lowest version of an envelope with its instructions and sizes. 0: any version with routines will do.
+    pub version: u32,
 }
 
 impl Demands {
@@ -350,22 +378,47 @@ impl Demands {
             Put { .. } | Add { .. } | AddDecimal { .. } => (self.writes, self.grows) = (true, true),
             Delete(_) | DeleteRange(_) | Grant { .. } => self.writes = true,
             Trim(_) => (self.writes, self.scans) = (true, true),
-            Clear(_) | ExtendLeases { .. } => (self.writes, self.is_long, self.needs_etcd_level) = (true, true, true),
-            Compact(_) | BeginRevisions | NoteUrl { .. } => (self.writes, self.needs_etcd_level) = (true, true),
-            HoldHistory | RequireRevision(_) => self.needs_etcd_level = true,
+            Clear(_) | ExtendLeases { .. } => {
+                (self.writes, self.is_long) = (true, true);
+                self.require(ETCD_ENVELOPE_VERSION);
+            }
+            Compact(_) | BeginRevisions | NoteUrl { .. } => {
+                self.writes = true;
+                self.require(ETCD_ENVELOPE_VERSION);
+            }
+            HoldHistory | RequireRevision(_) => self.require(ETCD_ENVELOPE_VERSION),
+            Count(_) | RequireRead(_) => self.require(CALLERS_ENVELOPE_VERSION),
+            ChangeAccess(change) => {
+                // A new quota must measure its keys, and a role may have many holders.
+                (self.writes, self.is_long) = (true, true);
+                self.cost_bytes += Vec::new().change(change).len();
+                self.require(ACCESS_ENVELOPE_VERSION);
+            }
+            DescribeAccess(query) => {
+                self.scans = true;
+                self.answer_bytes += ACCESS_BYTES_MAX;
+                self.cost_bytes += Vec::new().query(query).len();
+                self.require(ACCESS_ENVELOPE_VERSION);
+            }
             Refuse(_) | Length(_) | CountKeys => {}
         }
         self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
         instruction.operands(&mut |operand| match operand {
             Operand::Key(bytes) | Operand::Value(bytes) => {
                 self.cost_bytes += bytes.len();
-                self.needs_etcd_level |= bytes.len() > OLD_VALUE_BYTES_MAX;
+                if bytes.len() > OLD_VALUE_BYTES_MAX {
+                    self.require(ETCD_ENVELOPE_VERSION);
+                }
             }
             Operand::Range(range) => {
                 self.cost_bytes += range.bytes();
                 self.scans |= range.only_key().is_none();
             }
         });
+    }
+
+    fn require(&mut self, version: u32) {
+        self.version = self.version.max(version);
     }
 
     /// Whether any node and any thread can answer it from the applied state.
@@ -391,7 +444,9 @@ impl Routine {
             demands.depth = demands.depth.max(depth);
         });
         demands.cost_bytes += demands.parts * COMMAND_OVERHEAD_BYTES;
-        demands.needs_etcd_level |= demands.cost_bytes > OLD_TRANSACTION_BYTES_MAX;
+        if demands.cost_bytes > OLD_TRANSACTION_BYTES_MAX {
+            demands.require(ETCD_ENVELOPE_VERSION);
+        }
         Routine { root, demands }
     }
 

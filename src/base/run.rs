@@ -13,8 +13,8 @@
 use bytes::Bytes;
 
 use crate::api::{Handling, Request, Subject};
-use crate::limits::{BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX};
-use crate::protobuf::{LoggedCommand, append_command, append_simple, read_commands};
+use crate::limits::{ACCESS_ENVELOPE_VERSION, BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX};
+use crate::protobuf::{LoggedCommand, append_command, append_simple, read_commands, try_each_command};
 use crate::{Command, CommandKind, LeaseCommand, SimpleWrite};
 
 /// Most writes of a run. A run also fits into one log entry.
@@ -78,7 +78,9 @@ impl WriteRun {
             Subject::NoKey => *request != Request::OpenSession,
             Subject::Routine(routine) => {
                 let demands = routine.demands();
-                demands.copied_bytes == 0 && demands.parts <= ROUTINE_PARTS_MAX
+                demands.copied_bytes == 0
+                    && demands.version < ACCESS_ENVELOPE_VERSION
+                    && demands.parts <= ROUTINE_PARTS_MAX
             }
             _ => false,
         };
@@ -178,6 +180,12 @@ impl WriteRun {
         self.grants_lease
     }
 
+    /// Shows each write to `visit`, until it fails. The simple writes need no allocation.
+    #[inline]
+    pub fn try_each_command<E>(&self, visit: impl FnMut(&LoggedCommand<'_>) -> Result<(), E>) -> Result<(), E> {
+        try_each_command(&self.encoded, visit)
+    }
+
     /// Decodes the writes, for a leader that must look at each one.
     pub fn commands(&self) -> Vec<Command> {
         let encoded = Bytes::copy_from_slice(&self.encoded);
@@ -191,7 +199,11 @@ fn request_of(command: Command) -> Option<Request> {
     let is_request = match command.kind {
         CommandKind::Plain => command.operations.len() == 1,
         CommandKind::Transaction(_) | CommandKind::Lease { .. } | CommandKind::Routine(_) => true,
-        CommandKind::List | CommandKind::OpenSession { .. } | CommandKind::Trim { .. } | CommandKind::Expire => false,
+        CommandKind::List
+        | CommandKind::OpenSession { .. }
+        | CommandKind::Trim { .. }
+        | CommandKind::Expire
+        | CommandKind::Caller(_) => false,
     };
     is_request.then(|| command.into_request()).filter(|request| request.check().is_ok())
 }
@@ -241,6 +253,7 @@ mod tests {
             Command { kind: CommandKind::List, ..delete("k") },
             CommandKind::Trim { oldest: Revision(1) }.into(),
             CommandKind::Expire.into(),
+            CommandKind::Caller(crate::access::Caller::NODE).into(),
             CommandKind::OpenSession { after: SessionId(0) }.into(),
             transaction(Action::get("k")),
             routine(Instruction::Length("k".into())),

@@ -4,11 +4,13 @@
 //! new variant from `apply` and from the codecs. Such code matches on `value.view()` instead. A new variant then fails
 //! to compile here, and after that in every `match` on the view.
 
-use std::sync::Arc;
 use std::time::Duration;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::access::{Identity, Secret};
 pub use crate::api::ErrorCodeView;
 use crate::api::{
     Error, IfNotLeading, ImageChunk, Latency, MemberChange, MemberList, Outcome, Report, Status, StoredData,
@@ -118,6 +120,8 @@ view! {
         Changes { revision: Revision, page: Box<ChangePage> },
         Routine(it: Box<RoutineResult>),
         Run(it: Vec<Result<Outcome, Error>>),
+        LoggedIn(it: Arc<Identity>),
+        Hashed(it: Secret),
     }
 }
 

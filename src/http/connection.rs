@@ -207,7 +207,7 @@ impl HttpConnection {
         self.until = now + self.site.node_timeout + request.describe().wait().unwrap_or_default();
         let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
         self.next_call();
-        match visit.ask(Tag { call: self.call, part: 0 }, request) {
+        match visit.ask(Tag { call: self.call, part: 0 }, raftkv_base::access::Caller::ANONYMOUS, request) {
             Some(answer) => HttpState::Answered(Box::new(answer), then),
             None => self.wait_in(HttpState::Asking { then, if_lost }),
         }

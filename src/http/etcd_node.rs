@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
+use raftkv_base::access::{Caller, Need, Permission, Right};
 use raftkv_base::api::Request;
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
@@ -68,13 +69,12 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn read(&self, read: &mut dyn FnMut(View<'_>)) {
-        if let Some(store) = self.visit.served().sound_store() {
-            read(store.view());
-        }
+        let all_keys = Need { operation: "read", right: Right::Prefix(Permission::Read, &[]) };
+        let _ = self.visit.served().read_sound(Caller::ANONYMOUS, &all_keys, read);
     }
 
     fn ask(&mut self, part: u16, request: Request) -> Option<Answer> {
-        self.visit.ask(Tag { call: self.call, part }, request)
+        self.visit.ask(Tag { call: self.call, part }, Caller::ANONYMOUS, request)
     }
 
     fn end_wait(&mut self) {

@@ -62,6 +62,7 @@ fn phrase(status: u16) -> &'static str {
         200 => "OK",
         304 => "Not Modified",
         400 => "Bad Request",
+        401 => "Unauthorized",
         403 => "Forbidden",
         404 => "Not Found",
         405 => "Method Not Allowed",
@@ -120,7 +121,10 @@ impl From<Error> for HttpError {
         use raftkv_base::views::ErrorCodeView::*;
         let status = match code.view() {
             UnknownCommand | BadArguments | BadFrame | KeyTooLarge | RevisionFuture => 400,
-            TlsRequired => 403,
+            LoginRequired | LoginFailed => 401,
+            TlsRequired | PermissionDenied => 403,
+            QuotaExceeded => 507,
+            RateLimited => 429,
             NotANumber | Overflow | SessionExpired | LeaseExpired | UpgradeNeeded | NoSnapshot => 409,
             RevisionCompacted => 410,
             ValueTooLarge | LineTooLong | ResultTooLarge | TooManyKeys | TransactionTooLarge => 413,

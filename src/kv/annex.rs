@@ -15,15 +15,23 @@
 //! compaction                  | 10 | revision |
 //! URL of a member             | 11 | node | URL |
 //! keys of the oldest revision | 12 | list of keys |                   not in the digest
+//!
+//! from `ACCESS_LEVEL` on:
+//! a session or a lease with an owner ends with the id of that user
+//! users, roles and quotas     | 13 to 17 |                            see `raftkv_auth`
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
 //! item adds one hash to the digest. The counters are left out while both are 0. So an empty annex adds nothing, and
-//! states of older versions keep their digest. A backup has only the leases and the expiring keys.
+//! states of older versions keep their digest. A backup has only the leases, the expiring keys, and the users, roles
+//! and quotas.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use raftkv_auth::Access;
+use raftkv_base::access::UserId;
 use raftkv_base::packing::{Pack, Unpacker};
 use raftkv_base::{LeaseId, NodeId, RecordParts, Revision};
 
@@ -58,7 +66,7 @@ pub(super) struct Annex {
     /// Whether the items tell which leases are extended.
     pub with_extensions: bool,
     /// The last items, packed.
-    pub others: Vec<Vec<u8>>,
+    pub others: Vec<Bytes>,
     pub digest: Digest,
 }
 
@@ -125,7 +133,7 @@ impl Annex {
 }
 
 /// An item of at most `BYTES`, which needs no allocation.
-struct ShortItem<const BYTES: usize = 32>([u8; BYTES], usize);
+struct ShortItem<const BYTES: usize = 40>([u8; BYTES], usize);
 
 impl ShortItem {
     fn of(tag: u8, numbers: &[u64]) -> ShortItem {
@@ -133,6 +141,17 @@ impl ShortItem {
         numbers.iter().copied().fold(item.tag(tag), Pack::number);
         item
     }
+
+    fn owned_by(mut self, owner: UserId) -> ShortItem {
+        if owner != UserId::NOBODY {
+            self.number(owner.0);
+        }
+        self
+    }
+}
+
+fn unpack_owner(from: &mut Unpacker<'_>) -> Option<UserId> {
+    if from.0.is_empty() { Some(UserId::NOBODY) } else { from.number().filter(|id| *id != 0).map(UserId) }
 }
 
 impl<const BYTES: usize> ShortItem<BYTES> {
@@ -191,11 +210,11 @@ pub(super) fn oldest_keys_item(keys: &[Box<[u8]>]) -> Vec<u8> {
 }
 
 fn session_item(head: SessionHead) -> ShortItem {
-    ShortItem::of(SESSION, &[head.id, head.used, head.forgotten])
+    ShortItem::of(SESSION, &[head.id, head.used, head.forgotten]).owned_by(head.owner)
 }
 
 fn lease_item(tag: u8, head: LeaseHead) -> ShortItem {
-    ShortItem::of(tag, &[head.id.0, head.ttl_ms, head.deadline_ms])
+    ShortItem::of(tag, &[head.id.0, head.ttl_ms, head.deadline_ms]).owned_by(head.owner)
 }
 
 /// Calls `take` with the item. Most keys need no allocation.
@@ -264,6 +283,8 @@ pub(super) enum Item<'a> {
     Compaction(Revision),
     Url(NodeId, &'a [u8]),
     OldestKeys(Vec<Box<[u8]>>),
+    /// [`Access::restore`] reads it.
+    Access,
 }
 
 impl Item<'_> {
@@ -281,9 +302,12 @@ impl Item<'_> {
                 let version = from.number()?;
                 Item::Version(replacement, RecordParts { key, value, create_revision, mod_revision, version })
             }
-            SESSION => {
-                Item::Session(SessionHead { id: from.number()?, used: from.number()?, forgotten: from.number()? })
-            }
+            SESSION => Item::Session(SessionHead {
+                id: from.number()?,
+                used: from.number()?,
+                forgotten: from.number()?,
+                owner: unpack_owner(&mut from)?,
+            }),
             RESULT => {
                 let (session, number, write) = (from.number()?, from.number()?, from.number()?);
                 return Some(Item::Result { session, number, write, result: CommandResult::unpack(from.0)? });
@@ -293,13 +317,14 @@ impl Item<'_> {
                 ttl_ms: from.number()?,
                 deadline_ms: from.number()?,
                 is_extended: tag == EXTENDED_LEASE,
+                owner: unpack_owner(&mut from)?,
             }),
             KEY_WITH_DEADLINE => Item::Expiring(KeyEnd::DeadlineMs(from.number()?), from.sized()?),
             KEY_WITH_LEASE => Item::Expiring(KeyEnd::Lease(LeaseId(from.number()?)), from.sized()?),
             COMPACTION => Item::Compaction(from.revision()?),
             URL => Item::Url(NodeId::new(from.number()?.try_into().ok()?)?, from.sized()?),
             OLDEST_KEYS => Item::OldestKeys(from.list(item.len(), |from| from.sized().map(Box::from))?),
-            _ => return None,
+            _ => return Access::has_tag_of(item).then_some(Item::Access),
         };
         from.end(item)
     }
@@ -310,6 +335,7 @@ impl Digest {
     pub fn add_backup_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         match item.first() {
             Some(&(LEASE | KEY_WITH_DEADLINE | KEY_WITH_LEASE)) => self.add_item(item),
+            _ if Access::has_backup_tag_of(item) => self.add_item(item),
             _ => Err(BadRecord::Annex),
         }
     }

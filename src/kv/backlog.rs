@@ -10,6 +10,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_base::{KeyRange, Order, Record};
 
+use super::access::Measurement;
 use super::expiry::Extension;
 use super::expiry::tables::KeyEnd;
 use super::store::Store;
@@ -23,6 +24,7 @@ const STEP_KEYS: usize = 32;
 pub(super) enum Backlog {
     Changes(PendingChanges),
     Extension(Extension),
+    Measurement(Measurement),
     /// The history holds versions before its oldest revision.
     Trim,
 }
@@ -85,6 +87,7 @@ impl Store {
         match backlog {
             Backlog::Changes(pending) => self.step_changes(pending),
             Backlog::Extension(extension) => self.extend_next_lease(extension),
+            Backlog::Measurement(measurement) => self.measure_next_keys(measurement),
             Backlog::Trim => {
                 let Some(history) = &mut self.history else { return false };
                 // Most versions need no work of their own, so the usual trim fits into one slice.

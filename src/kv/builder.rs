@@ -37,7 +37,7 @@ pub enum BadRecord {
          version {version}, in a state of revision {revision}"
     )]
     Numbers { create_revision: Revision, mod_revision: Revision, version: u64, revision: Revision },
-    #[error("an item of the history, of a session or of a lease is malformed or out of place")]
+    #[error("an item of the history, of a session, of a lease or of the users is malformed or out of place")]
     Annex,
 }
 
@@ -126,6 +126,7 @@ impl StoreBuilder {
                 require(compacted <= *revision && retention.compacted.replace(compacted).is_none())?;
             }
             Item::Url(node, url) => self.store.note_url(node, Bytes::copy_from_slice(url)),
+            Item::Access => require(self.store.access.restore(item).is_some())?,
             Item::OldestKeys(keys) => {
                 require(keys.is_sorted_by(|one, other| one < other))?;
                 history.restore_oldest_keys(keys);
@@ -140,6 +141,10 @@ impl StoreBuilder {
         if let Some(history) = &mut self.store.history {
             history.find_creations(self.store.records.iter_from(Bound::Unbounded), self.store.time_ms);
         }
+        for prefix in Vec::from_iter(self.store.access.quotas().prefixes().cloned()) {
+            self.store.measure(prefix);
+        }
+        self.store.settle();
         *self.store
     }
 }

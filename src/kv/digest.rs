@@ -32,6 +32,10 @@ impl Digest {
         Digest(xxh3_64_with_seed(bytes, seed))
     }
 
+    pub(super) fn of_access(access: &raftkv_auth::Access) -> Digest {
+        Digest(access.digest())
+    }
+
     #[must_use]
     pub(super) fn plus(self, other: Digest) -> Digest {
         Digest(self.0.wrapping_add(other.0))

@@ -118,24 +118,44 @@ impl<'a> Draft<'a> {
         self.cleared.iter().any(|range| range.contains(key))
     }
 
+    fn is_stored(&self, key: &[u8]) -> bool {
+        !self.is_cleared(key) && self.stored.get(key).is_some()
+    }
+
+    /// The parts of `range` outside the cleared ranges.
+    fn uncleared(&self, range: &KeyRange) -> Vec<KeyRange> {
+        let mut pieces = vec![range.clone()];
+        for cleared in &self.cleared {
+            pieces = pieces.iter().flat_map(|piece| without(piece, cleared)).collect();
+        }
+        pieces
+    }
+
     /// Deletes all keys of `range` without visiting the stored ones. Returns their number.
     pub fn clear(&mut self, range: &KeyRange) -> usize {
         let changed: Vec<Bytes> = self.changes.range::<[u8], _>(range.bounds()).map(|(key, _)| key.clone()).collect();
         let (mut added, mut hidden) = (0, 0);
         for key in changed {
-            hidden += usize::from(!self.is_cleared(&key) && self.stored.get(&key).is_some());
+            hidden += usize::from(self.is_stored(&key));
             added += usize::from(self.changes.remove(&key).flatten().is_some());
             self.ends.remove(&key);
         }
-        let mut pieces = vec![range.clone()];
-        for cleared in &self.cleared {
-            pieces = pieces.iter().flat_map(|piece| without(piece, cleared)).collect();
-        }
+        let mut pieces = self.uncleared(range);
         pieces.retain(|piece| self.stored.count(piece) > 0);
         let count = pieces.iter().map(|piece| self.stored.count(piece)).sum::<usize>() + added - hidden;
         self.cleared.extend(pieces);
         self.keys -= count;
         count
+    }
+
+    /// The number of keys in `range`. It visits only the changed ones.
+    pub fn count(&self, range: &KeyRange) -> Result<usize, TransactionError> {
+        let mut count: usize = self.uncleared(range).iter().map(|piece| self.stored.count(piece)).sum();
+        for (key, record) in self.changes.range::<[u8], _>(range.bounds()) {
+            self.visit(1)?;
+            count = count + usize::from(record.is_some()) - usize::from(self.is_stored(key));
+        }
+        Ok(count)
     }
 
     /// Like [`Draft::get`]. It notes the path of the first keys, so that the store need not search for them again.

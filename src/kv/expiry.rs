@@ -119,6 +119,7 @@ impl Store {
             ttl_ms,
             deadline_ms: deadline_ms(self.time_ms, ttl_ms),
             is_extended: false,
+            owner: self.acting.owner,
         });
     }
 

@@ -22,6 +22,7 @@
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `tree`, `keys`, `lists` | the ordered map |
 
+mod access;
 mod annex;
 mod backlog;
 mod builder;

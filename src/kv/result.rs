@@ -8,11 +8,11 @@
 //!          | 3 transaction | revision | option: condition, option: found, length of the value | list of actions |
 //!          | 4 not a number | key | start of the value |      | 5 overflow | key | number | amount |
 //!          | 6 too many keys |      | 7 reads too much |      | 8 replaces too much |
-//!          | 9 lease expired | id |      | 10 too many leases |
+//!          | 9 lease expired | id |      | 10 too many leases |      | 14 quota exceeded | prefix | quota |
 //!          | 11 lease | revision | 0 granted, 1 kept, 2 ended | id, time to live in ms, or number of keys |
 //!          | 12 routine | revision | bytes: the result as in `base::protobuf::routines` |      | 13 | error of a routine |
 //! error of a routine
-//!          | one of the results 4 to 10 |      | 20 refused | sentence |      | 21 reads, 22 stores too much |
+//!          | one of the results 4 to 10 and 14 |      | 20 refused | sentence |      | 21 reads, 22 stores too much |
 //!          | 23 future, 24 compacted, 25 changes compacted | asked revision | current, oldest or first revision |
 //! action   | 0 put |   | 1 deleted |   | 2 absent |   | 3 | number |   | 4 | deleted keys |   | 5 | option: found |
 //!          | 6 | page |
@@ -21,6 +21,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_base::access::{PackAccess, Quota, UnpackAccess};
+use raftkv_base::api::Error;
 use raftkv_base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
 use raftkv_base::packing::{Pack, Unpacker};
 use raftkv_base::protobuf::routines;
@@ -59,6 +61,8 @@ pub enum CommandResult {
     Routine(Result<Box<RoutineResult>, Box<RoutineError>>),
     /// The command has changed no key.
     Refused(Box<TransactionError>),
+    /// The caller lacks a right. No session keeps this result.
+    Denied(Box<Error>),
     /// The command's session did not let it run.
     Barred {
         session: SessionId,
@@ -77,6 +81,7 @@ pub enum TransactionError {
     ReplacesTooMuch,
     LeaseExpired(LeaseId),
     TooManyLeases,
+    QuotaExceeded { prefix: Bytes, quota: Quota },
 }
 
 /// Why a session does not let a write run.
@@ -112,7 +117,7 @@ impl CommandResult {
             }
             CommandResult::Routine(Err(error)) => pack_routine_error(out.tag(13), error),
             CommandResult::Lease { revision, result } => pack_lease(out.tag(11).number(revision.0), *result),
-            CommandResult::Session { .. } | CommandResult::Barred { .. } => {
+            CommandResult::Session { .. } | CommandResult::Barred { .. } | CommandResult::Denied(_) => {
                 unreachable!("a session keeps only the results of writes that have run")
             }
         };
@@ -147,6 +152,7 @@ fn pack_refusal<'o>(out: &'o mut Vec<u8>, refusal: &TransactionError) -> &'o mut
         TransactionError::ReplacesTooMuch => out.tag(8),
         TransactionError::LeaseExpired(id) => out.tag(9).number(id.0),
         TransactionError::TooManyLeases => out.tag(10),
+        TransactionError::QuotaExceeded { prefix, quota } => out.tag(14).sized(prefix).quota(*quota),
     }
 }
 
@@ -159,6 +165,7 @@ fn unpack_refusal(tag: u8, from: &mut Unpacker<'_>) -> Option<TransactionError> 
         8 => TransactionError::ReplacesTooMuch,
         9 => TransactionError::LeaseExpired(LeaseId(from.number()?)),
         10 => TransactionError::TooManyLeases,
+        14 => TransactionError::QuotaExceeded { prefix: from.bytes()?, quota: from.quota()? },
         _ => return None,
     })
 }

@@ -5,6 +5,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_auth::LeaseFacts;
+use raftkv_base::access::UserId;
 use raftkv_base::decimal::Decimal;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
@@ -48,9 +50,15 @@ impl From<TransactionError> for RoutineError {
 }
 
 impl View<'_> {
-    /// Runs a routine that only reads, at the cluster time `now_ms`.
-    pub fn read_routine(self, routine: &Routine, now_ms: u64) -> Result<RoutineResult, RoutineError> {
-        let returned = RoutineRunner::new(&mut Draft::over(self), now_ms).run(routine.root())?;
+    /// Runs a routine that only reads, at the cluster time `now_ms`. A list of leases has only those of `listed_owner`, if there
+    /// is one.
+    pub fn read_routine(
+        self,
+        routine: &Routine,
+        now_ms: u64,
+        listed_owner: Option<UserId>,
+    ) -> Result<RoutineResult, RoutineError> {
+        let returned = RoutineRunner::new(&mut Draft::over(self), now_ms, listed_owner).run(routine.root())?;
         Ok(self.routine_result(self.revision(), returned))
     }
 
@@ -72,9 +80,15 @@ impl View<'_> {
 impl Store {
     pub(super) fn run_routine(&mut self, routine: &Routine) -> Result<RoutineResult, RoutineError> {
         let (began, now_ms) = (self.revision, self.time_ms);
+        if let Instruction::ChangeAccess(change) = routine.root() {
+            let returned = self.change_access(change);
+            return Ok(self.view().routine_result(began, returned));
+        }
+        let listed_owner = self.acting.listed_owner;
         let (returned, grants, trim, sequels) = self.drafted(|draft| {
-            let mut runner = RoutineRunner::new(draft, now_ms);
+            let mut runner = RoutineRunner::new(draft, now_ms, listed_owner);
             let done = (runner.run(routine.root())?, runner.grants, runner.trim, runner.sequels);
+            draft.check_quotas()?;
             let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
             if stored_bytes > ROUTINE_STORED_BYTES_MAX { Err(RoutineError::StoresTooMuch) } else { Ok(done) }
         })?;
@@ -114,6 +128,7 @@ enum Sequel {
 struct RoutineRunner<'d, 'a> {
     draft: &'d mut Draft<'a>,
     now_ms: u64,
+    listed_owner: Option<UserId>,
     /// The new leases, each with its time to live.
     grants: BTreeMap<LeaseId, u64>,
     trim: Option<Revision>,
@@ -121,8 +136,8 @@ struct RoutineRunner<'d, 'a> {
 }
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
-    fn new(draft: &'d mut Draft<'a>, now_ms: u64) -> Self {
-        RoutineRunner { draft, now_ms, grants: BTreeMap::new(), trim: None, sequels: Vec::new() }
+    fn new(draft: &'d mut Draft<'a>, now_ms: u64, listed_owner: Option<UserId>) -> Self {
+        RoutineRunner { draft, now_ms, listed_owner, grants: BTreeMap::new(), trim: None, sequels: Vec::new() }
     }
 
     fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
@@ -186,7 +201,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             Lease { id, with_keys } => {
                 self.lease(*id, if *with_keys { usize::MAX } else { 0 }).unwrap_or(InstructionResult::Nothing)
             }
-            Leases => InstructionResult::Leases(draft.stored.store.expiries.leases_after(self.now_ms).collect()),
+            Leases => self.leases(),
             Trim(oldest) => {
                 self.trim = Some(*oldest);
                 InstructionResult::Done
@@ -201,6 +216,10 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             BeginRevisions => self.later(Sequel::BeginRevisions),
             ExtendLeases { now_ms } => self.later(Sequel::ExtendLeases { now_ms: *now_ms }),
             NoteUrl { node, url } => self.later(Sequel::NoteUrl(*node, url.clone())),
+            Count(range) => number(draft.count(range)?),
+            RequireRead(_) => InstructionResult::Done,
+            DescribeAccess(query) => InstructionResult::Access(Box::new(draft.stored.access().describe(query))),
+            ChangeAccess(_) => return Err(RoutineError::Refused("a change of users must be the whole routine".into())),
         })
     }
 
@@ -290,6 +309,12 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         self.draft.visit(visits.min(SCAN_VISITS_MAX))?;
         let leases = page.pairs.iter().map(|(key, found)| stored.lease_of(key, found.mod_revision)).collect();
         Ok(InstructionResult::Page { page: Box::new(page), leases })
+    }
+
+    fn leases(&self) -> InstructionResult {
+        let expiries = &self.draft.stored.store.expiries;
+        let is_listed = |id: &LeaseId| self.listed_owner.is_none() || expiries.owner(*id) == self.listed_owner;
+        InstructionResult::Leases(expiries.leases_after(self.now_ms).filter(is_listed).collect())
     }
 
     /// Stops after the key that passes the limit of the answer, so that the routine fails.

@@ -2,7 +2,7 @@
 //!
 //! | the write's session | its number | the store |
 //! |---|---|---|
-//! | is unknown or has expired | | refuses the write |
+//! | is unknown, has expired, or belongs to another user | | refuses the write |
 //! | is known | is confirmed, or its result was dropped | refuses the write |
 //! | is known | has a result of the same write | answers with that result |
 //! | is known | has a result of another write | refuses the write |
@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use raftkv_base::access::UserId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
@@ -51,6 +52,7 @@ pub struct SessionHead {
     pub used: u64,
     /// The session refuses all numbers up to this one.
     pub forgotten: u64,
+    pub owner: UserId,
 }
 
 #[derive(Clone, Debug)]
@@ -123,9 +125,9 @@ impl Sessions {
     }
 
     /// Opens a session whose id is greater than `after` and than all earlier ids.
-    pub fn open(&mut self, after: SessionId) -> SessionId {
+    pub fn open(&mut self, after: SessionId, owner: UserId) -> SessionId {
         let id = self.next_id(after);
-        self.insert(SessionHead { id, used: self.next_use(), forgotten: 0 });
+        self.insert(SessionHead { id, used: self.next_use(), forgotten: 0, owner });
         self.make_room();
         SessionId(id)
     }
@@ -137,12 +139,15 @@ impl Sessions {
     }
 
     /// The answer to a write that must not run. `None`: run it, and call [`Sessions::keep`].
-    pub fn answer_without_running(&self, command: &Command) -> Option<CommandResult> {
+    pub fn answer_without_running(&self, command: &Command, user: UserId) -> Option<CommandResult> {
         let number = command.sequence;
         let barred = |why| CommandResult::Barred { session: SessionId(command.session), number, why };
         let Some(session) = self.get(command.session) else {
             return holds(Guard::UnknownSessionRefused).then(|| barred(Barred::UnknownSession));
         };
+        if session.head.owner != user && holds(Guard::SessionOwned) {
+            return Some(barred(Barred::UnknownSession));
+        }
         if number <= session.head.forgotten {
             return holds(Guard::ForgottenNumberRefused).then(|| barred(Barred::Forgotten));
         }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use raftkv_auth::Growth;
 use raftkv_base::decimal::parse_integer;
 use raftkv_base::limits::KEY_WORK_BYTES;
 use raftkv_base::{
@@ -11,6 +12,7 @@ use raftkv_base::{
     SimpleWrite, TransactionResult, Unmet, Written,
 };
 
+use super::access::value_bytes;
 use super::expiry::tables::KeyEnd;
 use super::history::{Lineage, Replaced};
 use super::result::{CommandResult, TransactionError};
@@ -139,6 +141,7 @@ impl Store {
             next_path,
             expiries,
             level,
+            access,
             ..
         } = self;
         records.upsert_at(std::mem::take(next_path), key, |record| {
@@ -148,6 +151,9 @@ impl Store {
                 NewLife::Until(end) => expiries.replace_end(key, end),
                 NewLife::Kept => expiries.end_of(key),
             };
+            if !access.quotas().is_empty() {
+                access.quotas_mut().count(key, Growth::of(key, record.as_deref().map(value_bytes), Some(value.len())));
+            }
             *revision = revision.next();
             *bytes += record_bytes(key.len(), value.len());
             let Some(record) = record else {

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_auth::{Access, Growth};
+use raftkv_base::access::Caller;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, TRANSACTIONS_LEVEL};
 use raftkv_base::protobuf::LoggedCommand;
@@ -16,6 +18,7 @@ use raftkv_base::{
     Action, Command, CommandKind, LeaseId, NodeId, Operation, Record, RecordMaker, Revision, Written, prefetch,
 };
 
+use super::access::{Acting, caller_in, value_bytes};
 use super::annex::{self, Annex, Counters};
 use super::backlog::Backlog;
 use super::digest::Digest;
@@ -56,6 +59,8 @@ pub struct Store {
     pub(super) backlog: Option<Box<Backlog>>,
     pub(super) sessions: Sessions,
     pub(super) expiries: Expiries,
+    pub(super) access: Access,
+    pub(super) acting: Acting,
     /// The latest cluster time of the applied entries.
     pub(super) time_ms: u64,
     /// See [`Store::hidden_work`].
@@ -91,19 +96,23 @@ impl Store {
         self.hidden_work
     }
 
-    /// Runs a command, unless its session has run it before.
+    /// Runs a command of a client without a user, unless its session has run it before.
     pub fn apply(&mut self, command: &Command) -> CommandResult {
-        let result = self.begin(command);
+        self.apply_as(Caller::ANONYMOUS, command)
+    }
+
+    pub fn apply_as(&mut self, caller: Caller, command: &Command) -> CommandResult {
+        let result = self.begin_as(caller, command);
         self.settle();
         result
     }
 
-    /// Like [`Store::apply`], but may leave a backlog.
-    fn begin(&mut self, command: &Command) -> CommandResult {
+    /// Runs a command whose caller has been judged. It may leave a backlog.
+    pub(super) fn begin(&mut self, command: &Command) -> CommandResult {
         if command.session == 0 {
             return self.run(command);
         }
-        let result = self.sessions.answer_without_running(command).unwrap_or_else(|| {
+        let result = self.sessions.answer_without_running(command, self.acting.owner).unwrap_or_else(|| {
             let result = self.run(command);
             self.sessions.keep(command, &result);
             result
@@ -114,11 +123,24 @@ impl Store {
 
     /// Applies the commands of an entry in order. Appends their results to `results`, if somebody waits for them. The last
     /// command may leave the store unsettled: see [`Store::settle_some`].
-    ///
+    #[inline]
+    pub fn apply_all(&mut self, commands: &[LoggedCommand<'_>], results: Option<&mut Vec<CommandResult>>) {
+        // An envelope with callers begins with one. A change of users has an entry of its own.
+        if self.access.is_in_use() || commands.first().and_then(caller_in).is_some() {
+            self.apply_judged(commands, results);
+        } else {
+            self.apply_unjudged(commands, results);
+        }
+    }
+
     /// The memory for several commands is prefetched together. In a store of 1,000,000 keys, 64 puts take half the time that
     /// way. A busy node gains with few keys too, because the history and the other threads empty the processor's cache. Doing
     /// the same for the reads that a client has pipelined gained nothing.
-    pub fn apply_all(&mut self, commands: &[LoggedCommand<'_>], mut results: Option<&mut Vec<CommandResult>>) {
+    pub(super) fn apply_unjudged(
+        &mut self,
+        commands: &[LoggedCommand<'_>],
+        mut results: Option<&mut Vec<CommandResult>>,
+    ) {
         for chunk in commands.chunks(PREFETCHED_MAX) {
             let paths = if chunk.len() > 1 && prefetch::IS_KNOWN {
                 self.records.prefetch(chunk.iter().map(|command| first_key(command).unwrap_or_default()))
@@ -144,6 +166,9 @@ impl Store {
     }
 
     fn run(&mut self, command: &Command) -> CommandResult {
+        if let Err(refusal) = self.check_quotas(&command.operations) {
+            return CommandResult::Refused(Box::new(refusal));
+        }
         match &command.kind {
             CommandKind::Plain => {
                 let written = match &command.operations[..] {
@@ -167,7 +192,7 @@ impl Store {
                 Err(refusal) => CommandResult::Refused(Box::new(refusal)),
             },
             CommandKind::OpenSession { after } => {
-                CommandResult::Session { revision: self.revision, id: self.sessions.open(*after) }
+                CommandResult::Session { revision: self.revision, id: self.sessions.open(*after, self.acting.owner) }
             }
             CommandKind::Lease { command, after } => match self.run_lease(*command, *after) {
                 Ok(result) => CommandResult::Lease { revision: self.revision, result },
@@ -180,6 +205,7 @@ impl Store {
                 self.expire();
                 CommandResult::Written { revision: self.revision, written: Default::default() }
             }
+            CommandKind::Caller(_) => CommandResult::Written { revision: self.revision, written: Default::default() },
             CommandKind::Trim { oldest } => {
                 self.trim(self.revision.min(*oldest));
                 CommandResult::Written { revision: self.revision, written: Default::default() }
@@ -244,6 +270,9 @@ impl Store {
         {
             history.add_creation(new, self.time_ms);
         }
+        if !self.access.quotas().is_empty() {
+            self.access.quotas_mut().count(key, Growth::of(key, old.as_ref().map(value_bytes), new.map(value_bytes)));
+        }
         let Some(old) = old else { return false };
         let hash = self.digest.remove(old.parts());
         self.bytes -= record_bytes(key.len(), old.value().len());
@@ -265,15 +294,17 @@ impl Store {
         let compaction =
             self.retention.compacted.map(|compacted| annex::item_digest(&annex::compaction_item(compacted)));
         let for_etcd = compaction.unwrap_or_default().plus(self.urls_digest).plus(self.expiries.extensions_digest());
-        history.plus(self.sessions.digest()).plus(self.counters().digest()).plus(self.expiries.digest()).plus(for_etcd)
+        let others = self.sessions.digest().plus(self.counters().digest()).plus(self.expiries.digest());
+        history.plus(others).plus(for_etcd).plus(Digest::of_access(&self.access))
     }
 
-    /// The items of the annex that need [`ETCD_LEVEL`], and have no table of their own.
-    fn other_items(&self) -> Vec<Vec<u8>> {
+    /// The last items of the annex, which need [`ETCD_LEVEL`] or more.
+    fn other_items(&self) -> Vec<Bytes> {
         let oldest_keys = self.history.as_ref().and_then(History::oldest_keys).filter(|_| self.level >= ETCD_LEVEL);
         let urls = self.urls.iter().map(|(node, url)| annex::url_item(*node, url));
         let compaction = self.retention.compacted.map(annex::compaction_item);
-        compaction.into_iter().chain(urls).chain(oldest_keys.map(annex::oldest_keys_item)).collect()
+        let for_etcd = compaction.into_iter().chain(urls).chain(oldest_keys.map(annex::oldest_keys_item));
+        for_etcd.map(Bytes::from).chain(self.access.items().cloned()).collect()
     }
 
     /// A copy of the current state that never changes. It costs next to nothing now; each later write copies the tree
@@ -294,7 +325,15 @@ impl Store {
         if holds(Guard::ExpiryInBackup) {
             (annex.expiries, annex.digest) = (self.expiries.freeze(), self.expiries.digest());
         }
+        annex.others = self.access.items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
+        annex.digest = annex.others.iter().map(|item| annex::item_digest(item)).fold(annex.digest, Digest::plus);
         Frozen::new(self, annex, Arc::clone(&self.copies))
+    }
+
+    /// Makes room for the state of a snapshot. The users stay, so that the node is protected until that state is loaded.
+    pub fn take_data(&mut self) -> Store {
+        let access = std::mem::take(&mut self.access);
+        std::mem::replace(self, Store { access, ..Store::default() })
     }
 
     /// Whether a value may be too large for the versions before [`ETCD_LEVEL`].

@@ -55,6 +55,8 @@ impl Store {
         let unmet = self.view().first_unmet(&transaction.conditions);
         let actions = if unmet.is_none() { &transaction.then } else { &transaction.otherwise };
         let results = match &actions[..] {
+            // Only a draft can tell the growth before it takes effect.
+            actions if !self.access.quotas().is_empty() => self.run_actions(actions, transaction.conditions.len())?,
             [Action::Put { key, value }] => {
                 self.put(key, value);
                 vec![ActionResult::Put]
@@ -77,7 +79,8 @@ impl Store {
         let named_keys = conditions + keys().count();
         self.drafted(|draft| {
             draft.named_keys = named_keys;
-            actions.iter().map(|action| draft.run(action)).collect()
+            let results = actions.iter().map(|action| draft.run(action)).collect::<Result<_, _>>()?;
+            draft.check_quotas().map(|()| results)
         })
     }
 

@@ -52,6 +52,9 @@ pub enum TlsMode {
     Required,
     /// Also connections without TLS, while a cluster changes to TLS. This mode keeps nobody out.
     Optional,
+    /// Only TLS. Peers need a certificate, and clients may log in without one. While authentication is off, this mode keeps no
+    /// client out.
+    Login,
 }
 
 impl TlsMode {
@@ -60,6 +63,7 @@ impl TlsMode {
         match self {
             TlsMode::Required => "required",
             TlsMode::Optional => "optional",
+            TlsMode::Login => "login",
         }
     }
 }

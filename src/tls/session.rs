@@ -49,6 +49,15 @@ impl TlsSession {
         !self.is_handshaking() && !self.chain().is_empty()
     }
 
+    /// The common name of the other side's verified certificate. `None` also if its subject has several.
+    pub fn common_name(&self) -> Option<String> {
+        let own = self.chain().first().filter(|_| self.is_authenticated())?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(own).ok()?;
+        let mut names = certificate.subject().iter_common_name();
+        let name = names.next().filter(|_| names.next().is_none())?;
+        name.as_str().ok().map(str::to_string)
+    }
+
     pub(super) fn is_tls_1_3(&self) -> bool {
         self.connection.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
+use raftkv_base::access::Caller;
 use raftkv_base::api::{IfNotLeading, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
@@ -33,6 +34,7 @@ pub enum PeerFrame {
     Forward {
         id: u64,
         term: Term,
+        caller: Caller,
         request: Request,
     },
     ForwardReply {
@@ -48,9 +50,12 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
     let message = |frame| proto::PeerFrame { frame: Some(frame) };
     match frame {
         PeerFrame::Raft(raft) => put_frame(&message(Frame::Consensus(consensus_to_proto(raft))), out),
-        PeerFrame::Forward { id, term, request } => {
+        PeerFrame::Forward { id, term, caller, request } => {
             let request = Some(convert::request_to_proto(0, request, IfNotLeading::Refuse));
-            put_frame(&message(Frame::Forward(proto::Forward { id: *id, term: term.0, request })), out);
+            put_frame(
+                &message(Frame::Forward(proto::Forward { id: *id, term: term.0, request, caller: caller.0 })),
+                out,
+            );
         }
         PeerFrame::ForwardReply { id, reply } => {
             let forwarded = |reply: &Reply| {
@@ -84,11 +89,11 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             let term = Term(convert::counter("term", message.term)?);
             Ok(PeerFrame::Raft(Message { from, to, instance, term, body: body_from_proto(message.body)? }))
         }
-        Frame::Forward(proto::Forward { id, term, request }) => {
+        Frame::Forward(proto::Forward { id, term, request, caller }) => {
             let request = request.ok_or_else(|| BadFrame::new("a forwarded request that is empty"))?;
             let request = client::typed_request(request).and_then(client::checked);
             let request = request.map_err(|error| BadFrame::new(format!("a forwarded request: {error}")))?;
-            Ok(PeerFrame::Forward { id, term: Term(convert::counter("term", term)?), request })
+            Ok(PeerFrame::Forward { id, term: Term(convert::counter("term", term)?), caller: Caller(caller), request })
         }
         Frame::ForwardReply(proto::ForwardReply { id, reply }) => {
             let reply = reply.ok_or_else(|| BadFrame::new("a forwarded answer that is empty"))?;
@@ -451,7 +456,7 @@ mod tests {
                 memory: Space::Plenty,
             }),
             message(Body::Vote { last_index: LogIndex(1), last_term: Term(too_high), transfer: false }),
-            PeerFrame::Forward { id: 1, term: Term(too_high), request: Request::Status },
+            PeerFrame::Forward { id: 1, term: Term(too_high), caller: Caller(1), request: Request::Status },
         ] {
             assert!(decoded(encoded(&frame)).is_err(), "{frame:?}");
         }
@@ -498,7 +503,9 @@ mod tests {
     #[test]
     fn a_forwarded_request_is_checked_as_a_clients_is() {
         let request = Request::Get { key: Bytes::from(vec![0; KEY_BYTES_MAX + 1]), revision: None };
-        let error = decoded(encoded(&PeerFrame::Forward { id: 1, term: Term(1), request })).unwrap_err().to_string();
+        let error = decoded(encoded(&PeerFrame::Forward { id: 1, term: Term(1), caller: Caller(1), request }))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("key_too_large"), "{error}");
     }
 

@@ -47,7 +47,12 @@ pub fn hello_reply(random: &mut Random) -> HelloReply {
 /// A frame on the link from [`FROM`] to [`TO`].
 pub fn peer_frame(random: &mut Random) -> PeerFrame {
     match random.below(9) {
-        0 | 1 => PeerFrame::Forward { id: random.next(), term: Term(number(random)), request: request(random) },
+        0 | 1 => PeerFrame::Forward {
+            caller: raftkv_base::access::Caller(random.below(3)),
+            id: random.next(),
+            term: Term(number(random)),
+            request: request(random),
+        },
         4 => PeerFrame::Reached(several(random, |random| (any_node(random), text(random).into()))),
         2 | 3 => PeerFrame::ForwardReply { id: random.next(), reply: reply(random) },
         _ => PeerFrame::Raft(message(random)),

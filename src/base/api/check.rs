@@ -8,13 +8,15 @@ use super::{
     Action, Condition, Error, ErrorCode, Expected, KeyRange, LeaseCommand, Lifetime, MemberChange, Request, Scan,
     Transaction, WriteId,
 };
+use crate::access::Credentials;
+use crate::access::limits::{NAME_BYTES_MAX, PASSWORD_BYTES_MAX, SECRET_BYTES_MAX};
 use crate::limits::{
-    ADDRESS_BYTES_MAX, FOUND_OVERHEAD_BYTES, KEY_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX,
-    TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, TTL_MAX, TTL_MIN, VALUE_BYTES_MAX,
-    WRITES_BYTES_MAX, WRITES_MAX,
+    ACCESS_ENVELOPE_VERSION, ADDRESS_BYTES_MAX, FOUND_OVERHEAD_BYTES, KEY_BYTES_MAX, ROUTINE_DEPTH_MAX,
+    ROUTINE_PARTS_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, TTL_MAX, TTL_MIN,
+    VALUE_BYTES_MAX, WRITES_BYTES_MAX, WRITES_MAX,
 };
 use crate::routine::{Demands, Operand};
-use crate::{Operation, Routine, time_text};
+use crate::{Instruction, Operation, Routine, time_text};
 
 impl Request {
     /// Refuses requests that no node would accept, for example an empty key or a value that is too large.
@@ -33,6 +35,8 @@ impl Request {
                 check_length("prefix", prefix)?;
                 after.as_ref().map_or(Ok(()), |after| check_length("key after AFTER", after))
             }
+            Request::Login(credentials) => check_credentials(credentials),
+            Request::HashPassword(password) => check_new_password(password.expose()),
             Request::Image { prefix } => check_length("prefix", prefix),
             Request::Run(run) if run.is_empty() => Err(Error::new(ErrorCode::BadArguments, "the run has no write")),
             Request::Run(_)
@@ -93,6 +97,15 @@ pub fn check_routine(routine: &Routine) -> Result<(), Error> {
         Operand::Value(value) => check_value(value),
         Operand::Range(range) => check_range(range),
     })?;
+    let bad_arguments = |message| Error::new(ErrorCode::BadArguments, message);
+    match routine.root() {
+        Instruction::ChangeAccess(change) => change.check().map_err(bad_arguments)?,
+        Instruction::DescribeAccess(query) => query.check().map_err(bad_arguments)?,
+        _ if routine.demands().version >= ACCESS_ENVELOPE_VERSION => {
+            return Err(bad_arguments("a command for users or roles can't be part of a transaction".to_string()));
+        }
+        _ => {}
+    }
     let &Demands { parts, depth, cost_bytes, .. } = routine.demands();
     for (count, what, limit) in [
         (parts, "steps", ROUTINE_PARTS_MAX),
@@ -202,15 +215,24 @@ fn check_once(WriteId { session, number, confirmed }: WriteId, write: &Request) 
     write.check()
 }
 
+fn check_credentials(Credentials { user, secret }: &Credentials) -> Result<(), Error> {
+    if user.len() > NAME_BYTES_MAX || secret.expose().len() > SECRET_BYTES_MAX {
+        let message = format!("a name has at most {NAME_BYTES_MAX} bytes, and a password or token {SECRET_BYTES_MAX}");
+        return Err(Error::new(ErrorCode::LoginFailed, message));
+    }
+    Ok(())
+}
+
+fn check_new_password(password: &[u8]) -> Result<(), Error> {
+    if password.len() > PASSWORD_BYTES_MAX {
+        let message = format!("the password has more than {PASSWORD_BYTES_MAX} bytes; use a shorter one, or a token");
+        return Err(Error::new(ErrorCode::BadArguments, message));
+    }
+    Ok(())
+}
+
 fn check_change(change: &MemberChange) -> Result<(), Error> {
-    let address = match change {
-        MemberChange::Add { address, .. } | MemberChange::Join { address, .. } | MemberChange::Move { address, .. } => {
-            Some(address)
-        }
-        MemberChange::Replace { address, .. } => address.as_ref(),
-        MemberChange::Remove { .. } | MemberChange::Promote { .. } | MemberChange::Demote { .. } => None,
-    };
-    match address.filter(|address| address.is_empty() || address.len() > ADDRESS_BYTES_MAX) {
+    match change.address().filter(|address| address.is_empty() || address.len() > ADDRESS_BYTES_MAX) {
         None => Ok(()),
         Some(address) => {
             let message = format!(

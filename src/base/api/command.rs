@@ -39,6 +39,8 @@ impl Command {
             | Request::Latency
             | Request::Snapshot { .. }
             | Request::Storage
+            | Request::Login(_)
+            | Request::HashPassword(_)
             | Request::Report => unreachable!("{request:?} changes no key and no session"),
         }
     }
@@ -53,7 +55,9 @@ impl Command {
             CommandKind::Routine(routine) => Request::Routine(routine),
             CommandKind::OpenSession { .. } => Request::OpenSession,
             CommandKind::Lease { command, .. } => Request::Lease(command),
-            CommandKind::Trim { .. } | CommandKind::Expire => unreachable!("only the leader proposes these"),
+            CommandKind::Trim { .. } | CommandKind::Expire | CommandKind::Caller(_) => {
+                unreachable!("only the leader proposes these")
+            }
         };
         request.numbered((session != 0).then_some(WriteId { session: SessionId(session), number: sequence, confirmed }))
     }

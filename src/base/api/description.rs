@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Action, Request, Scan, Transaction, WatchPoll};
+use crate::access::limits::SECRET_BYTES_MAX;
 use crate::limits::{
     ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, ROUTINES_LEVEL, RUNS_LEVEL, SHORT_READ_KEYS_MAX,
     TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX,
@@ -116,6 +117,10 @@ impl Request {
             Request::Changes(poll) => row(LocalRead, Subject::Changes(poll), EXPIRY_LEVEL),
             Request::Image { prefix } => row(LocalRead, Subject::Prefix(prefix), 0),
 
+            Request::Login(_) | Request::HashPassword(_) => Description {
+                overhead_bytes: REQUEST_OVERHEAD_BYTES + SECRET_BYTES_MAX,
+                ..row(AboutNode, Subject::NoKey, 0)
+            },
             Request::ChangeMembers { .. } | Request::Transfer { .. } => row(ChangeMembers, Subject::NoKey, 0),
             Request::Members => row(ListMembers, Subject::NoKey, 0),
             Request::Status
@@ -179,7 +184,7 @@ impl<'a> Description<'a> {
             Subject::Operations(operations) if operations.iter().any(Operation::needs_etcd_level) => ETCD_LEVEL,
             Subject::Transaction(transaction) if transaction.needs_etcd_level() => ETCD_LEVEL,
             Subject::Transaction(transaction) if transaction.has_lifetimes() => EXPIRY_LEVEL,
-            Subject::Routine(routine) if routine.demands().needs_etcd_level => ETCD_LEVEL,
+            Subject::Routine(routine) => self.level.max(Envelope::level_of(routine.demands().version)),
             Subject::Run(run) => self.level.max(Envelope::level_of(run.version())),
             Subject::NoKey
             | Subject::Value(_)
@@ -190,8 +195,7 @@ impl<'a> Description<'a> {
             | Subject::Changes(_)
             | Subject::Operation(_)
             | Subject::Operations(_)
-            | Subject::Transaction(_)
-            | Subject::Routine(_) => self.level,
+            | Subject::Transaction(_) => self.level,
         }
     }
 

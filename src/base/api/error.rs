@@ -104,6 +104,16 @@ codes! {
     TooManyLeases = 25, "too_many_leases", false;
     /// The node accepts only TLS with a certificate.
     TlsRequired = 26, "tls_required", false;
+    /// The connection has no user, or its password or token has changed since its login.
+    LoginRequired = 27, "login_required", false;
+    /// The name, the password or the token is wrong.
+    LoginFailed = 28, "login_failed", false;
+    /// The user lacks a right. The request has changed nothing.
+    PermissionDenied = 29, "permission_denied", false;
+    /// The keys of a prefix would pass their quota. The request has changed nothing. Deletes still work.
+    QuotaExceeded = 30, "quota_exceeded", false;
+    /// The user has sent more requests than its limit allows.
+    RateLimited = 31, "rate_limited", true;
 }
 
 impl ErrorCode {

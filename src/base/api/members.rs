@@ -105,3 +105,31 @@ impl MemberStatus {
         MemberStatus { id, address, role, replaces: None, matched: LogIndex::ZERO, problem: String::new() }
     }
 }
+
+impl MemberChange {
+    /// A word for the change, and the member that it concerns.
+    #[doc(hidden)]
+    pub fn kind_and_node(&self) -> (&'static str, NodeId) {
+        match *self {
+            MemberChange::Add { id, .. } => ("add", id),
+            MemberChange::Join { id, .. } => ("join", id),
+            MemberChange::Move { id, .. } => ("move", id),
+            MemberChange::Replace { old, .. } => ("replace", old),
+            MemberChange::Remove { id, .. } => ("remove", id),
+            MemberChange::Promote { id, .. } => ("promote", id),
+            MemberChange::Demote { id, .. } => ("demote", id),
+        }
+    }
+
+    /// The address that a member gets.
+    #[doc(hidden)]
+    pub fn address(&self) -> Option<&str> {
+        match self {
+            MemberChange::Add { address, .. }
+            | MemberChange::Join { address, .. }
+            | MemberChange::Move { address, .. } => Some(address),
+            MemberChange::Replace { address, .. } => address.as_deref(),
+            MemberChange::Remove { .. } | MemberChange::Promote { .. } | MemberChange::Demote { .. } => None,
+        }
+    }
+}

@@ -42,6 +42,8 @@ pub use watch_cursor::WatchCursor;
 
 pub use crate::Written;
 #[doc(inline)]
+pub use crate::access::Credentials;
+#[doc(inline)]
 pub use crate::expiry::{LeaseCommand, LeaseResult, Lifetime, TimeLeft};
 #[doc(inline)]
 pub use crate::range::{KeyRange, Order, Scan, ScanContent, ScanPage};

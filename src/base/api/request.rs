@@ -10,6 +10,7 @@ use super::{
     ActionResult, ChangePage, Error, ErrorCode, Found, Handling, ImageChunk, Latency, LeaseCommand, LeaseResult,
     MemberChange, MemberList, Report, Scan, ScanPage, StoredData, TimeLeft, Transaction, TransactionResult, WatchPoll,
 };
+use crate::access::{Credentials, Identity, Secret};
 use crate::{
     Instruction, LeaseId, LogIndex, NodeId, Operation, Revision, Role, Routine, RoutineResult, SessionId, Term,
     WriteRun, Written,
@@ -93,6 +94,11 @@ pub enum Request {
     /// Several writes that share one log entry. The answer is [`Outcome::Run`].
     #[doc(hidden)]
     Run(Box<WriteRun>),
+    /// Makes the later requests of this connection those of a user. After a failure, the connection keeps its user.
+    Login(Box<Credentials>),
+    /// Makes the hash of a new password, for a client of etcd.
+    #[doc(hidden)]
+    HashPassword(Secret),
 }
 
 impl From<Instruction> for Request {
@@ -302,6 +308,11 @@ pub enum Outcome {
     /// One result for each write of a run, in order. An error in place of this outcome holds for all its writes.
     #[doc(hidden)]
     Run(Vec<Result<Outcome, Error>>),
+    /// The identity is anonymous if authentication is off, and the user unknown. A client gets only the user's name.
+    #[doc(hidden)]
+    LoggedIn(Arc<Identity>),
+    #[doc(hidden)]
+    Hashed(Secret),
 }
 
 impl Outcome {

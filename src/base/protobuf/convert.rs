@@ -13,6 +13,7 @@ use super::transactions::{
     scan_from_proto, scan_to_proto, transaction_from_proto, transaction_to_proto,
 };
 use super::{generated as proto, leases, members, routines, runs, watches};
+use crate::access::{Credentials, Identity, Secret};
 use crate::api::{Error, ErrorCode, IfNotLeading, ImageChunk, Leader, Outcome, Reply, Request, WriteId, Written};
 use crate::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, WRITES_MAX};
 use crate::{LeaseId, LogIndex, NodeId, Operation, Revision, SessionId};
@@ -67,6 +68,11 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::Changes(poll) => Op::Changes(watches::poll_to_proto(poll)),
         Request::Routine(routine) => Op::Routine(proto::AskRoutine { code: routines::encode(routine), by }),
         Request::Run(run) => Op::Run(runs::run_to_proto(run)),
+        Request::Login(credentials) => Op::Login(proto::Login {
+            user: credentials.user.clone(),
+            secret: Bytes::copy_from_slice(credentials.secret.expose()),
+        }),
+        Request::HashPassword(password) => Op::HashPassword(Bytes::copy_from_slice(password.expose())),
         Request::Status => Op::Status(proto::AskStatus {}),
         Request::Scrub => Op::Scrub(proto::AskScrub {}),
         Request::Latency => Op::Latency(proto::AskLatency {}),
@@ -180,6 +186,8 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::Changes(poll) => Request::Changes(Box::new(watches::poll_from_proto(poll))),
         Op::Routine(asked) => Request::Routine(routines::decode(&asked.code)?.into()),
         Op::Run(run) => Request::Run(runs::run_from_proto(&run)?.into()),
+        Op::Login(proto::Login { user, secret }) => Request::Login(Box::new(Credentials::password(user, secret))),
+        Op::HashPassword(password) => Request::HashPassword(Secret::new(password)),
         Op::Status(proto::AskStatus {}) => Request::Status,
         Op::Scrub(proto::AskScrub {}) => Request::Scrub,
         Op::Latency(proto::AskLatency {}) => Request::Latency,
@@ -255,7 +263,12 @@ fn revision_of(outcome: &Outcome) -> Revision {
         // Each result has its own revision.
         Outcome::Run(_) => Revision(0),
         // These belong to no revision.
-        Outcome::Latency(_) | Outcome::Storage(_) | Outcome::Report(_) | Outcome::Members(_) => Revision(0),
+        Outcome::Latency(_)
+        | Outcome::Storage(_)
+        | Outcome::Report(_)
+        | Outcome::Members(_)
+        | Outcome::LoggedIn(_)
+        | Outcome::Hashed(_) => Revision(0),
     }
 }
 
@@ -286,6 +299,8 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::Storage(storage) => Out::Storage(Box::new(storage_to_proto(storage))),
         Outcome::Report(report) => Out::Report(report_to_proto(report)),
         Outcome::Members(list) => Out::Members(members::list_to_proto(list)),
+        Outcome::LoggedIn(identity) => Out::LoggedIn(identity.user.clone()),
+        Outcome::Hashed(hash) => Out::Hashed(Bytes::copy_from_slice(hash.expose())),
     }
 }
 
@@ -374,5 +389,7 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Storage(storage) => Outcome::Storage(Box::new(storage_from_proto(&storage))),
         Out::Report(report) => Outcome::Report(Box::new(report_from_proto(report))),
         Out::Members(list) => Outcome::Members(Box::new(members::list_from_proto(list)?)),
+        Out::LoggedIn(user) => Outcome::LoggedIn(Identity { user, ..Identity::default() }.into()),
+        Out::Hashed(hash) => Outcome::Hashed(Secret::new(hash)),
     })
 }

@@ -10,6 +10,7 @@ use prost::Message;
 use super::fields::{Append, Bound, Fields, Message as _, Reader, check_counts};
 use super::generated::command::Kind;
 use super::{convert, fast, generated as proto, leases, routines, transactions};
+use crate::access::Caller;
 use crate::guard::{Guard, holds};
 use crate::limits::{
     COMMAND_OPERATIONS_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, ENVELOPE_VERSION_MAX, KEY_BYTES_MAX,
@@ -128,6 +129,32 @@ pub fn read_commands(data: &Bytes, count_max: usize) -> Option<Vec<LoggedCommand
     usual_commands(data, Reader::new(data), ENVELOPE_VERSION_MAX, count_max)
 }
 
+/// Shows each of the `commands` that this process has encoded to `visit`, until it fails. A simple write comes without its
+/// session.
+#[inline]
+pub fn try_each_command<E>(
+    commands: &[u8],
+    mut visit: impl FnMut(&LoggedCommand<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    const VALID: &str = "this process has encoded the commands";
+    let mut message = Reader::new(commands);
+    while let Some(fields) = message.message(3).expect(VALID) {
+        if let Some(write) = fast::simple::command(fields).or_else(|| fast::simple::numbered_command(fields)) {
+            visit(&LoggedCommand::Simple(write))?;
+            continue;
+        }
+        let data = Bytes::copy_from_slice(fields.rest());
+        let by_prost = || command_from_proto(proto::Command::decode(data.clone()).expect(VALID)).expect(VALID);
+        visit(&fast::command(&data, Reader::new(&data)).unwrap_or_else(by_prost).into())?;
+    }
+    Ok(())
+}
+
+/// The version of an envelope that this program has encoded, or 0.
+pub fn version_of_envelope(data: &[u8]) -> u32 {
+    Reader::new(data).number_32(1).unwrap_or(0)
+}
+
 /// `None`: the envelope is faulty, or its fields are in another order than raftkv writes them. prost then decides.
 pub(super) fn read_usual(data: &Bytes) -> Option<LoggedEnvelope<'_>> {
     let mut message = Reader::new(data);
@@ -204,7 +231,9 @@ fn check_command(command: &Command, version: u32) -> Result<(), String> {
             .map_err(|error| error.message),
         CommandKind::Routine(routine) => api::check_routine(routine).map_err(|error| error.message),
         _ if command.session != 0 => Err("a command in a session is no write".to_string()),
-        CommandKind::OpenSession { .. } | CommandKind::Trim { .. } | CommandKind::Expire => Ok(()),
+        CommandKind::OpenSession { .. } | CommandKind::Trim { .. } | CommandKind::Expire | CommandKind::Caller(_) => {
+            Ok(())
+        }
     }
 }
 
@@ -244,6 +273,7 @@ fn command_to_proto(command: &Command) -> proto::Command {
         }
         CommandKind::Routine(routine) => Some(Kind::Routine(routines::encode(routine))),
         CommandKind::Expire => Some(Kind::Expire(proto::Expire {})),
+        CommandKind::Caller(caller) => Some(Kind::Caller(caller.0)),
     };
     let Command { group, session, sequence, confirmed, auth_revision, .. } = *command;
     let (principal, operations) =
@@ -266,6 +296,7 @@ fn command_from_proto(command: proto::Command) -> Result<Command, String> {
         }
         Some(Kind::Routine(code)) => CommandKind::Routine(routines::decode(&code).ok_or_else(unknown)?.into()),
         Some(Kind::Expire(proto::Expire {})) => CommandKind::Expire,
+        Some(Kind::Caller(number)) => CommandKind::Caller(Caller(number)),
     };
     Ok(Command {
         kind,

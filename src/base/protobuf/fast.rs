@@ -260,7 +260,8 @@ pub fn is_frequent(command: &Command) -> bool {
         | CommandKind::Trim { .. }
         | CommandKind::Lease { .. }
         | CommandKind::Routine(_)
-        | CommandKind::Expire => false,
+        | CommandKind::Expire
+        | CommandKind::Caller(_) => false,
     }
 }
 

@@ -72,7 +72,7 @@ pub struct ClientRequest {
     pub no_forward: bool,
     #[prost(
         oneof = "client_request::Operation",
-        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42"
+        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
     )]
     pub operation: ::core::option::Option<client_request::Operation>,
 }
@@ -155,7 +155,23 @@ pub mod client_request {
         /// The answer is a RunDone. Nodes before version 0.3.0 answer with the error bad_frame.
         #[prost(message, tag = "42")]
         Run(super::Run),
+        /// Makes the later requests of this connection those of a user. The answer is `logged_in`. The node reads no further request
+        /// until it has answered.
+        #[prost(message, tag = "43")]
+        Login(super::Login),
+        /// Only root may ask. The answer is `hashed`.
+        #[prost(bytes, tag = "44")]
+        HashPassword(::prost::bytes::Bytes),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Login {
+    /// May be empty with a token.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// A password or a token.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub secret: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Put {
@@ -615,7 +631,7 @@ pub struct ClientResponse {
     pub leader_address: ::prost::alloc::string::String,
     #[prost(
         oneof = "client_response::Outcome",
-        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39"
+        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
     )]
     pub outcome: ::core::option::Option<client_response::Outcome>,
 }
@@ -665,6 +681,12 @@ pub mod client_response {
         Routine(::prost::bytes::Bytes),
         #[prost(message, tag = "39")]
         Run(super::RunDone),
+        /// The user's name. Empty: authentication is off, and the connection has no user.
+        #[prost(string, tag = "40")]
+        LoggedIn(::prost::alloc::string::String),
+        /// A hash of bcrypt.
+        #[prost(bytes, tag = "41")]
+        Hashed(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1190,6 +1212,9 @@ pub struct Forward {
     pub term: u64,
     #[prost(message, optional, tag = "3")]
     pub request: ::core::option::Option<ClientRequest>,
+    /// The number of the client's credential. 0: the client has not logged in.
+    #[prost(uint64, tag = "4")]
+    pub caller: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardReply {
@@ -1515,7 +1540,7 @@ pub struct Command {
     #[prost(uint64, tag = "7")]
     pub confirmed: u64,
     /// Absent: the operations take effect at one revision.
-    #[prost(oneof = "command::Kind", tags = "8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "command::Kind", tags = "8, 9, 10, 11, 12, 13, 14, 15")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -1542,6 +1567,9 @@ pub mod command {
         /// From version 4 on: the `code` of `AskRoutine`. With a session, it needs version 5.
         #[prost(bytes, tag = "14")]
         Routine(::prost::bytes::Bytes),
+        /// From version 7 on: the caller of the following commands of this envelope. This command has no result.
+        #[prost(uint64, tag = "15")]
+        Caller(u64),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -124,7 +124,9 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         | Outcome::Lease { .. }
         | Outcome::TimeLeft { .. }
         | Outcome::Changes { .. }
-        | Outcome::Members(_) => NIL,
+        | Outcome::Members(_)
+        | Outcome::LoggedIn(_)
+        | Outcome::Hashed(_) => NIL,
     })
 }
 

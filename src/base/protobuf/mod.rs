@@ -76,7 +76,7 @@ mod watches;
 pub use client::{ClientRequest, Style, encode_reply, encode_request, take_reply, take_request};
 pub use envelope::{
     EnvelopePart, LoggedCommand, LoggedEnvelope, append_command, decode_envelope, encode_envelope, encode_parts,
-    read_commands, read_envelope,
+    read_commands, read_envelope, try_each_command, version_of_envelope,
 };
 pub use fast::simple::{append_simple, encode_simple_read, simple_request};
 pub use frame::{BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES, take_frame};

@@ -11,7 +11,8 @@
 //!              | 13 add decimal | key | i128 |      | 15 delete range | range |      | 16 grant | id | ms |
 //!              | 17 lease | id | with keys, one byte |      | 19 trim, 23 require, 24 compact | revision |
 //!              | 21 clear | range |      | 22 hold history, 25 begin revisions |      | 26 extend leases | ms |
-//!              | 27 note URL | node | URL |
+//!              | 27 note URL | node | URL |      | 28 count, 29 require read | range |
+//!              | 30 | change |      | 31 | query |                          see `access::codec`
 //! end          | 0 never, 1 kept |      | 2 | ms |      | 3 | lease |
 //! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
@@ -20,7 +21,7 @@
 //! instruction result
 //!              | 0 done, 1 nothing |      | 2 | number |      | 3 | value |      | 4 | fault, one byte |
 //!              | 5 branch | held, one byte | list of instruction results |      | 6 | page | list of: option: lease |
-//!              | 7 lease | ms left | time to live in ms | list of keys |      | 8 | list of leases |
+//!              | 7 lease | ms left | time to live in ms | list of keys |      | 8 | list of leases |      | 9 | report |
 //! ```
 
 use std::cell::Cell;
@@ -28,6 +29,7 @@ use std::cell::Cell;
 use bytes::Bytes;
 
 use super::fields::{Fields, Message};
+use crate::access::{PackAccess, UnpackAccess};
 use crate::decimal::Decimal;
 use crate::limits::{FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_DEPTH_MAX, ROUTINE_PARTS_MAX};
 use crate::packing::{Pack, Unpacker};
@@ -142,6 +144,10 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         BeginRevisions => out.tag(25),
         ExtendLeases { now_ms } => out.tag(26).number(*now_ms),
         NoteUrl { node, url } => out.tag(27).number(node.get().into()).sized(url),
+        Count(range) => out.tag(28).range(range),
+        RequireRead(range) => out.tag(29).range(range),
+        ChangeAccess(change) => out.tag(30).change(change),
+        DescribeAccess(query) => out.tag(31).query(query),
     }
 }
 
@@ -188,6 +194,7 @@ fn pack_result<'o>(out: &'o mut Vec<u8>, returned: &InstructionResult) -> &'o mu
             out.tag(7).number(*left_ms).number(*ttl_ms).list(keys, |out, key| out.sized(key))
         }
         InstructionResult::Leases(ids) => out.tag(8).list(ids, |out, id| out.number(id.0)),
+        InstructionResult::Access(report) => out.tag(9).report(report),
     }
 }
 
@@ -238,6 +245,10 @@ impl Allowance {
             25 => BeginRevisions,
             26 => ExtendLeases { now_ms: from.number()? },
             27 => NoteUrl { node: NodeId::new(from.number()?.try_into().ok()?)?, url: from.bytes()? },
+            28 => Count(from.range()?),
+            29 => RequireRead(from.range()?),
+            30 if depth == 0 => from.change()?.into(),
+            31 if depth == 0 => from.query()?.into(),
             _ => return None,
         })
     }
@@ -269,6 +280,7 @@ impl Allowance {
                 keys: self.list(from, Unpacker::bytes)?,
             },
             8 => InstructionResult::Leases(from.list(LEASES_MAX, unpack_lease)?),
+            9 if depth == 0 => InstructionResult::Access(from.report()?.into()),
             _ => return None,
         })
     }

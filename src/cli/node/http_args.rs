@@ -38,7 +38,7 @@ impl HttpArgs {
     /// `more`, with the URL that the node tells its peers.
     pub fn announced_in(&self, settings: &Settings, more: &MoreSettings) -> MoreSettings {
         // While TLS is optional, some clients have no certificate yet.
-        let scheme = if more.tls.is_some() && more.tls_mode == TlsMode::Required { "https" } else { "http" };
+        let scheme = if more.tls.is_some() && more.tls_mode != TlsMode::Optional { "https" } else { "http" };
         let http_url = self.advertised(settings).map_or(String::new(), |address| format!("{scheme}://{address}"));
         let mut more = more.clone();
         more.http_url = http_url;

@@ -8,6 +8,7 @@ use super::super::response::HttpResponse;
 fn http_status(code: Code) -> u16 {
     match code {
         Code::InvalidArgument | Code::OutOfRange => 400,
+        Code::PermissionDenied => 403,
         Code::Unauthenticated => 403,
         Code::NotFound => 404,
         Code::FailedPrecondition => 412,

@@ -53,6 +53,8 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         | OutcomeView::ImageChunk(_)
         | OutcomeView::Storage(_)
         | OutcomeView::Report(_)
+        | OutcomeView::LoggedIn(_)
+        | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
         | OutcomeView::Run(_)
         | OutcomeView::Members(_) => {

@@ -29,8 +29,9 @@ impl KeysByEnd {
         self.with_deadline.first().map(|first| first.head[0])
     }
 
-    pub fn with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
-        let start = ListedKey::of(Arc::new(ExpiringKey { end, key: Box::default() }));
+    /// The keys with this `end`, from `start` on.
+    pub fn with(&self, end: KeyEnd, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
+        let start = ListedKey::of(Arc::new(ExpiringKey { end, key: start.into() }));
         let keys = if end.lease().is_some() { &self.with_lease } else { &self.with_deadline };
         keys.range(start..).map(|listed| &listed.expiring).take_while(move |expiring| expiring.end == end)
     }
@@ -100,7 +101,7 @@ mod tests {
         for (end, key) in ends.into_iter().flat_map(|end| sorted.into_iter().rev().map(move |key| (end, key))) {
             keys.insert(Arc::new(ExpiringKey { end, key: key.into() }));
         }
-        assert!(ends.into_iter().all(|end| keys.with(end).map(|expiring| &*expiring.key).eq(sorted)));
+        assert!(ends.into_iter().all(|end| keys.with(end, &[]).map(|expiring| &*expiring.key).eq(sorted)));
         assert_eq!(keys.first_deadline_ms(), Some(7));
     }
 }

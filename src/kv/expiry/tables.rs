@@ -7,6 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use raftkv_base::LeaseId;
+use raftkv_base::access::UserId;
 use raftkv_base::limits::EXPIRY_OVERHEAD_BYTES;
 
 use super::by_end::KeysByEnd;
@@ -43,6 +44,7 @@ pub struct LeaseHead {
     pub deadline_ms: u64,
     /// A new leader has raised the deadline since the last keep-alive.
     pub is_extended: bool,
+    pub owner: UserId,
 }
 
 #[derive(Clone, Debug)]
@@ -142,7 +144,11 @@ impl Expiries {
     }
 
     pub fn keys_with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
-        self.keys_by_end.with(end)
+        self.keys_from(end, &[])
+    }
+
+    pub fn keys_from(&self, end: KeyEnd, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
+        self.keys_by_end.with(end, start)
     }
 
     /// Adds a lease, or changes its times.

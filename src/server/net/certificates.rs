@@ -1,19 +1,27 @@
 //! The net thread's work for certificates: it closes connections that have lost their right, and reports on the own
 //! certificate. Consensus knows nothing about TLS.
 
+use std::io;
+
 use raftkv_base::CloseReason;
+use raftkv_base::access::AccessMode;
 use raftkv_base::api::{Outcome, Reply};
 use raftkv_clock::unix_ms;
 use raftkv_tls::TlsMode;
 
 use crate::net::event_loop::Net;
-use crate::net::event_loop::connection::ConnectionRole;
+use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
+
+const LOGIN_WITHOUT_USERS: &str =
+    "clients need no certificate, and authentication is not on, which keeps nobody out: run raftkv auth enable";
 
 impl Net {
     pub(in crate::net) fn recheck_certificates(&mut self) {
         for id in self.gate.due_for_check(self.now, || self.connections.ids()) {
             let Some(connection) = self.connections.get(id) else { continue };
-            let Err(error) = connection.transport.recheck() else { continue };
+            let is_peer = matches!(connection.role, ConnectionRole::Peer(_));
+            let unproved = self.why_unproved(connection).filter(|_| is_peer).map(io::Error::other);
+            let Some(error) = connection.transport.recheck().err().or(unproved) else { continue };
             self.gate.report(connection.remote, &error);
             match connection.role {
                 ConnectionRole::Dialed { peer, .. } => {
@@ -22,6 +30,15 @@ impl Net {
                 _ => self.close(id, CloseReason::Unauthenticated),
             }
         }
+    }
+
+    /// A peer names the callers of its requests. So while authentication is on, a peer on another machine needs its certificate.
+    pub(in crate::net) fn why_unproved(&self, peer: &OpenConnection) -> Option<String> {
+        let is_proved = peer.transport.is_encrypted() || peer.remote.ip().to_canonical().is_loopback();
+        (self.served.access_mode() == AccessMode::On && !is_proved).then(|| {
+            "authentication is on, so a node on another machine must connect by TLS; start all nodes with --certs"
+                .to_string()
+        })
     }
 
     /// A link falls back to plain TCP after any failure of TLS. Required TLS would then split the cluster.
@@ -39,6 +56,8 @@ impl Net {
             Ok(Outcome::Status(status)) if status.id == self.me.id => {
                 status.problems.extend(tls.certificates.problems());
                 status.problems.extend((tls.mode == TlsMode::Optional).then(|| self.about_optional_mode()));
+                let is_open = tls.mode == TlsMode::Login && self.served.access_mode() != AccessMode::On;
+                status.problems.extend(is_open.then(|| LOGIN_WITHOUT_USERS.to_string()));
             }
             Ok(Outcome::Storage(stored)) => stored.certificate_expires_ms = Some(unix_ms(tls.certificates.expires())),
             _ => {}

@@ -1,9 +1,11 @@
 //! The events into the net thread and out of it. The embedded cluster uses the same events without sockets.
 
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use raftkv_base::access::Caller;
 use raftkv_base::api::{
     ActionResult, Change, Error, ErrorCode, IfNotLeading, Outcome, Reply, Request, ScanPage, TransactionResult,
 };
@@ -30,12 +32,41 @@ pub struct Origin {
     pub requests: u32,
     /// The number of requests that the node's limit counts for them.
     pub admitted: u32,
+    pub requester: Requester,
+}
+
+/// The client behind a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Requester {
+    pub caller: Caller,
+    /// An IPv4 address is mapped. Unspecified: the client is in this process, or its address does not matter.
+    address: Ipv6Addr,
+}
+
+impl Requester {
+    pub const ANONYMOUS: Requester = Requester::local(Caller::ANONYMOUS);
+
+    pub const fn local(caller: Caller) -> Requester {
+        Requester { caller, address: Ipv6Addr::UNSPECIFIED }
+    }
+
+    pub fn new(caller: Caller, address: IpAddr) -> Requester {
+        let address = match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped(),
+            IpAddr::V6(address) => address,
+        };
+        Requester { caller, address }
+    }
+
+    pub fn address(self) -> IpAddr {
+        self.address.to_canonical()
+    }
 }
 
 impl Origin {
-    /// The origin of a request as the client has sent it.
+    /// The origin of a request as a client without a user has sent it.
     pub fn single(connection: ConnectionId, sequence: u64) -> Origin {
-        Origin { connection, sequence, requests: 1, admitted: 1 }
+        Origin { connection, sequence, requests: 1, admitted: 1, requester: Requester::ANONYMOUS }
     }
 }
 
@@ -102,6 +133,7 @@ pub enum ToNet {
         to: NodeId,
         id: u64,
         term: Term,
+        caller: Caller,
         request: Request,
     },
     ForwardReply {
@@ -175,6 +207,7 @@ pub enum FromNet {
         from: NodeId,
         id: u64,
         term: Term,
+        caller: Caller,
         request: Request,
     },
     ForwardReply {

@@ -57,7 +57,7 @@ pub use clients::resp_host::resp_host;
 pub type Session = Conversation;
 pub use event::{
     ClusterSign, ConnectionId, Deliver, FromNet, KnownMembers, Mailbox, Origin, OtherCluster, Outbox, PeerCredit,
-    ToNet, no_link_to_leader, result_cost_bytes,
+    Requester, ToNet, no_link_to_leader, result_cost_bytes,
 };
 pub use event_loop::Net;
 use event_loop::gate::Gate;
@@ -72,7 +72,9 @@ pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 use raftkv_base::{Moment, NodeId};
 pub use roster::SharedRoster;
-pub use sessions::{Answer, Circumstances, ClientSession, Desk, SessionSettings, Standing, Tag, Visit, is_ticket};
+pub use sessions::{
+    Answer, Circumstances, ClientSession, Desk, Remote, SessionSettings, Standing, Tag, Visit, is_ticket,
+};
 
 use crate::metrics::Stages;
 use crate::reads::Served;

@@ -13,6 +13,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_auth::logins::JobResult;
 use raftkv_base::api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
@@ -59,6 +60,8 @@ pub enum ConsensusEvent {
         request: u64,
         result: Result<Outcome, Error>,
     },
+    /// The result of the last job for the thread that hashes passwords.
+    PasswordResult(JobResult),
     /// How much of another node's data is installed.
     StateProgress {
         percent: u64,
@@ -206,6 +209,7 @@ impl Consensus {
             ConsensusEvent::Answered { request, result } => {
                 self.replica.on_answered(request, result, &mut self.effects);
             }
+            ConsensusEvent::PasswordResult(result) => self.replica.on_password_result(result),
             ConsensusEvent::StateProgress { percent } => self.replica.on_state_progress(percent),
             ConsensusEvent::SnapshotRefused(why) => self.replica.on_snapshot_refused(why),
             ConsensusEvent::SnapshotDamaged(is_damaged) => self.replica.on_snapshot_damaged(is_damaged),
@@ -331,6 +335,7 @@ impl Consensus {
     /// Starts with the disk, which takes longest. The network then works in parallel with the disk.
     fn pass_on(&mut self, exits: &mut impl Exits) {
         let effects = &mut self.effects;
+        self.replica.finish_audit(effects);
         if !effects.raft.persists.is_empty() {
             let persists = std::mem::take(&mut effects.raft.persists);
             exits.to_wal(WalEvent::Persist { persists });
@@ -345,6 +350,12 @@ impl Consensus {
         }
         if !effects.net.is_empty() {
             exits.to_net(&mut effects.net);
+        }
+        if let Some(job) = effects.password_job.take() {
+            exits.to_passwords(job);
+        }
+        if !effects.audit.is_empty() {
+            exits.to_audit(std::mem::take(&mut effects.audit));
         }
         for fetch in effects.raft.fetches.drain(..) {
             exits.to_background(BackgroundEvent::Fetch(fetch));

@@ -8,9 +8,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
+use raftkv_base::access::Secret;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{LogIndex, Members, Random};
 use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport};
+use raftkv_tls::TlsMode;
 
 use super::background::images::Images;
 use super::background::report::Reporter;
@@ -22,7 +24,8 @@ use super::end::{End, Ender, spawn};
 use super::exits::Channels;
 use super::host::machine::Fact;
 use super::host::memory::MemoryWatch;
-use super::replica::{Replica, ReplicaConfig};
+use super::passwords::{PasswordWorker, random_bytes};
+use super::replica::{AccessSettings, Replica, ReplicaConfig};
 use super::settings::{MoreSettings, Tuning};
 use super::wal::{WalEvent, WalLoop, WalWork};
 use crate::metrics::Stages;
@@ -123,6 +126,8 @@ impl OpenedCore {
             to_wal: to_wal.clone(),
             to_background: to_background.clone(),
             to_net: to_net.clone(),
+            passwords: PasswordWorker::new(format!("passwords-{id}"), ender.clone()),
+            audit: more.audit_sink.clone(),
             on_role_change,
         };
         let config = ReplicaConfig {
@@ -137,7 +142,12 @@ impl OpenedCore {
         };
         let snapshotting = Snapshotting::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
         let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
-        let replica = replica.awaiting_peers(now + peers_awaited);
+        let replica = replica.awaiting_peers(now + peers_awaited).guarded(AccessSettings {
+            secret: Secret::new(random_bytes::<32>()),
+            rescue_password: more.rescue_password.clone(),
+            certifies_peers: more.tls.is_some() && more.tls_mode != TlsMode::Optional,
+            audit: more.audit_scope,
+        });
         let consensus = Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now).keeping_nothing(keeps_nothing);
         let consensus = ConsensusLoop {
             consensus: consensus.measured(stages.clone()),

@@ -7,8 +7,12 @@
 
 use std::sync::Arc;
 
+use raftkv_auth::logins::PasswordJob;
+
+use super::audit::{AuditEvent, AuditSink};
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
+use super::passwords::PasswordWorker;
 use super::wal::WalEvent;
 use crate::net::{Outbox, ToNet};
 use crate::threads::InboxSender;
@@ -20,6 +24,9 @@ pub trait Exits {
     fn to_background(&mut self, event: BackgroundEvent);
     /// Takes all `events`, in order.
     fn to_net(&mut self, events: &mut Vec<ToNet>);
+    /// The answer is a [`ConsensusEvent::PasswordResult`]. Only consensus calls this and the next function.
+    fn to_passwords(&mut self, _job: PasswordJob) {}
+    fn to_audit(&mut self, _events: Vec<AuditEvent>) {}
     /// Called after each change of this node's role or leader.
     fn role_changed(&mut self) {}
 }
@@ -31,6 +38,8 @@ pub struct Channels {
     pub to_wal: InboxSender<WalEvent>,
     pub to_background: InboxSender<BackgroundEvent>,
     pub to_net: Arc<dyn Outbox>,
+    pub passwords: PasswordWorker,
+    pub audit: Option<Arc<dyn AuditSink>>,
     /// The consensus thread calls this function after each change of the role or the leader. It must not block.
     pub on_role_change: Box<dyn Fn() + Send>,
 }
@@ -54,6 +63,16 @@ impl Exits for Channels {
 
     fn to_net(&mut self, events: &mut Vec<ToNet>) {
         self.to_net.send_all(events);
+    }
+
+    fn to_passwords(&mut self, job: PasswordJob) {
+        self.passwords.send(job, &self.to_consensus);
+    }
+
+    fn to_audit(&mut self, events: Vec<AuditEvent>) {
+        if let Some(sink) = &self.audit {
+            sink.record(events);
+        }
     }
 
     fn role_changed(&mut self) {

@@ -18,6 +18,7 @@
 //! | `snapshots` | clients' requests for a snapshot; the state for a snapshot |
 //! | `problems` | sentences about the problems of this node |
 
+mod access;
 mod members;
 pub(super) mod problems;
 mod reads;
@@ -36,12 +37,15 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::AccessControl;
+pub use access::AccessSettings;
 use members::PendingChange;
 use members::handover::{PendingTransfer, Stopping};
 use members::levels::Levels;
 use members::peers::PeerLink;
 use members::urls::Urls;
 pub(crate) use members::wrong_cluster::PEERS_AWAITED;
+use raftkv_auth::logins::PasswordJob;
 use raftkv_base::api::{ErrorCode, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{
@@ -62,6 +66,7 @@ pub use writes::budget::MemoryUse;
 use writes::copies::UnappliedCopies;
 use writes::{StateSummary, UnsettledEntry};
 
+use super::audit::AuditEvent;
 use super::background::NodeRequest;
 use super::background::snapshotting::FrozenState;
 use crate::net::{FromNet, KnownMembers, ToNet};
@@ -106,6 +111,9 @@ pub struct Effects {
     pub snapshot_wanted: Option<LogIndex>,
     /// Requests that the background thread answers, each with its number.
     pub node_requests: Vec<(u64, NodeRequest)>,
+    /// Work for the thread that hashes passwords.
+    pub password_job: Option<PasswordJob>,
+    pub audit: Vec<AuditEvent>,
     /// The state for a snapshot.
     pub frozen: Option<FrozenState>,
     /// The old state, which a snapshot of another node replaces.
@@ -172,6 +180,7 @@ pub struct Replica {
     expiring: Expiring,
     outage: Outage,
     urls: Urls,
+    access: AccessControl,
     polls: Polls,
     watched: WatchedEntries,
     /// The node ids under which two processes run, each with the time and text of the last report. The net thread
@@ -207,7 +216,6 @@ impl Replica {
             unrecorded: None,
             request_timeout: config.request_timeout,
             started: now,
-            raft,
             served: config.served,
             applied: LogIndex::ZERO,
             unsettled: None,
@@ -238,6 +246,7 @@ impl Replica {
             expiring: Expiring::default(),
             outage: Outage::at_start(),
             urls: Urls::default(),
+            access: AccessControl::new(raft.view().last),
             polls: Polls::default(),
             watched: WatchedEntries::default(),
             rivals: BTreeMap::new(),
@@ -249,6 +258,7 @@ impl Replica {
             leaderless_since: None,
             stopping: Stopping::No,
             transfers: Vec::new(),
+            raft,
         };
         if let Some(state) = config.state {
             let digest = StateDigest { index: state.about.last.index, digest: state.about.digest };
@@ -284,6 +294,7 @@ impl Replica {
         self.apply_committed(now, effects);
         self.answer_reads(now, effects);
         self.answer_polls(now, effects);
+        self.answer_logins(now, effects);
         self.replace_state(effects);
         self.pass_on_snapshot_requests(effects);
         let durable = self.raft.view().durable;
@@ -370,6 +381,7 @@ impl Replica {
         }
         Self::give_up_transfers(std::mem::take(&mut self.transfers), "this node is stopping", effects);
         self.give_up_changes(effects);
+        self.give_up_logins(now, effects);
         self.polls.end_all_waits();
         self.served.write().store.settle();
         self.unsettled = None;
@@ -459,8 +471,8 @@ impl Replica {
                 self.on_heard(now, message.from);
                 self.raft.step(now, Input::Message(message), &mut effects.raft);
             }
-            FromNet::Forwarded { from, id, term, request } => {
-                self.on_forwarded(now, Waiter::Peer { from, id }, term, request, effects);
+            FromNet::Forwarded { from, id, term, caller, request } => {
+                self.on_forwarded(now, Waiter::Peer { from, id, caller }, term, request, effects);
             }
             FromNet::ForwardReply { from, id, reply } => self.on_forward_reply(now, (from, id), reply, effects),
             FromNet::Unsent { to, id, reply } => self.on_unsent((to, id), reply, effects),
@@ -488,6 +500,7 @@ impl Replica {
         self.maybe_trim(now, effects);
         self.maybe_expire(now, effects);
         self.maybe_note_urls(now, effects);
+        self.tend_access(now, effects);
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
         self.tend_outage(now);
         self.tend_held(now, effects);

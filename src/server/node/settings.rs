@@ -4,8 +4,11 @@
 pub mod checks;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::audit::{AuditScope, AuditSink};
+use raftkv_base::access::Secret;
 use raftkv_base::{InstanceId, Members, NodeId, limits as bounds};
 use raftkv_tls::{TlsFiles, TlsMode};
 
@@ -97,6 +100,13 @@ pub struct MoreSettings {
     /// The URL of the HTTP port, which the node tells its peers. Empty: it has none.
     #[doc(hidden)]
     pub http_url: String,
+    /// With this password, a client logs in at this node with the rights of root, whatever the cluster's users are.
+    #[doc(hidden)]
+    pub rescue_password: Option<Secret>,
+    #[doc(hidden)]
+    pub audit_sink: Option<Arc<dyn AuditSink>>,
+    #[doc(hidden)]
+    pub audit_scope: AuditScope,
 }
 
 /// Past revisions stay readable as long as both limits allow.
@@ -125,6 +135,9 @@ impl Default for MoreSettings {
             history: HistoryBudget::default(),
             tls: None,
             http_url: String::new(),
+            rescue_password: None,
+            audit_sink: None,
+            audit_scope: AuditScope::Nothing,
             tls_mode: TlsMode::Required,
         }
     }

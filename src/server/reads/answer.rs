@@ -5,17 +5,19 @@ use raftkv_base::Revision;
 use raftkv_base::api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan, WatchPoll};
 use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
 
+use super::Permit;
 use super::refusals::{of_routine, revision_error};
 
 /// Room in a frame for everything except the keys of a listing.
 const FRAME_SLACK_BYTES: usize = 4 * 1024;
 
-pub fn answer(view: raftkv_kv::View<'_>, request: &Request, leader: Option<Leader>) -> Reply {
-    Reply { result: read(view, request), leader }
+pub fn answer(permit: &Permit<'_, Request>, leader: Option<Leader>) -> Reply {
+    Reply { result: read(permit), leader }
 }
 
-fn read(view: raftkv_kv::View<'_>, request: &Request) -> Result<Outcome, Error> {
-    match request {
+fn read(permit: &Permit<'_, Request>) -> Result<Outcome, Error> {
+    let view = permit.view();
+    match permit.read() {
         Request::Get { key, revision } => get(view, key, *revision),
         Request::GetAt { key, revision } => {
             view.check_revision(*revision).map_err(revision_error)?;
@@ -34,14 +36,18 @@ fn read(view: raftkv_kv::View<'_>, request: &Request) -> Result<Outcome, Error> 
             }
         },
         // Consensus answers the routines that need the time.
-        Request::Routine(routine) => of_routine(view.read_routine(routine, 0)),
-        Request::Changes(poll) => changes(view, poll, &mut 0),
+        Request::Routine(routine) => of_routine(view.read_routine(routine, 0, permit.listed_owner())),
+        Request::Changes(poll) => page_of(view, poll, &mut 0),
         _ => unreachable!("writes go through the log, and the other requests read no key"),
     }
 }
 
 /// The answer to a poll from this state. Adds its work to `visits`.
-pub fn changes(view: raftkv_kv::View<'_>, poll: &WatchPoll, visits: &mut usize) -> Result<Outcome, Error> {
+pub fn changes(permit: &Permit<'_, WatchPoll>, visits: &mut usize) -> Result<Outcome, Error> {
+    page_of(permit.view(), permit.read(), visits)
+}
+
+fn page_of(view: raftkv_kv::View<'_>, poll: &WatchPoll, visits: &mut usize) -> Result<Outcome, Error> {
     let page = view.changes(poll, visits).map_err(revision_error)?;
     Ok(Outcome::Changes { revision: view.revision(), page: Box::new(page) })
 }

@@ -62,6 +62,13 @@ pub fn of_refusal(refusal: &TransactionError) -> Error {
         TransactionError::LeaseExpired(id) => {
             (ErrorCode::LeaseExpired, format!("lease {id} has ended, or never existed"), "ask for a new lease")
         }
+        TransactionError::QuotaExceeded { prefix, quota } => {
+            let bounds = [(quota.bytes, "bytes"), (quota.keys, "keys")].into_iter().filter(|(most, _)| *most > 0);
+            let bounds: Vec<String> = bounds.map(|(most, unit)| format!("{most} {unit}")).collect();
+            let prefix = key_text(prefix, Quotes::Always);
+            let what = format!("the keys with the prefix {prefix} would pass their quota of {}", bounds.join(" and "));
+            (ErrorCode::QuotaExceeded, what, "delete keys there, or raise the quota")
+        }
         TransactionError::TooManyLeases => {
             let what = format!("the cluster has {LEASES_MAX} leases, which is the limit");
             (ErrorCode::TooManyLeases, what, "let keys share a lease, or give each key a time to live")

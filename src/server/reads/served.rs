@@ -36,11 +36,13 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use raftkv_base::api::{Leader, Reply, Request};
-use raftkv_base::{Moment, Record, Term};
-use raftkv_kv::Store;
+use raftkv_auth::Access;
+use raftkv_base::access::{AccessMode, Caller, Needs};
+use raftkv_base::api::{Error, Leader, Reply, Request};
+use raftkv_base::{Moment, Record, Revision, Term};
+use raftkv_kv::{Store, View};
 
-use super::answer;
+use super::{CallerView, Permit};
 
 /// The state and the published end of the lease. Consensus and all readers share it.
 #[derive(Debug, Default)]
@@ -58,6 +60,18 @@ pub struct Served {
     is_sound: AtomicBool,
     /// The time in nanoseconds since which this node knows no leader, or 0.
     leaderless_since: AtomicU64,
+    /// See [`Access::changes`] and [`Access::mode`].
+    access_changes: AtomicU64,
+    access_mode: AtomicU32,
+    pub access_counters: AccessCounters,
+}
+
+/// Only consensus writes them.
+#[derive(Debug, Default)]
+pub struct AccessCounters {
+    pub logins: AtomicU64,
+    /// The requests that a trial has let pass, although they lack a right.
+    pub trial_refusals: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +100,7 @@ impl Served {
     }
 
     /// Lets waiting readers read, then locks the state again. Consensus calls this between two slices of a long turn.
-    pub fn let_readers_in(guard: &mut RwLockWriteGuard<'_, AppliedState>) {
+    pub(crate) fn let_readers_in(guard: &mut RwLockWriteGuard<'_, AppliedState>) {
         RwLockWriteGuard::bump(guard);
     }
 
@@ -108,6 +122,11 @@ impl Served {
         if self.level() != level {
             self.level.store(level, Ordering::Relaxed);
         }
+    }
+
+    pub fn publish_access(&self, access: &Access) {
+        self.access_mode.store(access.mode() as u32, Ordering::Relaxed);
+        self.access_changes.store(access.changes(), Ordering::Release);
     }
 
     pub fn publish_soundness(&self, is_sound: bool) {
@@ -137,10 +156,46 @@ impl Served {
         Some(Moment(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Moment::ZERO)
     }
 
-    /// The state for a reader that knows which revision it needs, or needs none. `None`: the state is incomplete, wrong or
-    /// unsettled.
-    pub fn sound_store(&self) -> Option<MappedRwLockReadGuard<'_, Store>> {
+    /// `None`: the state is incomplete, wrong or unsettled.
+    fn sound_store(&self) -> Option<MappedRwLockReadGuard<'_, Store>> {
         Some(self.store()).filter(|store| store.is_settled() && self.is_sound.load(Ordering::Relaxed))
+    }
+
+    /// Calls `read` if `caller` meets `needs`. For a reader that knows which revision it needs, or needs none. `read` must look only
+    /// at what `needs` names. `None`: the state is incomplete, wrong or unsettled.
+    pub fn read_sound<T>(
+        &self,
+        caller: Caller,
+        needs: &(impl Needs + ?Sized),
+        read: impl FnOnce(View<'_>) -> T,
+    ) -> Option<Result<T, Error>> {
+        let store = self.sound_store()?;
+        Some(Permit::new(store.view(), caller, needs).map(|permit| read(permit.view())))
+    }
+
+    /// By the rules that this node has applied. It takes no lock while the cluster has never had a user.
+    pub fn allows(&self, caller: Caller, request: &Request) -> bool {
+        self.access_changes() == 0 || self.store().view().judge(caller).enforce(request).is_ok()
+    }
+
+    /// The revision of the state in [`Served::read_sound`].
+    pub fn sound_revision(&self) -> Option<Revision> {
+        self.sound_store().map(|store| store.view().revision())
+    }
+
+    /// The applied users and roles, for finding the user of a certificate or a token. They may lag.
+    pub fn access(&self) -> MappedRwLockReadGuard<'_, Access> {
+        RwLockReadGuard::map(self.state.read(), |state| state.store.view().access())
+    }
+
+    /// 0: the cluster has never had a user, as far as this node knows.
+    #[inline]
+    pub fn access_changes(&self) -> u64 {
+        self.access_changes.load(Ordering::Acquire)
+    }
+
+    pub fn access_mode(&self) -> AccessMode {
+        AccessMode::ALL[self.access_mode.load(Ordering::Relaxed) as usize]
     }
 
     pub fn term(&self) -> Term {
@@ -152,7 +207,7 @@ impl Served {
         self.level.load(Ordering::Relaxed)
     }
 
-    pub fn store(&self) -> MappedRwLockReadGuard<'_, Store> {
+    pub(crate) fn store(&self) -> MappedRwLockReadGuard<'_, Store> {
         RwLockReadGuard::map(self.state.read(), |state| &state.store)
     }
 
@@ -162,10 +217,10 @@ impl Served {
     }
 
     /// Runs `read` under the lock, if a lease is published. Consensus waits meanwhile, so `read` must be short.
-    pub fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> Option<Unconfirmed<T>> {
+    pub fn read<T>(&self, caller: Caller, read: impl FnOnce(&CallerView<'_>) -> Option<T>) -> Option<Unconfirmed<T>> {
         let until = self.published()?;
-        let state = self.state.read();
-        state.store.is_settled().then(|| Unconfirmed { read: read(&state), until })
+        let state = Some(self.state.read()).filter(|state| state.store.is_settled())?;
+        Some(Unconfirmed { read: read(&CallerView::new(state.store.view(), caller, state.me.as_ref()))?, until })
     }
 
     /// The published end of the lease, if there is one.
@@ -179,11 +234,11 @@ impl Served {
     }
 
     /// Executes and confirms one read, for an embedded client. `None`: it is no short read, or the node holds no lease.
-    pub fn answer(&self, request: &Request, clock: fn() -> Moment) -> Option<Reply> {
+    pub(crate) fn answer(&self, request: &Request, clock: fn() -> Moment) -> Option<Reply> {
         if !request.describe().is_short_read() {
             return None;
         }
-        let reply = self.read(|AppliedState { store, me }| answer::answer(store.view(), request, me.clone()))?;
+        let reply = self.read(Caller::NODE, |view| view.answer(request, view.leader))?;
         self.confirm(reply, clock())
     }
 
@@ -194,7 +249,7 @@ impl Served {
     ///
     /// The clock is sampled under the lock, while the processor fetches the record from memory. This makes embedded
     /// reads 1.03 to 1.05 times as fast.
-    pub fn read_value<T>(
+    pub(crate) fn read_value<T>(
         &self,
         key: &[u8],
         clock: fn() -> Moment,
@@ -232,7 +287,7 @@ mod tests {
     }
 
     fn read(served: &Served) -> Option<Unconfirmed<Reply>> {
-        served.read(|state| answer::answer(state.store.view(), &get(), None))
+        served.read(Caller::ANONYMOUS, |view| view.answer(&get(), None))
     }
 
     fn value(reply: &Reply) -> &[u8] {

@@ -73,7 +73,7 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         OutcomeView::Transaction(_) => out.put_slice(b"(unmet)\n"),
         OutcomeView::Session { id, .. } => write_line(out, "", &id.to_string()),
         OutcomeView::Lease { result: LeaseResult::Granted(id), .. } => write_line(out, "", &id.to_string()),
-        OutcomeView::Lease { .. } => out.put_slice(b"OK\n"),
+        OutcomeView::Lease { .. } | OutcomeView::LoggedIn(_) => out.put_slice(b"OK\n"),
         OutcomeView::TimeLeft { left, .. } => write_line(out, "", &left.map_or("(nil)".to_string(), time_left_text)),
         OutcomeView::Changes { page, .. } => page.changes.iter().for_each(|change| write_change(change, out)),
         OutcomeView::Status(status) => write_status(status, out),
@@ -86,6 +86,7 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         OutcomeView::ImageChunk(_)
         | OutcomeView::Storage(_)
         | OutcomeView::Report(_)
+        | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
         | OutcomeView::Run(_)
         | OutcomeView::Members(_) => out.put_slice(b"OK\n"),

@@ -4,7 +4,9 @@
 use std::mem::take;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use raftkv_base::api::{Action, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId};
+use raftkv_base::api::{
+    Action, Credentials, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId,
+};
 
 use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};
@@ -45,6 +47,8 @@ IF ABSENT, IF EXISTS, IF VALUE \"old\", IF REVISION n, IF VERSION n, IF CREATED 
 AT revision         before a read: reads the past
 REVERSE             before LIST or SCAN: begins with the greatest key
 ANY                 before a read, as in ANY GET key: this node answers, whether it leads or not
+LOGIN name password, LOGIN token
+                    the following commands are those of this user. Answers OK
 STATUS              answers what this node knows of itself as name: value lines, then END
 STATUS LATENCY      answers where the time of requests goes in this node, likewise
 PING                answers PONG
@@ -153,6 +157,7 @@ fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineComm
             Err(bad_arguments(format!("{} belongs to a transaction, and none is open; begin with TXN", shown(verb))))
         }
         b"SESSION" => alone("SESSION", rest, by_leader(Request::OpenSession)),
+        b"LOGIN" => checked(parse_login(rest)?, ReadBy::Any, LineForm::Plain),
         b"STATUS" => parse_status(rest),
         b"PING" => alone("PING", rest, LineCommand::Ping),
         b"HELP" => alone("HELP", rest, LineCommand::Help),
@@ -167,6 +172,21 @@ fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineComm
         ))),
         _ => Err(unknown(verb)),
     }
+}
+
+/// The rest of the line is the password, like the value of a `PUT`. No error shows a part of the line.
+fn parse_login(mut rest: &[u8]) -> Result<Request, Error> {
+    let usage = || bad_arguments("write LOGIN name password, or LOGIN token; put a name with spaces in double quotes");
+    let first = take_word(&mut rest).ok().flatten().ok_or_else(usage)?.bytes;
+    let credentials = match rest.strip_prefix(b" ").filter(|password| !password.trim_ascii().is_empty()) {
+        Some(password) => {
+            let user = str::from_utf8(&first).map_err(|_| bad_arguments("the name is no UTF-8"))?;
+            Credentials::password(user, read_value(password).map_err(|_| usage())?)
+        }
+        None if first.is_empty() => return Err(usage()),
+        None => Credentials::token(first),
+    };
+    Ok(Request::Login(Box::new(credentials)))
 }
 
 fn unknown(verb: &[u8]) -> Error {

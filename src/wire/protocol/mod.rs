@@ -38,11 +38,13 @@ mod watching;
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 pub use detection::Detection;
 pub use frames::Frames;
 pub use lines::Lines;
+use raftkv_base::access::Identity;
 use raftkv_base::api::{IfNotLeading, Reply, Request};
 use raftkv_base::{CloseReason, SimpleRead, SimpleRequest};
 pub use resp::{Resp, RespHost};
@@ -87,6 +89,9 @@ pub trait Protocol: fmt::Debug + Send {
 
     /// Writes the answer, or the next part of it, to the oldest open request.
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest;
+
+    /// The user of the connection has changed, or the cluster's rules have.
+    fn on_standing(&mut self, _standing: &UserStanding) {}
 
     /// The node has begun to stop, so the stop may be the cause of later errors.
     fn on_node_stopping(&mut self) {}
@@ -146,6 +151,16 @@ pub trait Protocol: fmt::Debug + Send {
 
     /// Releases memory that an idle connection does not need.
     fn release_drained(&mut self) {}
+}
+
+/// What a protocol may know about users. The node checks all requests, so only the protocol's own answers need this.
+#[derive(Clone, Debug, Default)]
+pub struct UserStanding {
+    pub identity: Arc<Identity>,
+    /// Whether the cluster has ever had a user.
+    pub has_users: bool,
+    /// Whether a client needs a user.
+    pub is_enforced: bool,
 }
 
 /// What [`Protocol::next`] has found.

@@ -98,7 +98,12 @@ impl PurePort {
 
     pub fn close(&mut self, client: usize) {
         let (id, now) = (connection_id(client), self.circumstances.now);
-        self.connections[client].session.on_close(&mut self.desk.visit(id, self.circumstances, &|| now));
+        self.connections[client].session.on_close(&mut self.desk.visit(
+            id,
+            self.circumstances,
+            &|| now,
+            raftkv::net::Remote::LOCAL,
+        ));
         self.desk.on_close(id);
         self.answer_requests();
     }
@@ -121,7 +126,8 @@ impl PurePort {
             if connection.is_open() && (is_due || connection.session.has_work()) {
                 let mut out = BytesMut::new();
                 let clock = || now;
-                let mut visit = self.desk.visit(connection_id(client), self.circumstances, &clock);
+                let mut visit =
+                    self.desk.visit(connection_id(client), self.circumstances, &clock, raftkv::net::Remote::LOCAL);
                 connection.session.advance(&mut out, &mut visit);
                 connection.output.extend_from_slice(&out);
                 has_worked = true;
@@ -158,7 +164,8 @@ impl PurePort {
     fn reply(&mut self, origin: Origin, request: &Request) {
         let reply = match request {
             Request::Get { .. } | Request::Changes(_) | Request::Routine(_) if !request.is_write() => {
-                answer(self.served.store().view(), request, None)
+                let state = self.served.write();
+                answer(&raftkv::reads::Permit::new(state.store.view(), Default::default(), request).unwrap(), None)
             }
             _ => Reply::refused(ErrorCode::OutcomeUnknown, "this store only reads", None),
         };

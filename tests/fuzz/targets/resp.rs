@@ -36,7 +36,7 @@ fn run(request: Request, store: &mut Store) -> Reply {
         Request::Write(operation) => vec![operation.into()],
         Request::Routine(routine) if routine.demands().writes => vec![CommandKind::Routine(routine).into()],
         Request::Status | Request::Members => Vec::new(),
-        read => return reads::answer(store.view(), &read, None),
+        read => return reads::answer(&reads::Permit::new(store.view(), Default::default(), &read).unwrap(), None),
     };
     let envelope = Envelope { version: ENVELOPE_VERSION_MAX, cluster_time_ms: 0, commands };
     let entry = wire::encode_envelope(&envelope);

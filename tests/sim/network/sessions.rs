@@ -82,7 +82,12 @@ impl World {
         let (HttpPort { desk, sessions, .. }, clock) = (&mut actors.net.http, || now);
         let (mut outputs, mut wakes) = (Vec::new(), Vec::new());
         sessions.retain(|&conn, (session, wake)| {
-            let mut visit = desk.visit(id_of(conn), Circumstances { now, ..Circumstances::default() }, &clock);
+            let mut visit = desk.visit(
+                id_of(conn),
+                Circumstances { now, ..Circumstances::default() },
+                &clock,
+                raftkv::net::Remote::LOCAL,
+            );
             let (mut output, mut is_due) = (BytesMut::new(), wake.take_if(|wake| *wake <= now).is_some());
             while std::mem::take(&mut is_due) || session.has_work() {
                 let mut part = BytesMut::new();

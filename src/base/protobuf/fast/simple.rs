@@ -78,6 +78,14 @@ pub fn command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
     message.end().map(|()| write)
 }
 
+/// Like [`command`], for a put or a delete in a session. The numbers of the session are left out.
+pub fn numbered_command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
+    message.number(2).and(message.number(3))?;
+    let mut fields = message.message(6)??;
+    let write = operation(&mut fields, [1, 2]).filter(|_| fields.end().is_some())?;
+    message.number(7).and(message.end()).map(|()| write)
+}
+
 /// Appends `write` as one of the `commands` of an envelope.
 #[inline]
 pub fn append_simple(write: &SimpleWrite<'_>, out: &mut Vec<u8>) {

@@ -3,6 +3,7 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::access::Caller;
 use raftkv_base::views::OperationView;
 use raftkv_base::{Command, CommandKind, EntryId, EntryKind, LogIndex, Members, Operation, decode_level};
 use raftkv_disk::{InspectedEntry, Inspection, OpenError, StoppedDir};
@@ -108,9 +109,22 @@ fn write_command(command: &Command, out: &mut BytesMut) {
         CommandKind::Expire => write_line("(end the keys and leases whose time is over)"),
         CommandKind::OpenSession { .. } => write_line("SESSION"),
         CommandKind::Trim { oldest } => write_line(&format!("(trim the history before revision {oldest})")),
+        CommandKind::Caller(caller) => {
+            write_line(&format!("(the following commands come from {})", caller_text(*caller)))
+        }
     }
     if command.session != 0 {
         write_line(&format!("(write {} of session {})", command.sequence, command.session));
+    }
+}
+
+/// The log has only the number of a credential. The state knows its user.
+fn caller_text(caller: Caller) -> String {
+    match caller {
+        Caller::ANONYMOUS => "a client without a user".to_string(),
+        Caller::NODE => "a node".to_string(),
+        Caller::RESCUE => "a rescue password".to_string(),
+        Caller(number) => format!("credential {number}"),
     }
 }
 
@@ -126,6 +140,7 @@ fn command_json(command: &Command) -> Vec<Value> {
         CommandKind::Expire => vec![json!({ "expire": true })],
         CommandKind::OpenSession { .. } => vec![json!({ "open_session": true })],
         CommandKind::Trim { oldest } => vec![json!({ "trim": oldest.0 })],
+        CommandKind::Caller(caller) => vec![json!({ "caller": caller_text(*caller) })],
     };
     for object in objects.iter_mut().filter(|_| command.session != 0) {
         object["once"] = json!(format!("{}:{}", command.session, command.sequence));

@@ -53,6 +53,11 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         BeginRevisions => "(begin at revision 1)".into(),
         ExtendLeases { .. } => "(extend the leases after an outage)".into(),
         NoteUrl { node, url } => format!("(node {node} has the HTTP port {})", word(url)),
+        Count(range) => format!("RANGE COUNT {}", bounds(range)),
+        RequireRead(range) => format!("(require the right to read {})", bounds(range)),
+        // The form for debugging hides each secret.
+        ChangeAccess(change) => format!("(change the users: {change:?})"),
+        DescribeAccess(query) => format!("(describe the users: {query:?})"),
     }]
 }
 

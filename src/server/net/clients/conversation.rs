@@ -11,6 +11,7 @@ mod reads;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use raftkv_base::access::Caller;
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::limits::RUNS_LEVEL;
 use raftkv_base::{CloseReason, NodeId};
@@ -21,6 +22,7 @@ pub use self::reads::{ConfirmedReads, ReadBatch};
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
 use crate::net::clients::request_queue::{Asked, RequestQueue};
+use crate::reads::Served;
 
 /// The kind of the other side.
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub struct Conversation {
     joins_writes: bool,
     /// A batch of reads is open, and the output from this place on must not leave yet.
     unconfirmed_from: Option<usize>,
+    /// A key with the user's home before it.
+    whole_key: Vec<u8>,
 }
 
 impl Conversation {
@@ -57,11 +61,12 @@ impl Conversation {
             protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host)),
             input: BytesMut::new(),
             units: 0,
-            requests: RequestQueue::new(Arc::clone(&limits)),
             input_ended: false,
             ending: None,
             joins_writes: false,
             unconfirmed_from: None,
+            requests: RequestQueue::new(Arc::clone(&limits)),
+            whole_key: Vec::new(),
             limits,
         }
     }
@@ -83,6 +88,27 @@ impl Conversation {
     /// All members of the cluster can read this feature level.
     pub fn on_level(&mut self, level: u32) {
         self.joins_writes = level >= RUNS_LEVEL;
+    }
+
+    /// Follows the changes of the cluster's users. `certificate_name` gives the common name of the client's verified certificate.
+    #[inline]
+    pub fn follow_access(&mut self, served: &Served, certificate_name: impl FnOnce() -> Option<String>) {
+        if self.requests.user.is_behind(served) {
+            let has_requests = !self.requests.is_idle();
+            self.requests.user.follow(served, certificate_name().as_deref(), has_requests);
+            self.tell_news();
+        }
+    }
+
+    #[inline]
+    fn tell_news(&mut self) {
+        if let Some(standing) = self.requests.user.take_news() {
+            self.protocol.on_standing(standing);
+        }
+    }
+
+    pub fn caller(&self) -> Caller {
+        self.requests.user.caller()
     }
 
     /// The answer to the `Asked` request with this `sequence`.
@@ -111,6 +137,7 @@ impl Conversation {
             // Answers may free slots, and more input may wait for them.
             let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, asked);
+            self.tell_news();
             if self.requests.is_cut() {
                 self.end(CloseReason::Stopping);
                 break;

@@ -7,13 +7,14 @@ use super::request_queue::Asked;
 use crate::net::event::reply_cost_bytes;
 use crate::net::event_loop::Net;
 use crate::net::event_loop::connection::ConnectionRole;
-use crate::net::{ConnectionId, FromNet, Origin};
+use crate::net::{ConnectionId, FromNet, Origin, Requester};
 
 impl Net {
     /// Answers the oldest open reads by lease, in batches. Returns whether a slot got its reply.
     pub(super) fn answer_by_lease(&mut self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get_mut(id) else { return false };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
+        conversation.follow_access(&self.served, || connection.transport.certificate_name());
         // `advance` may still refuse this client.
         if connection.transport.is_stranger() || connection.must_be_peer_by.is_some() {
             return false;
@@ -45,10 +46,11 @@ impl Net {
         let Some(connection) = self.connections.get_mut(id) else { return false };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
         let mut answered = false;
+        let requester = Requester::new(conversation.caller(), connection.remote.ip());
         self.stopwatch.begin_connection();
         for Asked { sequence, request, if_not_leading, requests, admitted, .. } in self.asked.drain(..) {
             self.counters.count_request(&request);
-            if let Request::Latency = request {
+            if matches!(request, Request::Latency) && self.served.allows(requester.caller, &request) {
                 // Latencies are no part of the state. This thread answers even if consensus hangs.
                 let reply = self.stopwatch.answer(self.me.id, &self.me.known.members);
                 self.admission.give_back(1);
@@ -63,7 +65,7 @@ impl Net {
             {
                 self.admission.waiting_polls += 1;
             }
-            let origin = Origin { connection: id, sequence, requests, admitted };
+            let origin = Origin { connection: id, sequence, requests, admitted, requester };
             let handed_on = self.stopwatch.hand_on(self.now, requests);
             self.to_consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on });
         }

@@ -3,7 +3,7 @@
 //! This file moves bytes between sockets and conversations, within the bounds that all connections share.
 //! `conversation` finds the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
 //! `dispatch` answers reads by lease, and passes the other requests to consensus.
-//! `resp_host` has the state that the connections in Redis's protocol share.
+//! `resp_host` has the state that the connections in Redis's protocol share, and `user` the user of one connection.
 
 pub(in crate::net) mod admission;
 pub(in crate::net) mod conversation;
@@ -11,6 +11,7 @@ mod dispatch;
 pub(in crate::net) mod postponed_pages;
 pub(in crate::net) mod request_queue;
 pub(in crate::net) mod resp_host;
+mod user;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -12,7 +12,7 @@
 //!                                        +---- room ---- NextPart
 //! ```
 //!
-//! Consecutive writes share one slot: see `runs`.
+//! Consecutive writes share one slot: see `runs`. All open requests belong to one user: see `user`.
 //!
 //! Answers wait as values. The protocol encodes them only while the output holds little. Reads are dispatched only
 //! while their answers fit the connection's bound, if the next answers are as large as the last ones. While memory is
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::Step;
-use raftkv_base::api::{ErrorCode, IfNotLeading, Reply, Request};
+use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX, VALUE_BYTES_MAX,
@@ -35,6 +35,7 @@ use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
 
 use crate::net::NetLimits;
 use crate::net::clients::admission::Admission;
+use crate::net::clients::user::ConnectionUser;
 use crate::net::event::reply_cost_bytes;
 use crate::net::limits::Memory;
 
@@ -101,6 +102,9 @@ pub struct RequestQueue {
     slots: VecDeque<Slot>,
     /// The number of the client's requests in `slots`.
     requests: usize,
+    /// The limit for `requests`. It is 0 while a login is open.
+    requests_max: usize,
+    pub user: ConnectionUser,
     /// The sequence of the oldest slot.
     first_sequence: u64,
     /// All slots before this one are dispatched, or need no dispatch.
@@ -129,6 +133,8 @@ pub struct RequestQueue {
 impl RequestQueue {
     pub fn new(limits: Arc<NetLimits>) -> RequestQueue {
         RequestQueue {
+            requests_max: limits.connection_requests_max,
+            user: ConnectionUser::default(),
             limits,
             slots: VecDeque::new(),
             requests: 0,
@@ -153,7 +159,7 @@ impl RequestQueue {
     pub fn has_room_for_request(&self) -> bool {
         let is_overfull =
             self.pacing == Pacing::Strict && self.held_bytes > self.limits.connection_buffered_bytes_max / 2;
-        self.requests < self.limits.connection_requests_max && !is_overfull
+        self.requests < self.requests_max && !is_overfull
     }
 
     /// Whether no request is open. The output may still hold answers.
@@ -183,6 +189,10 @@ impl RequestQueue {
     /// Bytes for the socket. The caller removes the bytes that it has written.
     pub fn output(&mut self) -> &mut BytesMut {
         &mut self.output
+    }
+
+    pub fn output_and_user(&mut self) -> (&mut BytesMut, &ConnectionUser) {
+        (&mut self.output, &self.user)
     }
 
     pub fn buffered_bytes(&self) -> usize {
@@ -228,11 +238,19 @@ impl RequestQueue {
         if is_covered || admission.try_take(&request) {
             Step::Decoded.pass(format_args!("{} bytes", request.describe().memory_bytes()));
             self.held_bytes += request.describe().memory_bytes();
+            if let Request::Login(_) = request {
+                self.requests_max = 0;
+            }
             return self.push(RequestState::Waiting { request, if_not_leading }, length, u32::from(!is_covered));
         }
         let requests = admission.requests_max();
         let message = format!("this node has {requests} unanswered requests, which is the limit; try again");
-        let refusal = Reply::refused(ErrorCode::Busy, message, None);
+        self.push_refusal(Error::new(ErrorCode::Busy, message), length);
+    }
+
+    /// The request gets its answer without consensus.
+    pub fn push_refusal(&mut self, error: Error, length: Length) {
+        let refusal = Reply { result: Err(error), leader: None };
         let cost_bytes = reply_cost_bytes(&refusal);
         self.held_bytes += cost_bytes;
         self.push(RequestState::Answered { reply: refusal, cost_bytes }, length, 0);
@@ -240,6 +258,7 @@ impl RequestQueue {
 
     /// The answer to the `Asked` request with this `sequence`.
     pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &Admission) {
+        self.user.leave_home(&mut reply);
         let place = sequence.checked_sub(self.first_sequence).and_then(|place| usize::try_from(place).ok());
         let Some(slot) = place.and_then(|place| self.slots.get_mut(place)) else {
             return log::error!("net: an answer for sequence {sequence}, which waits for none");
@@ -359,6 +378,13 @@ impl RequestQueue {
                         Rest::Nothing => {}
                         Rest::Part { request, if_not_leading } => {
                             assert_eq!(slot.length, Length::Parts, "a protocol announces which answers have parts");
+                            let request = match self.user.enter_home(request) {
+                                Ok(request) => request,
+                                Err(error) => {
+                                    (reply.result, *cost_bytes) = (Err(error), 0);
+                                    continue;
+                                }
+                            };
                             self.held_bytes += request.describe().memory_bytes();
                             slot.state = RequestState::NextPart { request, if_not_leading };
                             break;
@@ -371,6 +397,11 @@ impl RequestQueue {
                     }
                     // A request that was refused as busy never was in flight.
                     self.reads_in_flight -= usize::from(slot.is_in_flight);
+                    // An open login is the last request.
+                    if self.requests_max == 0 && self.requests == 1 {
+                        self.requests_max = self.limits.connection_requests_max;
+                        self.user.on_login(&reply.result);
+                    }
                 }
             }
             self.requests -= slot.joined.max(1) as usize;
@@ -450,6 +481,9 @@ impl RequestQueue {
                 && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
                 && (largest_bytes == self.promised_bytes || self.has_room_for(largest_bytes, memory))
                 && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
+        }
+        if let Request::Login(_) = request {
+            return self.cursor == 0;
         }
         let is_here = if_not_leading == IfNotLeading::Read;
         // A scan can be much work with a small answer, so the room for answers does not limit scans.

@@ -58,9 +58,10 @@ impl Gate {
     pub fn admit(&mut self, stream: TcpStream, remote: SocketAddr) -> io::Result<Transport> {
         let socket = Socket::accepted(stream)?;
         let Some(tls) = self.tls.clone() else { return Ok(Transport::plain(socket)) };
-        let stranger = (tls.mode == TlsMode::Required).then(|| self.stranger(remote.ip())).transpose();
+        let stranger = (tls.mode != TlsMode::Optional).then(|| self.stranger(remote.ip())).transpose();
         let stranger = stranger.inspect_err(|error| self.report(remote, error))?;
-        Ok(Transport::undecided(socket, tls, self.anonymous, stranger))
+        let anonymous = if tls.mode == TlsMode::Login { Anonymous::Admitted } else { self.anonymous };
+        Ok(Transport::undecided(socket, tls, anonymous, stranger))
     }
 
     fn stranger(&self, address: IpAddr) -> io::Result<Stranger> {

@@ -359,7 +359,9 @@ impl Net {
                 Letter::Resolved(resolved) => self.on_resolved(resolved),
                 Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
                 Letter::Event(ToNet::Send { message }) => self.on_send(message),
-                Letter::Event(ToNet::Forward { to, id, term, request }) => self.on_forward(to, id, term, request),
+                Letter::Event(ToNet::Forward { to, id, term, caller, request }) => {
+                    self.on_forward(to, id, term, caller, request)
+                }
                 Letter::Event(ToNet::ForwardReply { to, id, reply }) => self.on_forward_reply(to, id, reply),
                 Letter::Event(ToNet::SetMembers { members }) => self.on_set_members(members),
                 Letter::Event(ToNet::SetClusterId { cluster }) => self.on_set_cluster_id(cluster),

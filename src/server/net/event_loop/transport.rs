@@ -5,6 +5,7 @@
 //! | undecided | the first byte is `16` | handshake |
 //! | undecided | another first byte | plain; with TLS required, it stays a stranger, and gets only a refusal |
 //! | handshake | a valid certificate | authenticated |
+//! | handshake | no certificate, in [`TlsMode::Login`] | a client that must log in |
 //! | authenticated | [`Transport::recheck`] fails | the caller closes it |
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -14,7 +15,7 @@ use std::time::Instant;
 use raftkv_base::NodeId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{STRANGER_BYTES_MAX, STRANGER_DEADLINE};
-use raftkv_tls::{Anonymous, TlsSession, Trust, node_name};
+use raftkv_tls::{Anonymous, TlsMode, TlsSession, Trust, node_name};
 
 use super::gate::{NodeTls, Stranger};
 use super::socket::Socket;
@@ -86,6 +87,11 @@ impl Transport {
         self.session().is_some()
     }
 
+    /// See [`TlsSession::common_name`].
+    pub fn certificate_name(&self) -> Option<String> {
+        self.session()?.common_name()
+    }
+
     /// Whether the next read may compute signatures.
     pub fn is_handshaking(&self) -> bool {
         let stage = self.security.as_ref().map(|security| &security.stage);
@@ -117,6 +123,9 @@ impl Transport {
             return Err(format!(
                 "node {peer} has connected without TLS, which this node requires; start it with --certs"
             ));
+        }
+        if self.session().is_some_and(|session| !session.is_authenticated()) {
+            return Err(format!("a process says that it is node {peer}, and has no certificate"));
         }
         if let Some(security) = self.security.as_mut().filter(|_| holds(Guard::PeerCertified)) {
             security.node = Some(peer);
@@ -205,7 +214,7 @@ impl Security {
     fn maybe_end_handshake(&mut self) -> io::Result<()> {
         let TlsStage::Encrypted { session, begun_with } = &mut self.stage else { return Ok(()) };
         let Some(begun_with) = begun_with.take_if(|_| !session.is_handshaking()) else { return Ok(()) };
-        if session.is_authenticated() || self.stranger.is_none() {
+        if session.is_authenticated() || self.stranger.is_none() || self.tls.mode == TlsMode::Login {
             (self.stranger, self.until) = (None, None);
         }
         // A revocation during the handshake found no certificate to check.

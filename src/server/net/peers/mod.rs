@@ -34,8 +34,10 @@ impl Net {
     /// Handles the hello of a process that claims to be a peer.
     pub(in crate::net) fn on_hello(&mut self, id: ConnectionId, hello: &Hello) {
         let peers: Vec<NodeId> = self.links.keys().copied().collect();
+        let unproved = self.connections.get(id).and_then(|connection| self.why_unproved(connection));
         let Some(connection) = self.connections.get_mut(id) else { return };
-        let (remote, certified) = (connection.remote, connection.transport.certify(hello.from.id));
+        let (remote, certified) =
+            (connection.remote, unproved.map_or(Ok(()), Err).and(connection.transport.certify(hello.from.id)));
         let is_encrypted = connection.transport.is_encrypted();
         if let Err(why) = certified {
             self.gate.report(remote, &std::io::Error::other(why.clone()));
@@ -213,7 +215,7 @@ impl Net {
     fn on_peer_frame(&mut self, from: NodeId, frame: PeerFrame) {
         let event = match frame {
             PeerFrame::Raft(message) => FromNet::Raft { message },
-            PeerFrame::Forward { id, term, request } => FromNet::Forwarded { from, id, term, request },
+            PeerFrame::Forward { id, term, caller, request } => FromNet::Forwarded { from, id, term, caller, request },
             PeerFrame::ForwardReply { id, reply } => FromNet::ForwardReply { from, id, reply },
             PeerFrame::Reached(peers) => return self.on_reached(peers),
         };

@@ -11,8 +11,10 @@
 //! | any other | its own ticket |
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use raftkv_base::access::{Caller, Identity};
 use raftkv_base::api::{Answer, Error, ErrorCode, Outcome, ReadBy, Reply, Request};
 use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_base::{Moment, SIMPLE_BYTES_MAX, WriteRun};
@@ -20,8 +22,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::session::Tag;
 use crate::metrics::NetCounters;
-use crate::net::{Admission, ConnectionId, FromNet, Origin, Slots};
-use crate::reads::{AppliedState, Served, answer};
+use crate::net::{Admission, ConnectionId, FromNet, Origin, Requester, Slots};
+use crate::reads::Served;
 
 /// This bit of a slot marks the id of a ticket.
 const TICKET_BIT: u32 = 1 << 31;
@@ -56,6 +58,8 @@ pub struct Desk {
     polls: BTreeMap<(ConnectionId, u32), ConnectionId>,
     get: Option<(Request, Askers)>,
     run: (WriteRun, Askers),
+    /// The client of the open get and the open run. Only its own requests join them.
+    requester: Requester,
     events: Vec<FromNet>,
     has_stopped: bool,
 }
@@ -81,6 +85,20 @@ pub struct Visit<'a> {
     desk: &'a mut Desk,
     connection: ConnectionId,
     clock: &'a dyn Fn() -> Moment,
+    remote: Remote<'a>,
+}
+
+/// The other side of a connection.
+#[derive(Clone, Copy)]
+pub struct Remote<'a> {
+    pub address: IpAddr,
+    /// Gives the common name of its verified certificate.
+    pub certificate_name: &'a dyn Fn() -> Option<String>,
+}
+
+impl Remote<'_> {
+    /// A client on loopback without a certificate.
+    pub const LOCAL: Remote<'static> = Remote { address: IpAddr::V4(Ipv4Addr::LOCALHOST), certificate_name: &|| None };
 }
 
 impl Desk {
@@ -93,6 +111,7 @@ impl Desk {
             polls: BTreeMap::new(),
             get: None,
             run: Default::default(),
+            requester: Requester::ANONYMOUS,
             events: Vec::new(),
             has_stopped: false,
         }
@@ -104,8 +123,9 @@ impl Desk {
         connection: ConnectionId,
         port: Circumstances,
         clock: &'a dyn Fn() -> Moment,
+        remote: Remote<'a>,
     ) -> Visit<'a> {
-        Visit { port, desk: self, connection, clock }
+        Visit { port, desk: self, connection, clock, remote }
     }
 
     pub fn waiting_polls(&self) -> usize {
@@ -163,13 +183,24 @@ impl Desk {
     }
 
     fn issue(&mut self, request: Request, askers: Askers, kind: TicketKind) -> ConnectionId {
-        let requests = if kind == TicketKind::Run { askers.len() as u32 } else { 1 };
+        let requests = askers.len() as u32;
         let id = self.tickets.insert(Ticket { askers, kind });
         let connection = ConnectionId { slot: id.slot | TICKET_BIT, ..id };
-        let origin = Origin { connection, sequence: 0, requests, admitted: requests };
+        let origin = Origin { connection, sequence: 0, requests, admitted: requests, requester: self.requester };
         let if_not_leading = ReadBy::Any.if_not_leading(&request);
         self.events.push(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
         connection
+    }
+
+    /// While the cluster has no users, all clients count as one. So they all share their tickets.
+    fn turn_to(&mut self, caller: Caller, address: IpAddr) {
+        let requester =
+            if self.served.access_changes() == 0 { Requester::local(caller) } else { Requester::new(caller, address) };
+        if requester != self.requester {
+            self.issue_get();
+            self.issue_run();
+            self.requester = requester;
+        }
     }
 
     fn issue_get(&mut self) {
@@ -225,13 +256,19 @@ impl Visit<'_> {
         &self.desk.served
     }
 
+    /// The user of the connection's certificate, if it has one.
+    pub fn certified_user(&self) -> Option<Identity> {
+        let name = (self.remote.certificate_name)()?;
+        self.served().access().identify_certificate(&name)
+    }
+
     /// `request` has passed [`Request::check`]. Returns the answer if it is there at once. Otherwise
     /// [`super::ClientSession::on_answer`] gets it.
-    pub fn ask(&mut self, tag: Tag, request: Request) -> Option<Answer> {
+    pub fn ask(&mut self, tag: Tag, caller: Caller, request: Request) -> Option<Answer> {
         if self.desk.has_stopped {
             return Some(Err(stopped()));
         }
-        if let Some(reply) = self.read_by_lease(&request) {
+        if let Some(reply) = self.read_by_lease(caller, &request) {
             self.desk.counters.count_request(&request);
             self.desk.counters.count_reply(&reply, 1);
             return Some(reply.result);
@@ -242,6 +279,7 @@ impl Visit<'_> {
             return Some(Err(Error::new(ErrorCode::Busy, message)));
         }
         desk.counters.count_request(&request);
+        desk.turn_to(caller, self.remote.address);
         if request.is_write() {
             if let Err(request) = desk.join_run(request, asker) {
                 desk.issue(request, smallvec![asker], TicketKind::Write);
@@ -265,12 +303,12 @@ impl Visit<'_> {
         }
     }
 
-    fn read_by_lease(&self, request: &Request) -> Option<Reply> {
+    fn read_by_lease(&self, caller: Caller, request: &Request) -> Option<Reply> {
         if !request.describe().is_short_read() {
             return None;
         }
         let served = &self.desk.served;
-        let reply = served.read(|AppliedState { store, .. }| answer(store.view(), request, None))?;
+        let reply = served.read(caller, |view| view.answer(request, None))?;
         served.confirm(reply, (self.clock)())
     }
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-pub use desk::{Circumstances, Desk, Visit, is_ticket};
+pub use desk::{Circumstances, Desk, Remote, Visit, is_ticket};
 pub use raftkv_base::api::Answer;
 use raftkv_base::api::Reply;
 use raftkv_base::{CloseReason, Moment};
@@ -253,7 +253,9 @@ impl Net {
             is_full_of_watches: !open.is_endless && port.endless >= slots - slots / 8,
             is_draining: port.is_draining,
         };
-        work(open, &mut port.desk.visit(id, circumstances, &self.clock));
+        let certificate_name = || connection.transport.certificate_name();
+        let remote = Remote { address: connection.remote.ip(), certificate_name: &certificate_name };
+        work(open, &mut port.desk.visit(id, circumstances, &self.clock, remote));
         let is_endless = open.session.standing() == Standing::Endless;
         port.endless = port.endless + usize::from(is_endless) - usize::from(open.is_endless);
         open.is_endless = is_endless;

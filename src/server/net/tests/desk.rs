@@ -22,7 +22,11 @@ fn connection(slot: u32) -> ConnectionId {
 
 /// The node's clock shows 100.
 fn ask(desk: &mut Desk, slot: u32, call: u32, request: Request) -> Option<Answer> {
-    desk.visit(connection(slot), Circumstances::default(), &|| Moment(100)).ask(Tag { call, part: 0 }, request)
+    desk.visit(connection(slot), Circumstances::default(), &|| Moment(100), crate::net::Remote::LOCAL).ask(
+        Tag { call, part: 0 },
+        Default::default(),
+        request,
+    )
 }
 
 fn get() -> Request {

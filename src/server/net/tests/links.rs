@@ -123,9 +123,9 @@ fn two_nodes_link_both_ways_and_say_everything_there_is_to_say() {
     assert_eq!(one.message(), append(2, 1, 300_000));
     assert_eq!(one.credit.taken_bytes(), append(2, 1, 300_000).cost_bytes());
 
-    one.send(ToNet::Forward { to: node_id(2), id: 5, term: Term(3), request: get() });
+    one.send(ToNet::Forward { caller: Default::default(), to: node_id(2), id: 5, term: Term(3), request: get() });
     let forwarded = two.expect("a forwarded request", |event| match event {
-        FromNet::Forwarded { from, id, term, request } => Some((from, id, term, request)),
+        FromNet::Forwarded { caller: _, from, id, term, request } => Some((from, id, term, request)),
         _ => None,
     });
     assert_eq!(forwarded, (node_id(1), 5, Term(3), get()));
@@ -443,7 +443,7 @@ fn without_credit_no_peer_is_read_until_there_is_some() {
 #[test]
 fn what_can_not_be_forwarded_is_refused_for_certain() {
     let node = alone_with_peers(quick());
-    node.send(ToNet::Forward { to: node_id(2), id: 1, term: Term(1), request: get() });
+    node.send(ToNet::Forward { caller: Default::default(), to: node_id(2), id: 1, term: Term(1), request: get() });
     let (from, id, reply) = node.unsent();
     assert_eq!((from, id, reply.result.unwrap_err().code), (node_id(2), 1, ErrorCode::NoLeader));
 }
@@ -545,7 +545,13 @@ fn linked_to(level: u32) -> (Node, Client) {
 #[test]
 fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
     let request = Request::Writes(vec![Operation::Delete { key: "a".into() }]);
-    let forward = || ToNet::Forward { to: node_id(2), id: 7, term: Term(1), request: request.clone() };
+    let forward = || ToNet::Forward {
+        caller: Default::default(),
+        to: node_id(2),
+        id: 7,
+        term: Term(1),
+        request: request.clone(),
+    };
     let (node, _peer) = linked_to(WRITE_LISTS_LEVEL - 1);
     node.send(forward());
     let refusal = node.expect("a refusal", |event| match event {
@@ -556,13 +562,19 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
     let (node, mut peer) = linked_to(WRITE_LISTS_LEVEL);
     node.send(forward());
     let heard = raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
-    assert_eq!(heard, PeerFrame::Forward { id: 7, term: Term(1), request });
+    assert_eq!(heard, PeerFrame::Forward { caller: Default::default(), id: 7, term: Term(1), request });
 }
 
 #[test]
 fn a_transaction_is_not_forwarded_to_an_older_leader() {
     let (node, _peer) = linked_to(TRANSACTIONS_LEVEL - 1);
-    node.send(ToNet::Forward { to: node_id(2), id: 7, term: Term(1), request: Transaction::new().into() });
+    node.send(ToNet::Forward {
+        caller: Default::default(),
+        to: node_id(2),
+        id: 7,
+        term: Term(1),
+        request: Transaction::new().into(),
+    });
     let refusal = node.expect("a refusal", |event| match event {
         FromNet::Unsent { id: 7, reply, .. } => reply.result.err(),
         _ => None,

@@ -48,6 +48,9 @@ pub fn settings_of_network(settings: &Settings, net: &NetLimits) -> Vec<Fact> {
 fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
     let MoreSettings {
         http_url: _,
+        rescue_password: _,
+        audit_sink: _,
+        audit_scope: _,
         snapshot_log_bytes_min,
         data_bytes_max,
         memory_bytes_max,

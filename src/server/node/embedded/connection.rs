@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raftkv_base::access::Caller;
 use raftkv_base::api::{IfNotLeading, Latency, Reply, Request};
 use raftkv_base::{Moment, NodeId};
 
 use super::routes::{Answers, Routes};
-use crate::net::{ConnectionId, FromNet, Origin};
+use crate::net::{ConnectionId, FromNet, Origin, Requester};
 use crate::reads::Served;
 use crate::threads::{Gone, Inbox, Spin, inbox};
 
@@ -81,7 +82,10 @@ impl EmbeddedConnection {
         self.end_wait();
         self.has_poll = request.describe().wait().is_some();
         self.sequence += 1;
-        let origin = Origin::single(self.id, self.sequence);
+        // The program that runs the nodes can read their memory, so it has all rights.
+        let has_users = self.served().is_some_and(|served| served.access_changes() > 0);
+        let requester = if has_users { Requester::local(Caller::NODE) } else { Requester::ANONYMOUS };
+        let origin = Origin { requester, ..Origin::single(self.id, self.sequence) };
         let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
         let nodes = self.routes.nodes.read();
         let is_sent = nodes.get(&self.node).is_some_and(|node| node.put(request));

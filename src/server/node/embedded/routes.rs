@@ -112,8 +112,8 @@ impl Outbox for Router {
                 ToNet::Send { message } => {
                     self.routes.deliver(self.id, message.to, FromNet::Raft { message });
                 }
-                ToNet::Forward { to, id, term, request } => {
-                    let forwarded = FromNet::Forwarded { from: self.id, id, term, request };
+                ToNet::Forward { to, id, term, caller, request } => {
+                    let forwarded = FromNet::Forwarded { from: self.id, id, term, caller, request };
                     if !self.routes.deliver(self.id, to, forwarded) {
                         let (code, message) = no_link_to_leader(to);
                         let reply = Reply::refused(code, message, None);

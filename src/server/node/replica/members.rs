@@ -61,6 +61,9 @@ pub(super) struct PendingChange {
 impl Replica {
     /// Answers a request about the members, or about who leads, while this node leads.
     pub(super) fn on_members_request(&mut self, now: Moment, waiter: Waiter, request: &Request, effects: &mut Effects) {
+        if let Err(refusal) = self.check_members_request(waiter, request) {
+            return self.refuse(waiter, refusal, effects);
+        }
         let done = match request {
             Request::Transfer { to } => return self.on_transfer_request(now, waiter, *to, effects),
             Request::ChangeMembers { change, force } => self.begin_change(now, change, *force, effects),

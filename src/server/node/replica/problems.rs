@@ -43,6 +43,7 @@ impl Replica {
         let mut problems = self.log_problems();
         problems.extend(self.wrong_cluster.clone());
         problems.extend(self.loss());
+        problems.extend(self.access.problem());
         problems.extend(self.beyond_repair.iter().map(|what| {
             format!(
                 "its log is damaged beyond repair, {what}: it works until it stops, but may not start again, so keep it \

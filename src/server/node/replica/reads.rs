@@ -3,13 +3,12 @@
 use raftkv_base::Moment;
 use raftkv_base::api::{Leader, Outcome, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_kv::View;
 use raftkv_raft::{Input, Outputs};
 
 use super::requests::in_progress::{ConfirmedBy, PendingReads, Waiter};
 use super::requests::reply;
 use super::{Effects, Replica};
-use crate::reads;
+use crate::reads::{self, Permit};
 
 impl Replica {
     pub(super) fn ask_majority_for_reads(&mut self, now: Moment, effects: &mut Effects) {
@@ -77,17 +76,17 @@ impl Replica {
     }
 
     /// Answers a confirmed read. Some reads need more than the store, so no other thread answers them.
-    fn read(&self, view: View<'_>, request: &Request, leader: Option<Leader>) -> Reply {
-        let left = match request {
-            Request::KeyTimeLeft(key) => view.key_time_left(key, self.clock.now_ms()),
-            Request::LeaseTimeLeft(id) => view.lease_time_left(*id, self.clock.now_ms()),
+    fn read(&self, permit: &Permit<'_, Request>, leader: Option<Leader>) -> Reply {
+        let (view, now_ms) = (permit.view(), self.clock.now_ms());
+        let left = match permit.read() {
+            Request::KeyTimeLeft(key) => view.key_time_left(key, now_ms),
+            Request::LeaseTimeLeft(id) => view.lease_time_left(*id, now_ms),
             Request::Routine(routine) => {
-                return Reply { result: reads::of_routine(view.read_routine(routine, self.clock.now_ms())), leader };
+                let result = reads::of_routine(view.read_routine(routine, now_ms, permit.listed_owner()));
+                return Reply { result, leader };
             }
-            Request::Changes(_) => {
-                return self.why_no_history().unwrap_or_else(|| reads::answer(view, request, leader));
-            }
-            _ => return reads::answer(view, request, leader),
+            Request::Changes(_) => return self.why_no_history().unwrap_or_else(|| reads::answer(permit, leader)),
+            _ => return reads::answer(permit, leader),
         };
         Reply { result: Ok(Outcome::TimeLeft { revision: view.revision(), left }), leader }
     }
@@ -111,22 +110,27 @@ impl Replica {
         }
         let leader = self.leader();
         let is_wrong = self.raft.diverged().is_some();
-        let mut images = Vec::new();
+        let mut later = Vec::new();
         let store = self.served.store();
         for (waiter, request) in readable.into_iter().flat_map(|reads| reads.reads) {
-            let reply = match request {
+            let reply = match Permit::new(store.view(), waiter.caller(), &request) {
                 _ if is_wrong => reply::read_of_wrong_state(self.id, leader.clone()),
-                Request::Image { prefix } => {
-                    images.push((waiter, prefix));
+                Err(refusal) => Reply { result: Err(refusal), leader: leader.clone() },
+                Ok(_) if matches!(request, Request::Image { .. } | Request::Login(_)) => {
+                    later.push((waiter, request));
                     continue;
                 }
-                request => self.read(store.view(), &request, leader.clone()),
+                Ok(permit) => self.read(&permit, leader.clone()),
             };
             reply::answer(waiter, reply, &mut effects.net);
         }
         drop(store);
-        for (waiter, prefix) in images {
-            self.begin_image(now, waiter, prefix, effects);
+        for (waiter, request) in later {
+            match request {
+                Request::Image { prefix } => self.begin_image(now, waiter, prefix, effects),
+                Request::Login(credentials) => self.log_in(now, waiter, &credentials, effects),
+                _ => unreachable!("the other reads have their answers"),
+            }
         }
     }
 }

@@ -17,10 +17,12 @@ pub(crate) mod status;
 
 use admit::Decision;
 use in_progress::{PendingForward, Waiter};
-use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_base::access::Caller;
+use raftkv_base::api::{Error, ErrorCode, Handling, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, Role, Step, Term};
 
+use super::writes::request_writes::Writes;
 use super::{Effects, Replica};
 use crate::net::{Origin, ToNet};
 
@@ -34,6 +36,11 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let waiter = Waiter::Client(origin, if_not_leading);
+        if self.access.is_in_use()
+            && let Err(refusal) = self.check_at_arrival(now, origin, &request)
+        {
+            return self.refuse(waiter, refusal, effects);
+        }
         if let Request::Status | Request::Scrub | Request::Latency = request {
             effects.scrub |= request == Request::Scrub;
             return self.answer_itself(now, waiter, &request, effects);
@@ -57,7 +64,11 @@ impl Replica {
             }
         }
         match request {
-            Request::Changes(poll) if poll.waits() || !holds(Guard::WatchNowConfirmed) => {
+            Request::HashPassword(password) => self.hash_password(now, waiter, password),
+            // A right that this node has not applied yet counts after a confirmation.
+            Request::Changes(poll)
+                if (poll.waits() && self.allows(waiter, &*poll)) || !holds(Guard::WatchNowConfirmed) =>
+            {
                 self.on_waiting_poll(now, origin, poll, effects);
             }
             request => self.admit(now, waiter, request, now + self.request_timeout, effects),
@@ -96,6 +107,11 @@ impl Replica {
         {
             return self.join_transfer(now, waiter, to, effects);
         }
+        if let Request::Login(credentials) = &request
+            && !self.can_confirm_login()
+        {
+            return self.log_in_unconfirmed(now, waiter, credentials, effects);
+        }
         let view = self.raft.view();
         if view.role == Role::Leader && self.lacks_snapshot() {
             return reply::answer(waiter, self.no_leader(now), &mut effects.net);
@@ -113,7 +129,7 @@ impl Replica {
             && !self.awaits_data()
             && !self.waiting.has_forwarded_reads_here();
         let if_not_leading = match if_not_leading {
-            _ if matches!(request, Request::Image { .. }) => IfNotLeading::Read,
+            _ if matches!(request, Request::Image { .. } | Request::Login(_)) => IfNotLeading::Read,
             IfNotLeading::Read if !may_read || request.describe().is_about_members() => IfNotLeading::Forward,
             otherwise => otherwise,
         };
@@ -121,10 +137,7 @@ impl Replica {
             Decision::Take if request.describe().is_about_members() => {
                 self.on_members_request(now, waiter, &request, effects)
             }
-            Decision::Take => {
-                Step::Admitted.pass(format_args!("{waiter:?}"));
-                self.admitted.add(view.term, waiter, request);
-            }
+            Decision::Take => self.take(view.term, waiter, request, effects),
             Decision::ReadHere => {
                 Step::Admitted.pass(format_args!("{waiter:?}"));
                 self.admitted.reads_here.push((waiter, request));
@@ -137,11 +150,28 @@ impl Replica {
                 let (to, term, copy) = (leader.id, view.term, Some(request.clone()));
                 let forward = PendingForward { waiter, to, term, is_write, deadline, request: copy };
                 let id = self.waiting.add_forward(forward);
-                effects.net.push(ToNet::Forward { to, id, term, request });
+                let caller = if holds(Guard::CallerForwarded) { waiter.caller() } else { Caller::NODE };
+                effects.net.push(ToNet::Forward { to, id, term, caller, request });
             }
             Decision::Refuse(reply) => reply::answer(waiter, reply, &mut effects.net),
             Decision::NoLeader => self.hold(now, waiter, request, deadline, effects),
         }
+    }
+
+    /// This node leads in `term`.
+    fn take(&mut self, term: Term, waiter: Waiter, request: Request, effects: &mut Effects) {
+        Step::Admitted.pass(format_args!("{waiter:?}"));
+        if !self.access.is_in_use() || !request.is_write() {
+            return self.admitted.add(term, waiter, request);
+        }
+        match self.check_write(waiter, &request) {
+            Ok(()) => self.admitted.writes.push((term, waiter, Writes::undivided(request))),
+            Err(refusal) => self.refuse(waiter, refusal, effects),
+        }
+    }
+
+    pub(super) fn refuse(&self, waiter: Waiter, refusal: Error, effects: &mut Effects) {
+        reply::answer(waiter, Reply { result: Err(refusal), leader: self.leader() }, &mut effects.net);
     }
 
     /// Answers a request for this node itself, not for the cluster. The replica does not know the measured latencies.
@@ -153,7 +183,7 @@ impl Replica {
     }
 
     pub(super) fn answer_with_status(&self, now: Moment, waiter: Waiter, effects: &mut Effects) {
-        let result = Ok(Outcome::Status(Box::new(self.status(now))));
+        let result = Ok(Outcome::Status(Box::new(self.status_for(now, waiter.caller()))));
         reply::answer(waiter, Reply { result, leader: self.leader() }, &mut effects.net);
     }
 
@@ -169,7 +199,11 @@ impl Replica {
     ) {
         self.follow_new_leader(now, effects);
         let view = self.raft.view();
-        if let Request::Status | Request::Scrub | Request::Latency = request {
+        if request.describe().handling == Handling::AboutNode
+            && let Err(refusal) = self.enforce(waiter, &request)
+        {
+            self.refuse(waiter, refusal, effects);
+        } else if let Request::Status | Request::Scrub | Request::Latency = request {
             // No node forwards these requests, but the protocol allows it.
             self.answer_itself(now, waiter, &request, effects);
         } else if self.raft.is_handing_over() && view.term == term {
@@ -181,15 +215,16 @@ impl Replica {
             reply::answer(waiter, reply::shutting_down(self.id, self.leader()), &mut effects.net);
         } else if let Request::Snapshot { at_least } = request {
             self.on_snapshot_request(now, waiter, at_least, effects);
-        } else if matches!(request, Request::Image { .. }) || self.for_background(&request).is_some() {
+        } else if matches!(request, Request::Image { .. } | Request::Login(_) | Request::HashPassword(_))
+            || self.for_background(&request).is_some()
+        {
             reply::answer(waiter, reply::only_for_own_clients(self.leader()), &mut effects.net);
         } else if self.lacks_snapshot() {
             reply::answer(waiter, self.no_leader(now), &mut effects.net);
         } else if view.role == Role::Leader && view.term == term && request.describe().is_about_members() {
             self.on_members_request(now, waiter, &request, effects);
         } else if view.role == Role::Leader && (view.term == term || !holds(Guard::ForwardInItsTerm)) {
-            Step::Admitted.pass(format_args!("{waiter:?}"));
-            self.admitted.add(view.term, waiter, request);
+            self.take(view.term, waiter, request, effects);
         } else {
             reply::answer(waiter, reply::forwarded_too_late(self.leader()), &mut effects.net);
         }

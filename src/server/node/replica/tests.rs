@@ -100,7 +100,13 @@ fn a_request_for_latencies_that_comes_to_consensus_is_refused() {
     rig.lead();
     let effects = rig.ask(Request::Latency);
     assert_eq!(code(replies(&effects)[0].1), Some(ErrorCode::BadArguments));
-    let passed_on = FromNet::Forwarded { from: node(2), id: 7, term: Term(2), request: Request::Latency };
+    let passed_on = FromNet::Forwarded {
+        caller: Default::default(),
+        from: node(2),
+        id: 7,
+        term: Term(2),
+        request: Request::Latency,
+    };
     let effects = rig.on_net(passed_on);
     let [ToNet::ForwardReply { id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
     assert_eq!(code(reply), Some(ErrorCode::BadArguments));
@@ -288,7 +294,7 @@ fn a_forwarded_status_request_is_answered() {
     let mut rig = Rig::start(0);
     rig.lead();
     let request = Request::Status;
-    let forwarded = FromNet::Forwarded { from: node(2), id: 7, term: Term(2), request };
+    let forwarded = FromNet::Forwarded { caller: Default::default(), from: node(2), id: 7, term: Term(2), request };
     let effects = rig.on_net(forwarded);
     let status = |event: &ToNet| {
         matches!(event, ToNet::ForwardReply { id: 7, reply: Reply { result: Ok(Outcome::Status(_)), .. }, .. })
@@ -322,7 +328,7 @@ fn a_refusal_names_the_leader_also_what_the_link_to_it_refused() {
 fn a_node_that_does_not_lead_certainly_refuses_forwarded_requests() {
     for request in [put(), get()] {
         let mut rig = Rig::start(0);
-        let forwarded = FromNet::Forwarded { from: node(2), id: 7, term: Term(1), request };
+        let forwarded = FromNet::Forwarded { caller: Default::default(), from: node(2), id: 7, term: Term(1), request };
         let effects = rig.on_net(forwarded);
         let [ToNet::ForwardReply { to, id: 7, reply }] = &effects.net[..] else { panic!("{effects:?}") };
         let error = reply.result.as_ref().unwrap_err();
@@ -337,7 +343,13 @@ fn a_write_that_was_forwarded_in_another_term_is_refused_and_never_proposed() {
     let mut rig = Rig::start(0);
     rig.lead();
     for (term, is_taken) in [(1, false), (3, false), (2, true)] {
-        let forwarded = FromNet::Forwarded { from: node(2), id: term, term: Term(term), request: put() };
+        let forwarded = FromNet::Forwarded {
+            caller: Default::default(),
+            from: node(2),
+            id: term,
+            term: Term(term),
+            request: put(),
+        };
         let effects = rig.on_net(forwarded);
         let refused = |event: &ToNet| match event {
             ToNet::ForwardReply { reply, .. } => code(reply) == Some(ErrorCode::NoLeader),
@@ -483,7 +495,13 @@ fn a_forwarded_write_enters_the_log_only_in_its_term() {
     let mut rig = Rig::start(0);
     rig.lead();
     for (term, last) in [(1, 2), (2, 3)] {
-        rig.on_net(FromNet::Forwarded { from: node(2), id: term, term: Term(term), request: put() });
+        rig.on_net(FromNet::Forwarded {
+            caller: Default::default(),
+            from: node(2),
+            id: term,
+            term: Term(term),
+            request: put(),
+        });
         assert_eq!(rig.replica.view().last, LogIndex(last), "the write is meant for term {term}");
     }
 }

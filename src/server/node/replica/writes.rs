@@ -17,6 +17,7 @@ pub(crate) mod request_writes;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_base::access::Caller;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
@@ -102,9 +103,11 @@ impl Replica {
         kind: CommandKind,
         effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
-        let command = Command::from(kind);
-        let envelope =
-            Envelope { version: command.version(), cluster_time_ms: self.stamp_ms(now), commands: vec![command] };
+        let needs_caller = self.access.is_in_use() && matches!(kind, CommandKind::Routine(_));
+        let caller = needs_caller.then_some(CommandKind::Caller(Caller::NODE));
+        let commands: Vec<Command> = caller.into_iter().chain([kind]).map(Command::from).collect();
+        let version = commands.iter().map(Command::version).max().expect("it has a command");
+        let envelope = Envelope { version, cluster_time_ms: self.stamp_ms(now), commands };
         self.propose(now, raftkv_wire::encode_envelope(&envelope), &mut effects.raft)
     }
 
@@ -160,8 +163,13 @@ impl Replica {
     /// Step 7: applies an entry, or begins to.
     fn apply(&mut self, now: Moment, store: &mut Store, entry: &Entry, effects: &mut Effects) {
         assert_eq!(entry.index, self.applied.next(), "entries are applied in order, each once");
-        let results = if self.waiting.awaits(entry.index) { Results::Wanted } else { Results::Unwanted };
-        match apply::begin(store, entry, results) {
+        let audited = self.access.audited_commands(store.view(), entry);
+        let is_awaited = self.waiting.awaits(entry.index) || audited.is_some();
+        let applied = apply::begin(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted });
+        if let (Some(audited), Ok(applied)) = (audited, &applied) {
+            audited.report(&applied.results, &mut effects.audit);
+        }
+        match applied {
             Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, effects),
             Ok(applied) => self.unsettled = Some(Box::new(UnsettledEntry { id: entry.id(), applied })),
             Err(error) => effects.fatal = Some(error),
@@ -184,7 +192,11 @@ impl Replica {
             self.on_stamp(now, id.term, stamp_ms);
         }
         self.polls.on_applied(store.view());
+        if store.view().access().changes() != self.access.changes {
+            effects.snapshot_wanted = effects.snapshot_wanted.max(self.on_access_changed(store.view().access()));
+        }
         if let Some(members) = applied.members {
+            self.access.audit_members(id.index, &members, &mut effects.audit);
             self.take_cluster(id.index, &members);
             self.note_directories(&members);
             effects.members = Some(members);

@@ -178,6 +178,9 @@ pub fn embedded(settings: &EmbeddedSettings) -> Result<(), String> {
 pub fn more(more: &MoreSettings) -> Result<(), String> {
     let MoreSettings {
         http_url: _,
+        rescue_password: _,
+        audit_sink: _,
+        audit_scope: _,
         tls: _,
         tls_mode: _,
         snapshot_log_bytes_min: _, // with zero, the node takes one snapshot after the other

@@ -50,7 +50,7 @@ pub(crate) fn about_reach(settings: &Settings, bound: SocketAddr, tls: Option<&N
 
 /// A warning if other machines can use a port without a certificate.
 pub fn about_open_port(option: &str, listen: &str, bound: SocketAddr, tls: Option<&NodeTls>) -> Option<String> {
-    (!is_local(bound.ip()) && tls.is_none_or(|tls| tls.mode != TlsMode::Required)).then(|| {
+    (!is_local(bound.ip()) && tls.is_none_or(|tls| tls.mode == TlsMode::Optional)).then(|| {
         format!(
             "{option} {listen} is reachable from other machines with no authentication: every program that reaches the port \
              can read and write all data; raftkv manual tls shows how to require certificates"

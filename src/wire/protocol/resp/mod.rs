@@ -11,6 +11,7 @@
 //! | `strings`, `keys`, `expiry`, `server` | the plans of the commands |
 //! | `plan` | turns the result of an instruction into an answer |
 //! | `connection`, `multi` | the commands that change the connection; transactions |
+//! | `login` | `AUTH`, `HELLO` and `ACL`; keeps the cursors of users apart |
 //! | `sweep`, `glob` | `KEYS` and `FLUSHDB` beyond one step; patterns |
 //!
 //! Some commands *pause* the connection until they have their answer: a later command needs the result, or the answer is costly.
@@ -23,6 +24,7 @@ mod connection;
 mod expiry;
 mod glob;
 mod keys;
+mod login;
 mod multi;
 mod plan;
 mod server;
@@ -38,6 +40,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use login::{HostOfUser, PendingLogin};
 use multi::Multi;
 use plan::{CommandPlan, Shape};
 use raftkv_base::api::{ErrorCode, Outcome, ReadBy, Reply, Request};
@@ -48,7 +51,7 @@ use table::{Handler, ReportWriter};
 use value::{RespValue, RespVersion};
 use words::{RespCall, WordReader};
 
-use super::{Length, Next, Open, Pacing, Protocol, Rest};
+use super::{Length, Next, Open, Pacing, Protocol, Rest, UserStanding};
 
 /// The services of the node that all its connections share.
 pub trait RespHost: fmt::Debug + Send + Sync {
@@ -63,7 +66,7 @@ pub trait RespHost: fmt::Debug + Send + Sync {
 
 #[derive(Debug)]
 pub struct Resp {
-    host: Arc<dyn RespHost>,
+    host: HostOfUser,
     id: i64,
     name: Option<Bytes>,
     version: RespVersion,
@@ -86,6 +89,8 @@ enum Awaited {
     Watch(Vec<Bytes>),
     Sweep(Box<Sweep>),
     Report(ReportWriter, Vec<Bytes>),
+    // The connection itself takes no request while a login is open.
+    Login(Box<PendingLogin>),
 }
 
 /// The error is the answer to a wrong command.
@@ -96,7 +101,7 @@ impl Resp {
         let (name, version, reader, multi, open, follow_up) = Default::default();
         Resp {
             id: host.new_client_id(),
-            host,
+            host: HostOfUser::new(host),
             name,
             version,
             reader,
@@ -112,11 +117,17 @@ impl Resp {
         let command = table::find(words).map_err(|error| self.multi.on_wrong_command(&words[0], error))?;
         let arguments = &words[1..];
         match command.handler {
+            Handler::Control(_) | Handler::Setting(_)
+                if !matches!(command.name, "quit" | "reset") && self.host.needs_login() =>
+            {
+                Err(RespValue::no_login())
+            }
             Handler::Control(run) => run(self, arguments),
             _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.say(&queued)),
             Handler::Read(plan) | Handler::Write(plan) => {
-                self.run(plan(RespCall { name: command.name, arguments, host: &*self.host })?)
+                self.run(plan(RespCall { name: command.name, arguments, host: &self.host })?)
             }
+            Handler::Login(run) => run(self, arguments),
             Handler::Setting(run) => run(self, arguments).map(|answer| self.say(&answer)),
             Handler::Report(..) if arguments.len() > RESP_REPORT_WORDS_MAX => {
                 Err(RespValue::error(format_args!("this command takes {RESP_REPORT_WORDS_MAX} arguments at most")))
@@ -127,6 +138,7 @@ impl Resp {
 
     fn run(&mut self, CommandPlan { instruction, shape }: CommandPlan) -> Reaction {
         match (instruction, shape) {
+            (_, Shape::Fixed(_)) if self.host.needs_login() => Err(RespValue::no_login()),
             (_, Shape::Fixed(answer)) => Ok(self.say(&answer)),
             (Instruction::Put { key, value, end: NewEnd::Never }, Shape::Plain) => {
                 self.ask(Request::Write(Operation::Put { key, value }), Awaited::Shaped(Shape::Plain))
@@ -191,6 +203,7 @@ impl Awaited {
             Awaited::Shaped(shape) => shape.held_bytes(),
             Awaited::Sweep(sweep) => sweep.held_bytes(),
             Awaited::Watch(words) | Awaited::Report(_, words) => words::held_bytes(words),
+            Awaited::Login(_) => size_of::<PendingLogin>(),
         }
     }
 }
@@ -221,13 +234,18 @@ impl Protocol for Resp {
         if reply.result.as_ref().is_err_and(|error| self.is_caused_by_stop(error.code)) {
             return Rest::Close;
         }
-        let (awaited, version) = self.open.take_oldest();
+        let (awaited, mut version) = self.open.take_oldest();
         self.shapes_bytes -= awaited.held_bytes();
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
         let answer = match awaited {
-            Awaited::Shaped(shape) => outcome.map(|outcome| shape.of_outcome(outcome, &*self.host)),
+            Awaited::Shaped(shape) => outcome.map(|outcome| shape.of_outcome(outcome, &self.host)),
             Awaited::Watch(keys) => self.multi.on_watched(keys, outcome),
             Awaited::Report(report, arguments) => outcome.and_then(|outcome| report(outcome, &arguments)),
+            Awaited::Login(login) => {
+                let answer = outcome.and_then(|outcome| login.finish(self, outcome));
+                version = self.version;
+                answer
+            }
             Awaited::Sweep(mut sweep) => match sweep.advance(&reply.result) {
                 ControlFlow::Break(answer) => Ok(answer),
                 ControlFlow::Continue(request) => {
@@ -239,6 +257,10 @@ impl Protocol for Resp {
         let (Ok(answer) | Err(answer)) = answer;
         answer.write(version, out);
         Rest::Nothing
+    }
+
+    fn on_standing(&mut self, standing: &UserStanding) {
+        self.host.standing = standing.clone();
     }
 
     fn on_node_stopping(&mut self) {

@@ -142,7 +142,7 @@ pub fn exec(resp: &mut Resp, _: &[Bytes]) -> Reaction {
         return Err(RespValue::Error("EXECABORT Transaction discarded because of previous errors.".into()));
     }
     let plans = queue.iter().map(|(name, planner, arguments)| {
-        planner(RespCall { name, arguments, host: &*resp.host }).unwrap_or_else(CommandPlan::fixed)
+        planner(RespCall { name, arguments, host: &resp.host }).unwrap_or_else(CommandPlan::fixed)
     });
     let (instructions, shapes) = plans.map(|plan| (plan.instruction, plan.shape)).unzip();
     let conditions = watched.into_iter().map(|(key, since)| RoutineCondition::Unchanged { key, since }).collect();

@@ -148,9 +148,10 @@ fn plain(returned: &InstructionResult) -> RespValue {
         InstructionResult::Fault(InstructionFault::ValueTooLarge) => {
             RespValue::error(format_args!("string exceeds maximum allowed size ({VALUE_BYTES_MAX} bytes)"))
         }
-        InstructionResult::Page { .. } | InstructionResult::Lease { .. } | InstructionResult::Leases(_) => {
-            RespValue::unexpected()
-        }
+        InstructionResult::Page { .. }
+        | InstructionResult::Lease { .. }
+        | InstructionResult::Leases(_)
+        | InstructionResult::Access(_) => RespValue::unexpected(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! All commands. A new command needs a row here and in `manual/redis.md`, and a template in the comparison with Redis.
 
-use Handler::{Control, Read, Report, Setting, Write};
+use Handler::{Control, Login, Read, Report, Setting, Write};
 use bytes::Bytes;
 use raftkv_base::Instruction;
 use raftkv_base::api::{Outcome, Request};
@@ -10,7 +10,7 @@ use super::expiry::{expire, persist, time_left};
 use super::plan::{Planned, Shape};
 use super::value::RespValue;
 use super::words::{RespCall, keyword, shown};
-use super::{Reaction, Resp, catalog, connection, keys, multi, server, strings};
+use super::{Reaction, Resp, catalog, connection, keys, login, multi, server, strings};
 
 pub struct RespCommand {
     pub name: &'static str,
@@ -32,6 +32,8 @@ pub enum Handler {
     Write(Planner),
     /// Runs at once, also within a transaction.
     Control(fn(&mut Resp, &[Bytes]) -> Reaction),
+    /// Works without a user.
+    Login(fn(&mut Resp, &[Bytes]) -> Reaction),
     Setting(fn(&mut Resp, &[Bytes]) -> Result<RespValue, RespValue>),
     /// Answers after a request to consensus. So a pipeline gets only one such answer in each turn of the net thread.
     Report(fn() -> Request, ReportWriter),
@@ -116,13 +118,14 @@ const TRANSACTIONS: &[RespCommand] = &[
 ];
 
 const CONNECTION: &[RespCommand] = &[
-    row("auth", -2, Setting(connection::auth), "[username] password", "Answers like a server without a password"),
+    row("acl", -2, Setting(login::acl), "WHOAMI", "Names the user of the connection"),
+    row("auth", -2, Login(login::auth), "[username] password", "Logs in"),
     row("client", -2, Setting(connection::client), "ID|GETNAME|SETNAME:name", "Names the connection"),
     row("echo", 2, Read(server::echo), "message", "Repeats a message"),
-    row("hello", -1, Setting(connection::hello), "[version] [SETNAME:name]", "Chooses RESP 2 or 3"),
+    row("hello", -1, Login(login::hello), "[version] [AUTH+username+password] [SETNAME:name]", "Chooses RESP 2 or 3"),
     row("ping", -1, Read(server::echo), "[message]", "Tests the connection"),
     row("quit", -1, Control(connection::quit), "", "Ends the connection"),
-    row("reset", 1, Control(connection::reset), "", "Restores the defaults of the connection"),
+    row("reset", 1, Control(login::reset), "", "Restores the defaults of the connection"),
     row("select", 2, Read(server::select), "index", "Accepts only database 0"),
 ];
 
@@ -131,8 +134,8 @@ const SERVER: &[RespCommand] = &[
     row("command", -1, Report(|| Request::Status, catalog::command), "[COUNT|DOCS|INFO|LIST]", "Lists commands"),
     row("config", -2, Report(|| Request::Status, server::config), "GET pattern...", "Reads fixed settings"),
     row("dbsize", 1, Read(|_| Shape::Plain.of(Instruction::CountKeys)), "", "Counts all keys"),
-    row("flushall", -1, Write(keys::flush), "[ASYNC|SYNC]", "Deletes all keys of the cluster"),
-    row("flushdb", -1, Write(keys::flush), "[ASYNC|SYNC]", "Deletes all keys of the cluster"),
+    row("flushall", -1, Write(keys::flush), "[ASYNC|SYNC]", "Deletes all keys of the cluster, or of the user's home"),
+    row("flushdb", -1, Write(keys::flush), "[ASYNC|SYNC]", "Deletes all keys of the cluster, or of the user's home"),
     row("info", -1, Report(|| Request::Status, server::info), "[section...]", "Describes the node"),
     row("readonly", 1, Read(server::no_cluster), "", "Says that this is no Redis Cluster"),
     row("readwrite", 1, Read(server::no_cluster), "", "Says that this is no Redis Cluster"),
@@ -177,7 +180,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("Redis's encodings", "dump migrate object restore"),
     (
         "Redis's commands for operators",
-        "acl bgrewriteaof bgsave debug failover lastsave latency memory module monitor psync replicaof save sentinel \
+        "bgrewriteaof bgsave debug failover lastsave latency memory module monitor psync replicaof save sentinel \
          shutdown slaveof slowlog sync",
     ),
     ("common subsequences", "lcs"),

@@ -45,6 +45,14 @@ impl RespValue {
         RespValue::Error(format!("ERR {sentence}"))
     }
 
+    pub fn no_login() -> RespValue {
+        RespValue::Error("NOAUTH Authentication required.".into())
+    }
+
+    pub fn wrong_password() -> RespValue {
+        RespValue::Error("WRONGPASS invalid username-password pair or user is disabled.".into())
+    }
+
     pub fn syntax_error() -> RespValue {
         RespValue::error("syntax error")
     }
@@ -119,11 +127,14 @@ impl RespValue {
 /// No error gets the kind `TRYAGAIN`: some clients would repeat a whole pipeline, including the writes that took effect.
 impl From<&Error> for RespValue {
     fn from(Error { code, message }: &Error) -> RespValue {
-        RespValue::Error(format!(
-            "{} {}: {message}",
-            if *code == ErrorCode::NoSpace { "OOM" } else { "ERR" },
-            code.as_str()
-        ))
+        let kind = match code {
+            ErrorCode::LoginRequired => return RespValue::no_login(),
+            ErrorCode::LoginFailed => return RespValue::wrong_password(),
+            ErrorCode::PermissionDenied => return RespValue::Error(format!("NOPERM {message}")),
+            ErrorCode::NoSpace | ErrorCode::QuotaExceeded => "OOM",
+            _ => "ERR",
+        };
+        RespValue::Error(format!("{kind} {}: {message}", code.as_str()))
     }
 }
 

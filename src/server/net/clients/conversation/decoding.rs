@@ -4,7 +4,7 @@
 //! reads all others. Each small write then joins a run, once the cluster knows runs. Every other request gets its own slot.
 
 use bytes::{Buf, Bytes};
-use raftkv_base::api::{IfNotLeading, Request};
+use raftkv_base::api::{Error, IfNotLeading, Request};
 use raftkv_base::{CloseReason, SIMPLE_BYTES_MAX, SimpleAction, SimpleRequest};
 use raftkv_wire::Hello;
 use raftkv_wire::protocol::{Length, Next};
@@ -29,15 +29,16 @@ impl Conversation {
                 }
                 Next::Request { request, if_not_leading, length } => {
                     self.units += 1;
-                    if let Err(request) = self.join_if_small(request, if_not_leading, admission) {
-                        self.requests.push_request(request, if_not_leading, length, admission);
-                    }
+                    self.take_request(request, if_not_leading, length, admission);
                 }
                 Next::Answer(answer) => {
                     self.units += 1;
                     self.push_written(answer);
                 }
-                Next::Speak(protocol) => (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol),
+                Next::Speak(protocol) => {
+                    (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol);
+                    self.protocol.on_standing(self.requests.user.standing());
+                }
                 Next::Hello(hello) => return Ok(Some(hello)),
                 Next::Last { answer, reason } => {
                     self.push_written(answer);
@@ -49,7 +50,42 @@ impl Conversation {
         Ok(None)
     }
 
+    #[inline]
+    fn take_request(
+        &mut self,
+        request: Request,
+        if_not_leading: IfNotLeading,
+        length: Length,
+        admission: &mut Admission,
+    ) {
+        match self
+            .requests
+            .user
+            .enter_home(request)
+            .map(|request| self.join_if_small(request, if_not_leading, admission))
+        {
+            Ok(Ok(())) => {}
+            Ok(Err(request)) => self.requests.push_request(request, if_not_leading, length, admission),
+            Err(refusal) => self.requests.push_refusal(refusal, length),
+        }
+    }
+
     fn take_simple_requests(&mut self, admission: &mut Admission) {
+        if self.requests.user.home().is_none() {
+            self.take_simple_with(admission, |action, _| Ok(action));
+            return;
+        }
+        let home = self.requests.user.home().clone();
+        self.take_simple_with(admission, |action, whole_key| home.enter_simple(action, whole_key));
+    }
+
+    /// `enter` moves a request into the user's home, with the help of a buffer for its key.
+    #[inline(always)]
+    fn take_simple_with(
+        &mut self,
+        admission: &mut Admission,
+        enter: impl for<'a> Fn(SimpleAction<'a>, &'a mut Vec<u8>) -> Result<SimpleAction<'a>, Error>,
+    ) {
         let mut rest = &self.input[..];
         while self.requests.has_room_for_request()
             && let Some(SimpleRequest { action, if_not_leading, id, input_bytes }) = self.protocol.simple(rest)
@@ -57,11 +93,12 @@ impl Conversation {
             rest = &rest[input_bytes..];
             self.protocol.open_simple(id);
             self.units += 1;
-            match action {
-                SimpleAction::Write(write) if self.joins_writes && admission.has_room() => {
+            match enter(action, &mut self.whole_key) {
+                Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_room() => {
                     self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
                 }
-                _ => {
+                Err(refusal) => self.requests.push_refusal(refusal, Length::Whole),
+                Ok(action) => {
                     self.requests.fit_last_run();
                     self.requests.push_request(action.to_request(), if_not_leading, Length::Whole, admission);
                 }

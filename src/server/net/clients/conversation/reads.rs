@@ -23,7 +23,7 @@ use crate::net::clients::admission::Admission;
 use crate::net::clients::request_queue::Asked;
 use crate::net::event::reply_cost_bytes;
 use crate::net::limits::Memory;
-use crate::reads::{AppliedState, Served, Unconfirmed, answer};
+use crate::reads::{CallerView, Served, Unconfirmed};
 
 /// A batch ends after this many keys, because consensus can't apply entries meanwhile.
 const BATCH_KEYS_MAX: usize = 64;
@@ -60,7 +60,7 @@ impl Conversation {
     ) -> Option<Unconfirmed<ReadBatch>> {
         let output_start = self.requests.output().len();
         let batch = match asked.first() {
-            Some(first) if may_read(first) => served.read(|state| read_asked(state, asked))?,
+            Some(first) if may_read(first) => served.read(self.caller(), |view| read_asked(view, asked))?,
             Some(_) => return None,
             None => self.read_gets(served, admission)?,
         };
@@ -102,19 +102,19 @@ impl Conversation {
         if !is_next || !admission.has_room() || admission.memory() != Memory::Free {
             return None;
         }
-        let Conversation { protocol, input, requests, limits, .. } = self;
+        let Conversation { protocol, input, requests, limits, whole_key, .. } = self;
         let first = protocol.simple(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
-        let out = requests.output();
-        let output_start = out.len();
-        let batch = served.read(|AppliedState { store, me }| {
-            let (view, mut next, mut batch) = (store.view(), Some(first), ReadBatch::default());
+        let (out, user) = requests.output_and_user();
+        let (output_start, home) = (out.len(), user.home());
+        served.read(user.caller(), |view| {
+            let (mut next, mut batch) = (Some(first), ReadBatch::default());
             while let Some(SimpleRequest { action: SimpleAction::Get(key), id, input_bytes, .. }) = next
                 && batch.gets < BATCH_KEYS_MAX
                 && out.len() < limits.encoded_bytes_target
-                && let record = view.get(key)
+                && let Some(record) = view.get(if home.is_none() { key } else { home.whole_key(key, whole_key) })
                 && record.is_none_or(|record| record.value().len() <= SIMPLE_BYTES_MAX)
             {
-                protocol.answer_simple(id, &SimpleRead { record, revision: view.revision(), leader: me.as_ref() }, out);
+                protocol.answer_simple(id, &SimpleRead { record, revision: view.revision(), leader: view.leader }, out);
                 batch.gets += 1;
                 batch.input_bytes += input_bytes;
                 if batch.gets == 1 {
@@ -125,9 +125,8 @@ impl Conversation {
                 }
                 next = protocol.simple(&input[batch.input_bytes..]);
             }
-            batch
-        })?;
-        (out.len() > output_start).then_some(batch)
+            (batch.gets > 0).then_some(batch)
+        })
     }
 }
 
@@ -135,17 +134,18 @@ fn may_read(asked: &Asked) -> bool {
     asked.at_once && asked.request.describe().is_short_read()
 }
 
-fn read_asked(AppliedState { store, me }: &AppliedState, asked: &[Asked]) -> ReadBatch {
+fn read_asked(view: &CallerView<'_>, asked: &[Asked]) -> Option<ReadBatch> {
     let (mut batch, mut keys) = (ReadBatch::default(), 0);
     for Asked { request, .. } in asked.iter().take_while(|asked| may_read(asked)) {
-        batch.replies.push(answer(store.view(), request, me.clone()));
+        let Some(reply) = view.answer(request, view.leader) else { break };
+        batch.replies.push(reply);
         let reads_range = request.describe().scans() || matches!(request, Request::List { .. });
         keys += if reads_range { BATCH_KEYS_MAX } else { parts(request) };
         if keys >= BATCH_KEYS_MAX {
             break;
         }
     }
-    batch
+    (!batch.replies.is_empty()).then_some(batch)
 }
 
 fn parts(request: &Request) -> usize {

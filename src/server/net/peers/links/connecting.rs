@@ -203,7 +203,7 @@ impl Net {
                 self.attempt.number += 1;
                 let expects_directory = self.me.expects_directory(peer, &link.dialed);
                 let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };
-                let tls = self.gate.tls.as_ref().filter(|tls| tls.mode == TlsMode::Required || !link.has_tried_tls);
+                let tls = self.gate.tls.as_ref().filter(|tls| tls.mode != TlsMode::Optional || !link.has_tried_tls);
                 link.has_tried_tls = tls.is_some();
                 if let Some(Err(error)) = tls.map(|tls| connection.transport.encrypt(tls, peer)) {
                     return self.on_connect_failed(peer, &error.to_string());

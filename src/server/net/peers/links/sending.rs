@@ -4,6 +4,7 @@
 //! message is dropped, because consensus allows for lost messages. This file opens no connection: see
 //! [`super::connecting`].
 
+use raftkv_base::access::Caller;
 use raftkv_base::api::{ErrorCode, Outcome, Reply, Request};
 use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, WRITE_LISTS_LEVEL};
 use raftkv_base::{CloseReason, NodeId, Term};
@@ -27,7 +28,7 @@ impl Net {
 
     /// Forwards a client's request to the leader. If it can't be sent, the net thread refuses it here. Such a request
     /// was certainly not applied, since no other node has it.
-    pub(in crate::net) fn on_forward(&mut self, to: NodeId, id: u64, term: Term, request: Request) {
+    pub(in crate::net) fn on_forward(&mut self, to: NodeId, id: u64, term: Term, caller: Caller, request: Request) {
         let up = self.links.get(&to).filter(|link| link.is_up());
         let refusal = match up {
             None => Some(no_link_to_leader(to)),
@@ -56,7 +57,7 @@ impl Net {
                 let reply = Reply::refused(code, message, None);
                 self.to_consensus.deliver(FromNet::Unsent { to, id, reply });
             }
-            None => self.queue_for(to, Urgency::Data, &PeerFrame::Forward { id, term, request }),
+            None => self.queue_for(to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request }),
         }
     }
 

@@ -59,6 +59,7 @@ impl Replica {
             return reply::answer(waiter, reply, &mut effects.net);
         }
         if let Some(state) = self.freeze_for_image() {
+            self.audit_image(waiter, &prefix);
             let start = ImageStart { prefix, state, data_bytes: self.data_bytes() };
             return self.ask_background(now, waiter, NodeRequest::Image(Box::new(start)), effects);
         }

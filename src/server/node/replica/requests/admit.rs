@@ -4,15 +4,16 @@
 //! confirmation. Pure; runs on the consensus thread.
 
 use bytes::Bytes;
+use raftkv_base::access::limits::CALLER_BYTES_MAX;
 use raftkv_base::api::{ErrorCode, IfNotLeading, Leader, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
-    BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, SESSION_OVERHEAD_BYTES,
-    TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
+    BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
+    SESSION_OVERHEAD_BYTES, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
 };
-use raftkv_base::protobuf::encode_parts;
+use raftkv_base::protobuf::{EnvelopePart, encode_parts};
 use raftkv_base::views::IfNotLeadingView;
-use raftkv_base::{Command, Envelope, Role, Term};
+use raftkv_base::{Command, CommandKind, Envelope, Role, Term};
 
 use super::in_progress::{Share, Waiter};
 use super::reply;
@@ -91,9 +92,8 @@ impl Admitted {
         while rest.len() > 0 {
             let count = fitting_into_entry(rest.as_slice());
             let writes = rest.as_slice()[..count].iter().map(|(.., writes)| writes);
-            let version = writes.clone().map(Writes::version).fold(ENVELOPE_VERSION, u32::max);
             entries.push(NewEntry {
-                data: encode_parts(version, cluster_time_ms, writes.clone().map(Writes::part)),
+                data: encode(cluster_time_ms, &rest.as_slice()[..count]),
                 copied_bytes: writes.map(copied_bytes).sum(),
                 waiters: rest.by_ref().take(count).map(|(_, waiter, writes)| (waiter, writes.into_share())).collect(),
             });
@@ -102,12 +102,30 @@ impl Admitted {
     }
 }
 
+/// Names the caller before the first request, and wherever it changes, unless all are anonymous.
+fn encode(cluster_time_ms: u64, requests: &[(Term, Waiter, Writes)]) -> Bytes {
+    let writes = requests.iter().map(|(.., writes)| writes);
+    let version = writes.clone().map(Writes::version).fold(ENVELOPE_VERSION, u32::max);
+    if requests.iter().all(|(_, waiter, _)| waiter.caller().is_anonymous()) {
+        return encode_parts(version, cluster_time_ms, writes.map(Writes::part));
+    }
+    let groups = requests.chunk_by(|(_, one, _), (_, next, _)| one.caller() == next.caller());
+    let callers: Vec<[Command; 1]> =
+        groups.clone().map(|group| [CommandKind::Caller(group[0].1.caller()).into()]).collect();
+    let parts = callers.iter().zip(groups).flat_map(|(caller, group)| {
+        [EnvelopePart::Commands(caller)].into_iter().chain(group.iter().map(|(.., writes)| writes.part()))
+    });
+    encode_parts(version.max(CALLERS_ENVELOPE_VERSION), cluster_time_ms, parts)
+}
+
 /// How many of the first requests share an entry: 1 or more.
 fn fitting_into_entry(requests: &[(Term, Waiter, Writes)]) -> usize {
     let (mut bytes, mut keys) = (0, 0);
-    let fitting = requests.iter().take_while(|(.., writes)| {
-        bytes += writes.cost_bytes();
-        keys += writes.keys_max();
+    let fitting = requests.iter().take_while(|(_, waiter, writes)| {
+        // A user's request may need three commands for callers: its own, and those of two anonymous neighbours.
+        let callers = if waiter.caller().is_anonymous() { 0 } else { 3 };
+        bytes += writes.cost_bytes() + callers * CALLER_BYTES_MAX;
+        keys += writes.keys_max() + callers;
         bytes <= BATCH_BYTES_MAX && keys <= ENVELOPE_OPERATIONS_MAX
     });
     fitting.count().max(1)
@@ -116,7 +134,7 @@ fn fitting_into_entry(requests: &[(Term, Waiter, Writes)]) -> usize {
 // The largest list and the largest transaction fit into one entry. The header of an envelope has less than 64 bytes.
 const _: () = assert!(WRITES_MAX <= ENVELOPE_OPERATIONS_MAX && TRANSACTION_KEYS_MAX <= ENVELOPE_OPERATIONS_MAX);
 const _: () = assert!(WRITES_BYTES_MAX <= TRANSACTION_BYTES_MAX);
-const _: () = assert!(TRANSACTION_BYTES_MAX + SESSION_OVERHEAD_BYTES + 64 <= ENTRY_DATA_BYTES_MAX);
+const _: () = assert!(TRANSACTION_BYTES_MAX + SESSION_OVERHEAD_BYTES + CALLER_BYTES_MAX + 64 <= ENTRY_DATA_BYTES_MAX);
 
 /// A node's decision about a request.
 pub enum Decision {

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_base::access::Caller;
 use raftkv_base::api::{Error, IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
@@ -20,10 +21,17 @@ pub enum Waiter {
     /// A client of this node.
     Client(Origin, IfNotLeading),
     /// Another node that has forwarded a request of its client.
-    Peer { from: NodeId, id: u64 },
+    Peer { from: NodeId, id: u64, caller: Caller },
 }
 
 impl Waiter {
+    pub fn caller(self) -> Caller {
+        match self {
+            Waiter::Client(origin, _) => origin.requester.caller,
+            Waiter::Peer { caller, .. } => caller,
+        }
+    }
+
     /// The place of the request on its connection, if the connection is one of this node.
     pub fn origin(self) -> Option<Origin> {
         match self {

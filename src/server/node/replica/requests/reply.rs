@@ -18,7 +18,7 @@ pub fn answer(waiter: Waiter, reply: Reply, net: &mut Vec<ToNet>) {
     net.push(match waiter {
         // The caller adds the time at the end of the turn, if the node measures.
         Waiter::Client(origin, _) => ToNet::Reply { origin, reply, ready: Moment::ZERO },
-        Waiter::Peer { from, id } => ToNet::ForwardReply { to: from, id, reply },
+        Waiter::Peer { from, id, .. } => ToNet::ForwardReply { to: from, id, reply },
     });
 }
 
@@ -26,7 +26,7 @@ pub fn answer(waiter: Waiter, reply: Reply, net: &mut Vec<ToNet>) {
 pub fn of_write(share: Share, mut results: impl Iterator<Item = CommandResult>) -> Result<Outcome, Error> {
     match share {
         Share::One => of_command(results.next().expect("a request has a command")),
-        Share::List { length } => Ok(of_list(results.take(length))),
+        Share::List { length } => of_list(results.take(length)),
         Share::Run { length, refusals } if refusals.is_empty() => {
             Ok(Outcome::Run(results.take(length).map(of_command).collect()))
         }
@@ -37,15 +37,24 @@ pub fn of_write(share: Share, mut results: impl Iterator<Item = CommandResult>) 
     }
 }
 
-fn of_list(results: impl Iterator<Item = CommandResult>) -> Outcome {
-    let (mut revision, mut written) = (Revision::ZERO, Vec::with_capacity(results.size_hint().0));
+/// The list was admitted while the cluster had no users and no quotas. One of them may have come before its entry.
+fn of_list(results: impl Iterator<Item = CommandResult>) -> Result<Outcome, Error> {
+    let (mut revision, mut written, mut refusal) = (Revision::ZERO, Vec::with_capacity(results.size_hint().0), None);
     for result in results {
         if let CommandResult::Written { revision: last, written: one } = result {
             revision = last;
             written.extend(one);
+        } else {
+            refusal = of_command(result).err();
         }
     }
-    Outcome::Writes { revision, written }
+    match refusal {
+        None => Ok(Outcome::Writes { revision, written }),
+        Some(refusal) if written.is_empty() => Err(refusal),
+        Some(Error { message, .. }) => {
+            Err(Error::new(ErrorCode::OutcomeUnknown, format!("only some writes of the list were applied: {message}")))
+        }
+    }
 }
 
 #[inline]
@@ -61,6 +70,7 @@ fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::Lease { revision, result } => Ok(Outcome::Lease { revision, result }),
         CommandResult::Routine(result) => result.map(Outcome::Routine).map_err(|error| routine_error(*error)),
         CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
+        CommandResult::Denied(denial) => Err(*denial),
         CommandResult::Barred { session, number, why } => Err(of_barred(session, number, why)),
     }
 }

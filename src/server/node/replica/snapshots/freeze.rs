@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_base::limits::{ETCD_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Revision};
 use raftkv_disk::{LoadedState, SnapshotAbout};
 use raftkv_kv::{Frozen, Store};
@@ -21,11 +21,13 @@ impl Replica {
         self.freeze_with(if holds(Guard::AnnexInSnapshot) { Store::freeze } else { Store::freeze_for_backup })
     }
 
-    /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large.
+    /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large,
+    /// or the cluster has had users.
     pub(crate) fn freeze_for_image(&self) -> Option<FrozenState> {
         let mut state = self.freeze_with(Store::freeze_for_backup)?;
-        if !self.served.store().may_exceed_old_limit() {
-            state.about.level = state.about.level.min(ROUTINES_LEVEL);
+        if !self.access.is_in_use() {
+            let needed = if self.served.store().may_exceed_old_limit() { ETCD_LEVEL } else { ROUTINES_LEVEL };
+            state.about.level = state.about.level.min(needed);
         }
         Some(state)
     }
@@ -53,7 +55,7 @@ impl Replica {
             effects.frozen = self.freeze();
         }
         if effects.raft.adopted.take().is_some() {
-            let old = std::mem::take(&mut self.served.write().store);
+            let old = self.served.write().store.take_data();
             // A read that is confirmed now must wait for the new state.
             self.applied = LogIndex::ZERO;
             self.polls.on_replaced(Revision::ZERO);
@@ -107,6 +109,9 @@ impl Replica {
         }
         self.polls.on_replaced(store.view().revision());
         self.settled = StateSummary::of(store.view());
-        self.served.write().store = store;
+        let served = Arc::clone(&self.served);
+        let mut state = served.write();
+        state.store = store;
+        self.on_access_changed(state.store.view().access());
     }
 }

@@ -5,7 +5,7 @@
 //! | new | | due |
 //! | due | the history has an answer, or the wait is over | answered |
 //! | due | the history has no change for it | parked |
-//! | parked | a key of its range changes, its wait is over, or a snapshot replaces the state | due |
+//! | parked | a key of its range changes, its wait is over, the users change, or a snapshot replaces the state | due |
 //!
 //! A poll holds no changes. The history is the only buffer, so a slow watcher costs no memory here.
 
@@ -20,7 +20,7 @@ use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
 
 use crate::net::{ConnectionId, Origin};
-use crate::reads;
+use crate::reads::{self, Permit};
 
 #[derive(Debug)]
 pub struct PendingPoll {
@@ -117,7 +117,8 @@ impl Polls {
         self.seen = view.revision();
         for _ in 0..TURN_POLLS_MAX {
             let Some(pending) = self.due.pop_front() else { return };
-            let result = reads::changes(view, &pending.poll, &mut visits);
+            let permit = Permit::new(view, pending.origin.requester.caller, &*pending.poll);
+            let result = permit.and_then(|permit| reads::changes(&permit, &mut visits));
             let is_quiet = matches!(&result, Ok(Outcome::Changes { revision, page }) if page.changes.is_empty() && page.next > *revision);
             let Origin { connection, sequence, .. } = pending.origin;
             let may_park = self.may_park.get(&connection) == Some(&sequence);

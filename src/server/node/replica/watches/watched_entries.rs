@@ -1,4 +1,4 @@
-//! A follower asks for the commit of entries that its watchers wait for.
+//! A follower asks for the commit of entries that its watchers wait for, or that change the users.
 //!
 //! The leader sends its commit index only with the next append or heartbeat. That would delay an event by up to one heartbeat.
 //! The answer to a ReadIndex request has the index too. So the follower sends a ReadIndex request without reads after
@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use raftkv_base::protobuf::LoggedCommand;
+use raftkv_base::limits::ACCESS_ENVELOPE_VERSION;
+use raftkv_base::protobuf::{LoggedCommand, version_of_envelope};
 use raftkv_base::routine::Operand;
 use raftkv_base::{Command, CommandKind, Entry, EntryKind, LeaseCommand, LogIndex, Moment, Role};
 
@@ -34,6 +35,11 @@ impl WatchedEntries {
     }
 }
 
+/// The loops find the users of certificates and tokens in the applied state, so it must not lag.
+fn changes_access(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Commands && version_of_envelope(&entry.data) >= ACCESS_ENVELOPE_VERSION
+}
+
 impl Replica {
     /// Whether a watcher may wait for an entry that is not applied.
     pub(crate) fn has_watched_entry(&self) -> bool {
@@ -42,15 +48,17 @@ impl Replica {
 
     pub(crate) fn ask_for_watched_commit(&mut self, now: Moment, effects: &mut Effects) {
         let are_all = now < self.watched.all_watched_until;
-        if self.polls.is_empty() && !are_all {
+        let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
+        if self.polls.is_empty() && !are_all && !self.has_watched_entry() && !appended.clone().any(changes_access) {
             return;
         }
         let view = self.raft.view();
         if view.role != Role::Follower || view.leader.is_none() {
             return;
         }
-        let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
-        if let Some(entry) = appended.rfind(|entry| are_all || self.is_watched(entry)) {
+        let is_watched =
+            |entry: &&Entry| are_all || changes_access(entry) || (!self.polls.is_empty() && self.is_watched(entry));
+        if let Some(entry) = appended.rfind(is_watched) {
             (self.watched.last, self.watched.requests_left) = (entry.index, READ_INDEX_REQUESTS_MAX);
         }
         let WatchedEntries { last, requests_left, .. } = self.watched;

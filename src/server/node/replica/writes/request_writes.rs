@@ -40,6 +40,11 @@ impl Writes {
         }
     }
 
+    /// Like [`Writes::of`], but a list stays one command. So a missing right or a quota refuses it as a whole.
+    pub fn undivided(write: Request) -> Writes {
+        if let Request::Writes(_) = write { Writes::One(Command::of_write(write)) } else { Writes::of(write) }
+    }
+
     fn decoded(run: WriteRun) -> Writes {
         Writes::DecodedRun(Box::new(DecodedRun { commands: run.commands(), refusals: vec![None; run.len()], run }))
     }

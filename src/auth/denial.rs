@@ -1,0 +1,84 @@
+//! The sentences of refusals. Each names the user, the operation and the missing right. It shows only keys that the client has
+//! named, and shows them as the client has.
+
+use raftkv_base::KeyRange;
+use raftkv_base::access::{Caller, Home, Need, Permission, Power, Right, UserId};
+use raftkv_base::api::{Error, ErrorCode};
+
+use crate::judge::LeaseFacts;
+use crate::rights::Rights;
+
+/// Most bytes of a key that a sentence shows.
+const SHOWN_BYTES_MAX: usize = 200;
+
+pub(crate) fn of_user(rights: &Rights, need: Need<'_>, leases: &dyn LeaseFacts) -> Error {
+    let lacks_on_keys = |permission: Permission, start: &[u8]| match permission {
+        _ if !start.starts_with(&rights.home.0) => "it is outside the user's home".to_string(),
+        Permission::ReadWrite => "its roles lack the right read or write there".to_string(),
+        single => format!("its roles lack the right {} there", single.as_str()),
+    };
+    let why = match need.right {
+        Right::Login => unreachable!("each user has this right"),
+        Right::Key(permission, key) | Right::Prefix(permission, key) => lacks_on_keys(permission, key),
+        Right::Range(permission, range) => lacks_on_keys(permission, &range.start),
+        Right::Lease(_, lease) if ![Some(rights.id), Some(UserId::NOBODY)].contains(&leases.owner(lease)) => {
+            "the lease belongs to another user".to_string()
+        }
+        Right::Lease(..) => "its roles lack that right on a key of the lease".to_string(),
+        Right::Power(Power::Monitor) => "that needs the role monitor".to_string(),
+        Right::Power(Power::Backup) => "that needs the role backup".to_string(),
+        Right::Power(Power::Compact) => "that needs the role compact".to_string(),
+        Right::Power(Power::Root) | Right::BeUser(_) | Right::HoldRole(_) => "that needs the role root".to_string(),
+        Right::Power(Power::Node) => "no user may".to_string(),
+    };
+    let message = format!("the user {:?} may not {}: {why}", rights.user, action(need, &rights.home));
+    Error::new(ErrorCode::PermissionDenied, message)
+}
+
+pub(crate) fn of_stranger(caller: Caller, need: Need<'_>) -> Error {
+    let message = if caller.is_anonymous() {
+        format!("a client without a user may not {}; log in", action(need, &Home::default()))
+    } else if caller == Caller::FAILED {
+        "the last login of this connection has failed; log in".to_string()
+    } else {
+        "the user of this connection was removed, or its password, token or home has changed; log in again".to_string()
+    };
+    Error::new(ErrorCode::LoginRequired, message)
+}
+
+pub(crate) fn action(Need { operation, right }: Need<'_>, home: &Home) -> String {
+    let object = match right {
+        Right::Login | Right::Power(_) => return operation.to_string(),
+        Right::Key(_, key) => keys_text(&KeyRange::key(key), home),
+        Right::Range(_, range) => keys_text(range, home),
+        Right::Prefix(_, prefix) => keys_text(&KeyRange::prefix(prefix), home),
+        Right::Lease(_, lease) => format!("lease {lease}"),
+        Right::BeUser(user) => format!("the user {user:?}"),
+        Right::HoldRole(role) => format!("the role {role:?}"),
+    };
+    format!("{operation} {object}")
+}
+
+/// Names a range as a user with this home sees it.
+pub fn keys_text(range: &KeyRange, home: &Home) -> String {
+    let shown = |key: &[u8]| quoted(key.strip_prefix(&home.0[..]).unwrap_or(key));
+    let start = shown(&range.start);
+    let end_of_all = KeyRange::prefix(&home.0).end;
+    match &range.end {
+        _ if range.only_key().is_some() => format!("the key {start}"),
+        end if *end == end_of_all && range.start == home.0 => "all keys".to_string(),
+        _ if *range == KeyRange::prefix(&range.start) => format!("the keys with the prefix {start}"),
+        Some(end) if range.end != end_of_all => format!("the keys from {start} to before {}", shown(end)),
+        _ => format!("the keys from {start} on"),
+    }
+}
+
+/// One line of printable text.
+fn quoted(key: &[u8]) -> String {
+    let more = if key.len() > SHOWN_BYTES_MAX { "..." } else { "" };
+    let key = &key[..key.len().min(SHOWN_BYTES_MAX)];
+    match str::from_utf8(key) {
+        Ok(text) => format!("{text:?}{more}"),
+        Err(_) => format!("\"{}\"{more}", key.escape_ascii()),
+    }
+}

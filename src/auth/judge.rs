@@ -1,0 +1,180 @@
+//! The one check of permissions.
+
+use std::cell::Cell;
+
+use raftkv_base::access::{AccessMode, Caller, LeaseUse, Need, Needs, Permission, Power, Right, UserId};
+use raftkv_base::api::Error;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{KeyRange, LeaseId};
+
+use crate::denial;
+use crate::key_set::{Span, head_of};
+use crate::rights::{KeyUse, Rights};
+use crate::state::Access;
+
+/// The leases of the state whose rules decide.
+pub trait LeaseFacts {
+    /// `None`: the state has no such lease.
+    fn owner(&self, lease: LeaseId) -> Option<UserId>;
+    /// The least key of the lease that is not less than `start`.
+    fn first_key_from(&self, lease: LeaseId, start: &[u8]) -> Option<&[u8]>;
+}
+
+/// A state without leases.
+pub struct NoLeases;
+
+impl LeaseFacts for NoLeases {
+    fn owner(&self, _: LeaseId) -> Option<UserId> {
+        None
+    }
+
+    fn first_key_from(&self, _: LeaseId, _: &[u8]) -> Option<&[u8]> {
+        None
+    }
+}
+
+/// Decides for one caller, by the rules of one state. Make one for a whole batch.
+pub struct Judge<'a> {
+    mode: AccessMode,
+    caller: Caller,
+    /// `None`: the caller is anonymous, or its credential has ended.
+    rights: Option<&'a Rights>,
+    leases: &'a dyn LeaseFacts,
+    /// For each [`KeyUse`]: the span of the last key. The next key is probably in it, too.
+    last_spans: [Cell<Option<&'a Span>>; 2],
+}
+
+impl Access {
+    #[inline]
+    pub fn judge<'a>(&'a self, caller: Caller, leases: &'a dyn LeaseFacts) -> Judge<'a> {
+        let rights = self.rights_of(caller);
+        Judge { mode: self.mode(), caller, rights, leases, last_spans: Default::default() }
+    }
+
+    /// A judge for rights that no user has.
+    pub(crate) fn judge_with<'a>(&'a self, rights: &'a Rights) -> Judge<'a> {
+        Judge { rights: Some(rights), ..self.judge(Caller::ANONYMOUS, &NoLeases) }
+    }
+}
+
+impl<'a> Judge<'a> {
+    /// Whether the caller has all rights that `request` needs, whatever the mode. The error names the first missing right.
+    #[inline]
+    pub fn decide(&self, request: &(impl Needs + ?Sized)) -> Result<(), Error> {
+        request.try_each_need(&mut |need| if self.meets(need.right) { Ok(()) } else { Err(self.denial(need)) })
+    }
+
+    /// Like [`Judge::decide`], but refuses only what the mode refuses. A caller whose credential has ended is refused in each mode,
+    /// because its connection may still have the home of that time.
+    #[inline]
+    pub fn enforce(&self, request: &(impl Needs + ?Sized)) -> Result<(), Error> {
+        if self.is_enforcing() { self.decide(request) } else { Ok(()) }
+    }
+
+    #[inline]
+    pub fn is_enforcing(&self) -> bool {
+        self.mode == AccessMode::On || (self.rights.is_none() && !self.caller.is_anonymous())
+    }
+
+    /// Whether another thread than consensus may answer. Consensus counts the rates, and reports each refusal, also in a trial.
+    #[inline]
+    pub fn passes_unseen(&self, request: &(impl Needs + ?Sized)) -> bool {
+        let meets_all = || request.try_each_need(&mut |need| self.meets(need.right).then_some(()).ok_or(())).is_ok();
+        match self.rights {
+            Some(rights) => rights.requests_per_second == 0 && (self.mode == AccessMode::Off || meets_all()),
+            None => self.mode == AccessMode::Off && self.caller.is_anonymous(),
+        }
+    }
+
+    pub fn rights(&self) -> Option<&'a Rights> {
+        self.rights
+    }
+
+    /// The owner of the caller's new leases and sessions.
+    pub fn owner(&self) -> UserId {
+        self.rights.map_or(UserId::NOBODY, |rights| rights.id)
+    }
+
+    /// The owner whose leases the caller may list. `None`: all leases.
+    pub fn listed_owner(&self) -> Option<UserId> {
+        let is_confined =
+            |rights: &&Rights| !rights.has(Power::Root) && (self.mode == AccessMode::On || !rights.home.is_none());
+        self.rights.filter(is_confined).map(|rights| rights.id)
+    }
+
+    #[inline(always)]
+    fn meets(&self, right: Right<'_>) -> bool {
+        let Some(rights) = self.rights else { return false };
+        match right {
+            Right::Login => true,
+            Right::Key(permission, key) => self.has_key(rights, permission, key),
+            Right::Range(permission, range) => self.has_range(rights, permission, range),
+            Right::Prefix(permission, prefix) => self.has_range(rights, permission, &KeyRange::prefix(prefix)),
+            Right::Lease(lease_use, lease) => self.has_lease(rights, lease_use, lease),
+            Right::Power(power) => rights.has(power),
+            Right::BeUser(user) => rights.user == user || rights.has(Power::Root),
+            Right::HoldRole(role) => rights.roles.iter().any(|held| held == role) || rights.has(Power::Root),
+        }
+    }
+
+    #[inline(always)]
+    fn has_key(&self, rights: &'a Rights, permission: Permission, key: &[u8]) -> bool {
+        let head = head_of(key);
+        (rights.home.is_none() || key.starts_with(&rights.home.0))
+            && (!permission.reads() || self.has_use(rights, KeyUse::Read, key, head))
+            && (!permission.writes() || self.has_use(rights, KeyUse::Write, key, head))
+    }
+
+    #[inline(always)]
+    fn has_use(&self, rights: &'a Rights, key_use: KeyUse, key: &[u8], head: u128) -> bool {
+        let last = &self.last_spans[key_use as usize];
+        if last.get().is_some_and(|span| span.contains(key, head)) {
+            return true;
+        }
+        last.set(rights.span_of(key_use, key, head));
+        last.get().is_some()
+    }
+
+    fn has_range(&self, rights: &'a Rights, permission: Permission, range: &KeyRange) -> bool {
+        if let Some(key) = range.only_key() {
+            return self.has_key(rights, permission, key);
+        }
+        (!permission.reads() || rights.covers(KeyUse::Read, range))
+            && (!permission.writes() || rights.covers(KeyUse::Write, range))
+    }
+
+    /// A request for an unknown lease fails later, with its usual error.
+    fn has_lease(&self, rights: &'a Rights, lease_use: LeaseUse, lease: LeaseId) -> bool {
+        let Some(owner) = self.leases.owner(lease).filter(|_| !rights.has(Power::Root)) else { return true };
+        let is_own = owner == rights.id;
+        if !is_own && owner != UserId::NOBODY && holds(Guard::LeaseOwned) {
+            return false;
+        }
+        match lease_use {
+            LeaseUse::Extend | LeaseUse::ReadTime if is_own => true,
+            LeaseUse::Extend | LeaseUse::End => self.has_keys_of(rights, KeyUse::Write, lease),
+            LeaseUse::ReadTime | LeaseUse::ReadKeys => self.has_keys_of(rights, KeyUse::Read, lease),
+        }
+    }
+
+    /// Takes one step for each rule, however many keys the lease has.
+    fn has_keys_of(&self, rights: &'a Rights, key_use: KeyUse, lease: LeaseId) -> bool {
+        let end_of_home = KeyRange::prefix(&rights.home.0).end;
+        let mut start = &[][..];
+        while let Some(key) = self.leases.first_key_from(lease, start) {
+            let span = rights.span_of(key_use, key, head_of(key)).filter(|_| key.starts_with(&rights.home.0));
+            let Some(span) = span else { return false };
+            let Some(end) = span.end().into_iter().chain(&end_of_home).min() else { return true };
+            start = end;
+        }
+        true
+    }
+
+    #[cold]
+    fn denial(&self, need: Need<'_>) -> Error {
+        match self.rights {
+            Some(rights) => denial::of_user(rights, need, self.leases),
+            None => denial::of_stranger(self.caller, need),
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Users, roles and quotas, and the one check of permissions. `raftkv manual users` is for users. Pure: the callers bring the
+//! time and the random bytes.
+//!
+//! A client logs in at any node, and its connection gets a *caller*: the number of its credential. Each request carries that number.
+//! [`Judge::decide`] finds the caller's rights in an [`Access`], and compares them with the needs of the request. `base::access`
+//! lists these needs.
+//!
+//! | request | judged | by the rules of |
+//! |---|---|---|
+//! | a write | by the leader before the log, and by each node when it applies the write | that entry |
+//! | a read | when it reads | the state that it reads |
+//! | about a node or the members | when it arrives | that node's applied state |
+//!
+//! | file | content |
+//! |---|---|
+//! | `state` | the replicated users and roles |
+//! | `changes`, `reports` | the commands that change them; the answers that describe them |
+//! | `items` | their form in snapshots and backups |
+//! | `rights`, `key_set` | what one user may do, in a form that is quick to ask |
+//! | `judge`, `denial` | the decision; the sentences of refusals |
+//! | `quotas` | the bounds and the use of prefixes |
+//! | `secrets` | hashes of passwords, and tokens |
+//! | `logins` | the order and the pace in which a node checks passwords |
+//! | `rates` | the users' limits on requests |
+
+mod changes;
+mod denial;
+mod items;
+mod judge;
+mod key_set;
+pub mod logins;
+mod quotas;
+mod rates;
+mod reports;
+mod rights;
+pub mod secrets;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub use denial::keys_text;
+pub use judge::{Judge, LeaseFacts, NoLeases};
+pub use quotas::{Growth, Quotas};
+pub use rates::Rates;
+pub use rights::{BUILT_IN_ROLES, ROOT, Rights};
+pub use state::Access;

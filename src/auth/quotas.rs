@@ -1,0 +1,112 @@
+//! The quotas of prefixes, and their use. No key is under two quotas, so one search finds the quota of a key.
+//!
+//! The use follows from the keys. A snapshot does not store it, and the store measures it after each start.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use raftkv_base::access::limits::QUOTAS_MAX;
+use raftkv_base::access::{AccessRefusal, Quota, QuotaInfo};
+
+#[derive(Debug, Default)]
+pub struct Quotas(BTreeMap<Bytes, Account>);
+
+#[derive(Debug, Default)]
+struct Account {
+    quota: Quota,
+    used: Quota,
+}
+
+/// How a write changes the use of a quota.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Growth {
+    bytes: i64,
+    keys: i64,
+}
+
+impl Growth {
+    /// The key has a value of `old` bytes, and gets one of `new` bytes. `None` stands for an absent key.
+    #[inline]
+    pub fn of(key: &[u8], old: Option<usize>, new: Option<usize>) -> Growth {
+        let bytes = |value: Option<usize>| value.map_or(0, |bytes| key.len() + bytes) as i64;
+        Growth { bytes: bytes(new) - bytes(old), keys: i64::from(new.is_some()) - i64::from(old.is_some()) }
+    }
+}
+
+fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Unbounded, Bound::Included(key))
+}
+
+impl Quotas {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn prefixes(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.keys()
+    }
+
+    /// The prefix of the quota that `key` is under.
+    pub fn prefix_of(&self, key: &[u8]) -> Option<&Bytes> {
+        self.0
+            .range::<[u8], _>(up_to(key))
+            .next_back()
+            .map(|(prefix, _)| prefix)
+            .filter(|prefix| key.starts_with(prefix))
+    }
+
+    /// Notes a change of `key`.
+    #[cold]
+    pub fn count(&mut self, key: &[u8], growth: Growth) {
+        let last = self.0.range_mut::<[u8], _>(up_to(key)).next_back();
+        if let Some((_, Account { used, .. })) = last.filter(|(prefix, _)| key.starts_with(prefix)) {
+            used.bytes = used.bytes.strict_add_signed(growth.bytes);
+            used.keys = used.keys.strict_add_signed(growth.keys);
+        }
+    }
+
+    /// The first prefix whose quota the `changes` together would pass, with that quota. What does not grow always fits.
+    pub fn first_exceeded<'k>(&self, changes: impl Iterator<Item = (&'k [u8], Growth)>) -> Option<(Bytes, Quota)> {
+        let mut sums = BTreeMap::<&Bytes, Growth>::new();
+        for (prefix, growth) in changes.filter_map(|(key, growth)| Some((self.prefix_of(key)?, growth))) {
+            let sum = sums.entry(prefix).or_default();
+            sum.bytes += growth.bytes;
+            sum.keys += growth.keys;
+        }
+        let passes = |most: u64, used: u64, more: i64| most > 0 && more > 0 && used + more.unsigned_abs() > most;
+        sums.into_iter().find_map(|(prefix, sum)| {
+            let Account { quota, used } = self.0[prefix];
+            let is_exceeded = passes(quota.bytes, used.bytes, sum.bytes) || passes(quota.keys, used.keys, sum.keys);
+            is_exceeded.then(|| (prefix.clone(), quota))
+        })
+    }
+
+    pub(crate) fn check_new(&self, prefix: &[u8]) -> Result<(), AccessRefusal> {
+        if self.0.contains_key(prefix) {
+            return Ok(());
+        }
+        let next = self.0.range::<[u8], _>((Bound::Excluded(prefix), Bound::Unbounded)).next();
+        if self.prefix_of(prefix).is_some() || next.is_some_and(|(inner, _)| inner.starts_with(prefix)) {
+            return Err(AccessRefusal::QuotasNested);
+        }
+        if self.0.len() < QUOTAS_MAX { Ok(()) } else { Err(AccessRefusal::TooManyQuotas) }
+    }
+
+    /// The use of a new quota begins at zero.
+    pub(crate) fn set(&mut self, prefix: &[u8], quota: Quota) {
+        self.0.entry(Bytes::copy_from_slice(prefix)).or_default().quota = quota;
+    }
+
+    pub(crate) fn remove(&mut self, prefix: &[u8]) -> bool {
+        self.0.remove(prefix).is_some()
+    }
+
+    pub(crate) fn describe(&self) -> Vec<QuotaInfo> {
+        self.0
+            .iter()
+            .map(|(prefix, &Account { quota, used })| QuotaInfo { prefix: prefix.clone(), quota, used })
+            .collect()
+    }
+}

@@ -1,0 +1,64 @@
+//! Answers the questions about users, roles and quotas. No answer holds a hash or a token.
+
+use raftkv_base::access::{
+    AccessQuery, AccessRefusal, AccessReport, AccessStatus, Need, Permission, Right, RoleInfo, Rule, UserInfo,
+};
+
+use crate::denial;
+use crate::judge::NoLeases;
+use crate::state::{Access, Role, User};
+
+fn user_info((name, user): (&String, &User)) -> UserInfo {
+    UserInfo {
+        name: name.clone(),
+        has_password: user.password.is_some(),
+        home: user.home.0.clone(),
+        requests_per_second: user.requests_per_second,
+        roles: user.roles.iter().cloned().collect(),
+        tokens: user.tokens.keys().cloned().collect(),
+    }
+}
+
+fn role_info((name, role): (&String, &Role)) -> RoleInfo {
+    RoleInfo { name: name.clone(), rules: role.rules.clone() }
+}
+
+impl Access {
+    pub fn describe(&self, query: &AccessQuery) -> AccessReport {
+        self.try_describe(query).unwrap_or_else(AccessReport::Refused)
+    }
+
+    fn try_describe(&self, query: &AccessQuery) -> Result<AccessReport, AccessRefusal> {
+        let user_named = |name| self.users.get_key_value(name).ok_or(AccessRefusal::UnknownUser);
+        Ok(match query {
+            AccessQuery::Status => AccessReport::Status(AccessStatus { mode: self.mode(), changes: self.changes() }),
+            AccessQuery::Users => AccessReport::Users(self.users.iter().map(user_info).collect()),
+            AccessQuery::User(name) => AccessReport::Users(vec![user_info(user_named(name)?)]),
+            AccessQuery::Roles => AccessReport::Roles(self.roles.iter().map(role_info).collect()),
+            AccessQuery::Role(name) => {
+                AccessReport::Roles(vec![role_info(self.roles.get_key_value(name).ok_or(AccessRefusal::UnknownRole)?)])
+            }
+            AccessQuery::Quotas => AccessReport::Quotas(self.quotas.describe()),
+            AccessQuery::Explain { user, rule } => self.explain(user_named(user)?, rule.clone()),
+        })
+    }
+
+    fn explain(&self, (name, user): (&String, &User), Rule { permission, mut range }: Rule) -> AccessReport {
+        user.home.enter_range(&mut range);
+        let operation = if permission == Permission::ReadWrite { "read and write" } else { permission.as_str() };
+        let need = Need { operation, right: Right::Range(permission, &range) };
+        if let Err(denial) = self.judge(user.by_certificate, &NoLeases).decide(&need) {
+            return AccessReport::Explanation { is_allowed: false, sentence: denial.message };
+        }
+        let suffices = |role: &&String| {
+            let rights = self.rights_for(name, &User { roles: [(*role).clone()].into(), ..user.clone() });
+            self.judge_with(&rights).decide(&need).is_ok()
+        };
+        let why = match user.roles.iter().find(suffices) {
+            Some(role) => format!("its role {role:?} grants that"),
+            None => "several of its roles together grant that".to_string(),
+        };
+        let sentence = format!("the user {name:?} may {}: {why}", denial::action(need, &user.home));
+        AccessReport::Explanation { is_allowed: true, sentence }
+    }
+}

@@ -1,0 +1,123 @@
+//! What one user may do. Each change of the user, or of one of its roles, makes the user's rights anew.
+
+use std::sync::{Arc, LazyLock};
+
+use raftkv_base::KeyRange;
+use raftkv_base::access::{Home, Permission, Power, Rule, UserId};
+
+use crate::key_set::{KeySet, Span, head_of};
+
+/// The name of a user, and of a role.
+pub const ROOT: &str = "root";
+const BACKUP: &str = "backup";
+const MONITOR: &str = "monitor";
+const COMPACT: &str = "compact";
+const HOME: &str = "home";
+
+/// The roles that exist without a command, each with its meaning. Users of etcd may have a role of their own with one of these
+/// names. That role replaces the built-in one, except for root.
+pub const BUILT_IN_ROLES: [(&str, &str); 5] = [
+    (ROOT, "everything"),
+    (MONITOR, "the status, latencies, metrics and quotas"),
+    (BACKUP, "backups and exports, which hold all keys"),
+    (COMPACT, "etcd's compaction, which shortens the history of all keys"),
+    (HOME, "read and write in the user's own home"),
+];
+
+/// The keys of one role.
+#[derive(Debug, Default)]
+pub(crate) struct RoleKeys {
+    read: KeySet,
+    write: KeySet,
+}
+
+static ALL_KEYS: LazyLock<Arc<RoleKeys>> =
+    LazyLock::new(|| Arc::new(RoleKeys::of(&[Rule { permission: Permission::ReadWrite, range: KeyRange::default() }])));
+
+/// One half of a [`Permission`].
+#[derive(Clone, Copy)]
+pub(crate) enum KeyUse {
+    Read = 0,
+    Write = 1,
+}
+
+impl RoleKeys {
+    pub fn of(rules: &[Rule]) -> RoleKeys {
+        let set = |has: fn(Permission) -> bool| {
+            KeySet::of(rules.iter().filter(|rule| has(rule.permission)).map(|rule| rule.range.clone()).collect())
+        };
+        RoleKeys { read: set(Permission::reads), write: set(Permission::writes) }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Rights {
+    pub user: String,
+    pub id: UserId,
+    pub home: Home,
+    /// 0 sets no limit.
+    pub requests_per_second: u64,
+    pub(crate) roles: Vec<String>,
+    powers: Vec<Power>,
+    keys: Vec<Arc<RoleKeys>>,
+}
+
+impl Rights {
+    pub(crate) fn new(user: &str, id: UserId, home: Home, requests_per_second: u64) -> Rights {
+        Rights { user: user.to_string(), id, home, requests_per_second, ..Rights::default() }
+    }
+
+    /// The rights of a caller that is no user.
+    pub(crate) fn unlimited(name: &str, more: Option<Power>) -> Rights {
+        let mut rights = Rights { user: name.to_string(), ..Rights::default() };
+        rights.add_role(ROOT, None);
+        rights.powers.extend(more);
+        rights
+    }
+
+    /// `stored`: the keys of the role with this name, if a command has added one.
+    pub(crate) fn add_role(&mut self, name: &str, stored: Option<&Arc<RoleKeys>>) {
+        self.roles.push(name.to_string());
+        match (name, stored) {
+            (ROOT, _) => {
+                self.powers.extend([Power::Root, Power::Monitor, Power::Backup, Power::Compact]);
+                self.keys.insert(0, Arc::clone(&ALL_KEYS));
+            }
+            (_, Some(keys)) => self.keys.push(Arc::clone(keys)),
+            (MONITOR, None) => self.powers.push(Power::Monitor),
+            (BACKUP, None) => self.powers.push(Power::Backup),
+            (COMPACT, None) => self.powers.push(Power::Compact),
+            (HOME, None) if !self.home.is_none() => self.keys.insert(0, Arc::clone(&ALL_KEYS)),
+            (_, None) => {}
+        }
+    }
+
+    pub fn has(&self, power: Power) -> bool {
+        self.powers.contains(&power)
+    }
+
+    /// A span of one role that contains `key`. It may reach beyond the home.
+    #[inline]
+    pub(crate) fn span_of(&self, key_use: KeyUse, key: &[u8], head: u128) -> Option<&Span> {
+        self.keys.iter().find_map(|keys| match key_use {
+            KeyUse::Read => keys.read.span_of(key, head),
+            KeyUse::Write => keys.write.span_of(key, head),
+        })
+    }
+
+    /// Whether the roles together cover `range`, and the home does. An empty range needs the right on its start, as in etcd.
+    pub(crate) fn covers(&self, key_use: KeyUse, range: &KeyRange) -> bool {
+        let reaches_end = |end: Option<&[u8]>| end.is_none_or(|end| range.end.as_deref().is_some_and(|own| own <= end));
+        if !range.start.starts_with(&self.home.0) || !reaches_end(KeyRange::prefix(&self.home.0).end.as_deref()) {
+            return false;
+        }
+        let mut next = &range.start;
+        while let Some(span) = self.span_of(key_use, next, head_of(next)) {
+            match span.end() {
+                Some(end) if !reaches_end(Some(end)) => next = end,
+                _ => return true,
+            }
+        }
+        false
+    }
+}

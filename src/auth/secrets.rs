@@ -1,0 +1,89 @@
+//! Hashes of passwords, and tokens.
+//!
+//! ```text
+//! a program's token   rkv_  | 32 random bytes |                                    in hexadecimal
+//! a signed login      rkvs_ | caller u64 | end, Unix seconds u64 | keyed BLAKE2b-256 of both |
+//! ```
+//!
+//! The state keeps only the BLAKE2b-256 of a program's token. Nobody can guess such a token, so it needs no slow hash.
+
+use std::fmt::Write;
+
+use orion::hazardous::hash::blake2::blake2b::Hasher;
+use orion::hazardous::mac::blake2b::{Blake2b, SecretKey};
+use raftkv_base::access::{Caller, Secret};
+
+/// The cost of new hashes, as in etcd. One hash takes about 50 ms.
+pub const COST: u32 = 10;
+/// One check of a higher cost would keep all other logins waiting for seconds. A format constant.
+const COST_MAX: u32 = 14;
+const TOKEN_PREFIX: &str = "rkv_";
+const SIGNED_PREFIX: &str = "rkvs_";
+
+/// Stands in for the hash of an unknown user, so that the answer takes as long.
+pub(crate) const DECOY_HASH: &str = "$2b$10$......................4kvtVdQnS8yGmJ1cB0pZxWq7uLrT2He";
+
+/// Slow. `salt` must be random.
+pub fn hash_password(password: &Secret, cost: u32, salt: [u8; 16]) -> Secret {
+    let parts = bcrypt::hash_with_salt(password.expose(), cost, salt).expect("the cost is in bcrypt's range");
+    // etcd writes this version.
+    Secret::new(parts.format_for_version(bcrypt::Version::TwoA))
+}
+
+/// Slow.
+pub fn verify_password(password: &Secret, hash: &Secret) -> bool {
+    str::from_utf8(hash.expose()).is_ok_and(|hash| bcrypt::verify(password.expose(), hash).unwrap_or(false))
+}
+
+/// Every node repeats this check, so it does not depend on a library.
+pub fn is_usable_hash(hash: &Secret) -> bool {
+    let [b'$', b'2', b'a' | b'b' | b'y', b'$', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'$', rest @ ..] = hash.expose()
+    else {
+        return false;
+    };
+    let cost = u32::from(tens - b'0') * 10 + u32::from(ones - b'0');
+    let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"./".contains(byte);
+    (4..=COST_MAX).contains(&cost) && rest.len() == 53 && rest.iter().all(is_digit)
+}
+
+fn hexadecimal(prefix: &str, bytes: &[u8]) -> String {
+    bytes.iter().fold(prefix.to_string(), |mut text, byte| {
+        write!(text, "{byte:02x}").expect("a string grows");
+        text
+    })
+}
+
+pub fn new_token(random: [u8; 32]) -> String {
+    hexadecimal(TOKEN_PREFIX, &random)
+}
+
+/// `None`: `token` does not have the form of a program's token.
+pub fn token_digest(token: &[u8]) -> Option<Secret> {
+    token.strip_prefix(TOKEN_PREFIX.as_bytes()).filter(|digits| digits.len() == 64)?;
+    Some(Secret::new(Hasher::Blake2b256.digest(token).expect("the input is short")))
+}
+
+/// A keyed hash of `parts`. Their lengths count, too.
+pub fn keyed_hash(key: &Secret, parts: &[&[u8]]) -> [u8; 32] {
+    // A key of any length becomes one that the library takes.
+    let key = Hasher::Blake2b256.digest(key.expose()).expect("the key is short");
+    let key = SecretKey::try_from(key.as_ref()).expect("the length is valid");
+    let mut state = Blake2b::new(&key, 32).expect("the length is valid");
+    for part in parts {
+        state.update(&(part.len() as u64).to_be_bytes()).and_then(|()| state.update(part)).expect("it is not finished");
+    }
+    state.finalize().expect("it is not finished").unprotected_as_ref().try_into().expect("it has 32 bytes")
+}
+
+pub(crate) fn sign_login(key: &Secret, caller: Caller, until_s: u64) -> String {
+    let claim = [caller.0.to_be_bytes(), until_s.to_be_bytes()].concat();
+    hexadecimal(SIGNED_PREFIX, &[&claim[..], &keyed_hash(key, &[&claim])].concat())
+}
+
+pub(crate) fn read_signed(key: &Secret, token: &[u8]) -> Option<(Caller, u64)> {
+    let digits = str::from_utf8(token).ok()?.strip_prefix(SIGNED_PREFIX)?;
+    let number = |at: usize| u64::from_str_radix(digits.get(at..at + 16)?, 16).ok();
+    let (caller, until_s) = (Caller(number(0)?), number(16)?);
+    orion::util::secure_cmp(sign_login(key, caller, until_s).as_bytes(), token).ok()?;
+    Some((caller, until_s))
+}

@@ -1,0 +1,1 @@
+//! The decisions, the changes and the pace of logins.

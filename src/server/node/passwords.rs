@@ -1,0 +1,56 @@
+//! The thread that hashes passwords. It begins with the first job, so a node without users has no such thread.
+//!
+//! Consensus gives it one job at a time, and keeps the queue. The thread yields its core to all others.
+
+use crossbeam_channel::{Sender, unbounded};
+use raftkv_auth::logins::PasswordJob;
+
+use super::consensus::ConsensusEvent;
+use super::end::{End, Ender, spawn};
+use crate::threads::InboxSender;
+
+/// Busy threads of the usual priority leave it a tenth of a core each, so logins still succeed under load.
+#[cfg(target_os = "linux")]
+const NICENESS: i32 = 10;
+
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    orion::util::secure_rand_bytes(&mut bytes).expect("the system has random bytes");
+    bytes
+}
+
+/// The thread ends after this is dropped, and after its last job.
+pub struct PasswordWorker {
+    name: String,
+    ender: Ender,
+    jobs: Option<Sender<PasswordJob>>,
+}
+
+impl PasswordWorker {
+    pub fn new(name: String, ender: Ender) -> PasswordWorker {
+        PasswordWorker { name, ender, jobs: None }
+    }
+
+    pub fn send(&mut self, job: PasswordJob, to_consensus: &InboxSender<ConsensusEvent>) {
+        let jobs = self.jobs.get_or_insert_with(|| {
+            let ((sender, jobs), to_consensus) = (unbounded::<PasswordJob>(), to_consensus.clone());
+            let run = move || {
+                yield_to_others();
+                for job in jobs {
+                    to_consensus.send(ConsensusEvent::PasswordResult(job.run(random_bytes())));
+                }
+            };
+            if let Err(error) = spawn(self.name.clone(), self.ender.clone(), run) {
+                self.ender.end(End::Io(format!("the thread for passwords can't be started: {error}")));
+            }
+            sender
+        });
+        let _ = jobs.send(job);
+    }
+}
+
+/// Only Linux has a priority for each thread. After an error, the thread keeps its priority.
+fn yield_to_others() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(NICENESS);
+}

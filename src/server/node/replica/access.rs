@@ -1,0 +1,234 @@
+//! The replica's checks of permissions before a request reaches the state. `raftkv_auth` tells where each request is judged.
+//!
+//! | file | content |
+//! |---|---|
+//! | `logins` | answers logins |
+//! | `auditing` | finds the events for the audit log |
+//!
+//! While the cluster has never had a user, each request passes after one test of a number.
+
+mod auditing;
+mod logins;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use raftkv_auth::logins::Logins;
+use raftkv_auth::{Access, Rates, secrets};
+use raftkv_base::access::{AccessChange, AccessMode, Caller, Needs, Power, Secret};
+use raftkv_base::address::is_loopback;
+use raftkv_base::api::{Error, ErrorCode, Handling, Request, Status};
+use raftkv_base::{CommandKind, Instruction, KeyRange, LogIndex, Moment, Routine, Term};
+
+use super::requests::in_progress::Waiter;
+use super::{Effects, Replica};
+use crate::net::Origin;
+use crate::node::audit::AuditScope;
+
+/// The log gets one line about the refusals of a trial in this time.
+const TRIAL_LINE_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, Default)]
+pub struct AccessSettings {
+    /// Random, and different at each start.
+    pub secret: Secret,
+    /// See [`MoreSettings::rescue_password`](crate::node::settings::MoreSettings::rescue_password).
+    pub rescue_password: Option<Secret>,
+    /// This node takes no peer without a certificate.
+    pub certifies_peers: bool,
+    pub audit: AuditScope,
+}
+
+#[derive(Debug)]
+pub(crate) struct AccessControl {
+    settings: AccessSettings,
+    /// Copies from the applied state, which need no lock.
+    pub changes: u64,
+    mode: AccessMode,
+    logins: Logins<logins::LoginWaiter>,
+    rates: Rates,
+    /// The entry in which this leader has proposed a signing key.
+    key_proposed: (Term, LogIndex),
+    trial_line_at: Moment,
+    /// The audit log has the entries up to this one from before the start, or other nodes' logs have.
+    audited_after: LogIndex,
+    /// Events of this turn that are not in the effects yet.
+    events: Vec<crate::node::audit::AuditEvent>,
+}
+
+impl AccessControl {
+    /// `last`: the end of the log at the start.
+    pub fn new(last: LogIndex) -> AccessControl {
+        AccessControl {
+            settings: AccessSettings::default(),
+            changes: 0,
+            mode: AccessMode::Off,
+            logins: Logins::new(Secret::default(), None),
+            rates: Rates::default(),
+            key_proposed: Default::default(),
+            trial_line_at: Moment::ZERO,
+            audited_after: last,
+            events: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub fn is_in_use(&self) -> bool {
+        self.changes > 0
+    }
+
+    pub fn problem(&self) -> Option<String> {
+        self.logins.has_rescue().then(|| {
+            "it accepts a rescue password for root: set root's password, and restart it without --rescue-password-file".to_string()
+        })
+    }
+}
+
+impl Replica {
+    pub fn guarded(mut self, settings: AccessSettings) -> Replica {
+        self.access.logins = Logins::new(settings.secret.clone(), settings.rescue_password.as_ref());
+        self.access.settings = settings;
+        self
+    }
+
+    /// The caller holds the lock of the state. Returns the entry that a new snapshot should include.
+    pub(super) fn on_access_changed(&mut self, access: &Access) -> Option<LogIndex> {
+        let old_mode = std::mem::replace(&mut self.access.mode, access.mode());
+        self.access.changes = access.changes();
+        self.access.logins.retain(|caller| access.rights_of(caller).is_some());
+        self.served.publish_access(access);
+        // Each watch must pass the new rules.
+        self.polls.end_all_waits();
+        if old_mode == access.mode() {
+            return None;
+        }
+        log::info!("authentication is {}", access.mode().as_str());
+        // A node that starts without a leader knows only its snapshot. It must still refuse strangers.
+        (access.mode() == AccessMode::On).then_some(self.applied)
+    }
+
+    /// By the rules that this node has applied.
+    pub(super) fn enforce(&self, waiter: Waiter, request: &impl Needs) -> Result<(), Error> {
+        if self.access.is_in_use() {
+            self.served.store().view().judge(waiter.caller()).enforce(request)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn allows(&self, waiter: Waiter, request: &impl Needs) -> bool {
+        self.enforce(waiter, request).is_ok()
+    }
+
+    /// Counts the rate, and judges what no later step judges. A stranger's request goes no further.
+    pub(super) fn check_at_arrival(&mut self, now: Moment, origin: Origin, request: &Request) -> Result<(), Error> {
+        let served = Arc::clone(&self.served);
+        let store = served.store();
+        let (judge, description) = (store.view().judge(origin.requester.caller), request.describe());
+        if description.handling == Handling::AboutNode || origin.requester.caller.is_anonymous() {
+            judge.enforce(request)?;
+        }
+        // A watch polls as often as its keys change.
+        let is_counted = description.wait().is_none() && !matches!(request, Request::Login(_));
+        if let Some(rights) = judge.rights().filter(|_| is_counted) {
+            let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
+            self.access.rates.admit(now, rights, requests)?;
+        }
+        if self.access.mode == AccessMode::Trial
+            && !judge.is_enforcing()
+            && let Err(refusal) = judge.decide(request)
+        {
+            self.note_trial_refusal(now, origin, judge.rights().map(|rights| &rights.user[..]), refusal);
+        }
+        Ok(())
+    }
+
+    fn note_trial_refusal(&mut self, now: Moment, origin: Origin, user: Option<&str>, refusal: Error) {
+        let count = self.served.access_counters.trial_refusals.fetch_add(1, Relaxed) + 1;
+        if now >= self.access.trial_line_at {
+            self.access.trial_line_at = now + TRIAL_LINE_PAUSE;
+            let address = origin.requester.address();
+            log::warn!("trial: {address} would be refused: {} ({count} so far; one line a second)", refusal.message);
+        }
+        self.access.audit_refusal("would_refuse", origin, user, &refusal);
+    }
+
+    /// Keeps a write without its right out of the log. A new leader may lack the latest rules, so it leaves that to `apply`.
+    pub(super) fn check_write(&self, waiter: Waiter, write: &Request) -> Result<(), Error> {
+        if self.has_applied_own_entry() {
+            self.enforce(waiter, write)?;
+        }
+        let Request::Routine(routine) = write else { return Ok(()) };
+        match routine.root() {
+            Instruction::ChangeAccess(change) if **change == AccessChange::SetMode(AccessMode::On) => {
+                self.raft.view().members.all().try_for_each(|member| self.check_peer_address(&member.address))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Without certificates, any process that reaches a node can pose as a peer, and name any caller.
+    fn check_peer_address(&self, address: &str) -> Result<(), Error> {
+        if self.access.settings.certifies_peers || is_loopback(address) {
+            return Ok(());
+        }
+        let message = format!(
+            "authentication needs certificates between the nodes, because the member at {address} is not on loopback; start all \
+             nodes with --certs, and without --tls-mode optional; see raftkv manual tls"
+        );
+        Err(Error::new(ErrorCode::BadArguments, message))
+    }
+
+    /// No entry judges these requests later, so the leader must have the latest rules.
+    pub(super) fn check_members_request(&mut self, waiter: Waiter, request: &Request) -> Result<(), Error> {
+        if self.access.is_in_use() && request.is_write() && !self.has_applied_own_entry() {
+            return Err(Error::new(
+                ErrorCode::Busy,
+                "the new leader has not applied its log yet; try again in a moment",
+            ));
+        }
+        self.enforce(waiter, request)?;
+        if let Request::ChangeMembers { change, .. } = request
+            && self.access.mode == AccessMode::On
+        {
+            change.address().map_or(Ok(()), |address| self.check_peer_address(address))?;
+        }
+        self.audit_members_request(waiter, request);
+        Ok(())
+    }
+
+    /// Each user needs the members and the leader. The rest is for those who may monitor.
+    pub(super) fn status_for(&self, now: Moment, caller: Caller) -> Status {
+        let status = self.status(now);
+        if !self.access.is_in_use() {
+            return status;
+        }
+        let store = self.served.store();
+        let Some(rights) = store.view().access().rights_of(caller) else { return status };
+        let keys = if rights.home.is_none() { 0 } else { store.view().count(&KeyRange::prefix(&rights.home.0)) as u64 };
+        match (rights.has(Power::Monitor), rights.home.is_none()) {
+            (true, true) => status,
+            (false, true) if self.access.mode != AccessMode::On => status,
+            (true, false) => Status { keys, ..status },
+            (false, _) => Status { keys, digest: 0, problems: Vec::new(), scrub: Default::default(), ..status },
+        }
+    }
+
+    pub(super) fn tend_access(&mut self, now: Moment, effects: &mut Effects) {
+        if !self.access.is_in_use() {
+            return;
+        }
+        self.access.logins.tick(now);
+        self.access.rates.forget_paid(now);
+        let is_proposed = self.access.key_proposed > (self.raft.term_and_leader().0, self.applied);
+        if is_proposed || !self.has_applied_own_entry() || !self.served.access().lacks_signing_key() {
+            return;
+        }
+        let key = Secret::new(secrets::keyed_hash(&self.access.settings.secret, &[b"signing key"]));
+        let routine = Routine::new(AccessChange::SetSigningKey(key).into());
+        if let Ok(proposed) = self.propose_own(now, CommandKind::Routine(Arc::new(routine)), effects) {
+            self.access.key_proposed = (proposed.term, proposed.index);
+        }
+    }
+}

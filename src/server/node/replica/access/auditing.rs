@@ -1,0 +1,226 @@
+//! Finds the events for the audit log. `node::audit` lists them. A node without an audit log takes none of these steps.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use raftkv_base::access::{AccessChange, Caller, Identity, LeaseUse, Needs, Right};
+use raftkv_base::api::{Error, ErrorCode, Outcome, Reply, Request};
+use raftkv_base::limits::ACCESS_ENVELOPE_VERSION;
+use raftkv_base::protobuf::{LoggedCommand, read_envelope, version_of_envelope};
+use raftkv_base::{
+    CommandKind, Entry, EntryKind, Instruction, InstructionResult, KeyRange, LogIndex, Members, Revision,
+};
+use raftkv_kv::{CommandResult, View};
+
+use super::AccessControl;
+use crate::net::{Origin, ToNet};
+use crate::node::audit::{AuditEvent, AuditScope, Detail};
+use crate::node::replica::requests::in_progress::Waiter;
+use crate::node::replica::{Effects, Replica};
+
+/// For each command of an entry that has a result: the events that it causes if it succeeds.
+pub(crate) struct AuditedCommands(Vec<Vec<AuditEvent>>);
+
+fn of_client(event: &'static str, origin: Option<Origin>, user: Option<&str>) -> AuditEvent {
+    let address = origin.map(|origin| origin.requester.address()).filter(|address| !address.is_unspecified());
+    AuditEvent::new(event, user).with_some("address", address.map(|address| address.to_string()))
+}
+
+impl AccessControl {
+    fn is_audited(&self) -> bool {
+        self.settings.audit != AuditScope::Nothing
+    }
+
+    pub(super) fn audit_login(&mut self, waiter: Waiter, named: Option<&str>, result: &Result<Identity, Error>) {
+        if self.is_audited() {
+            let user = result.as_ref().map_or(named, |identity| Some(&identity.user));
+            let outcome = result.as_ref().map_or_else(|error| error.code.as_str(), |_| "ok");
+            self.events.push(of_client("login", waiter.origin(), user).with("result", outcome));
+        }
+    }
+
+    pub(super) fn audit_refusal(&mut self, event: &'static str, origin: Origin, user: Option<&str>, refusal: &Error) {
+        if self.is_audited() {
+            let event = of_client(event, Some(origin), user);
+            self.events.push(event.with("code", refusal.code.as_str()).with("reason", &refusal.message[..]));
+        }
+    }
+
+    pub(crate) fn audit_members(&self, index: LogIndex, members: &Members, events: &mut Vec<AuditEvent>) {
+        if self.is_audited() && index > self.audited_after {
+            let members = members.all().map(|member| format!("{}={}", member.id, member.address)).collect();
+            events
+                .push(AuditEvent::new("members", None).with("index", index.0).with("members", Detail::Texts(members)));
+        }
+    }
+
+    /// `view` is the state before `entry`, which still has a user that removes itself.
+    #[inline]
+    pub(crate) fn audited_commands(&self, view: View<'_>, entry: &Entry) -> Option<AuditedCommands> {
+        let is_wanted = match self.settings.audit {
+            AuditScope::Nothing => false,
+            AuditScope::Access => version_of_envelope(&entry.data) >= ACCESS_ENVELOPE_VERSION,
+            AuditScope::AccessAndWrites => true,
+        };
+        if !is_wanted || entry.kind != EntryKind::Commands || entry.index <= self.audited_after {
+            return None;
+        }
+        let (mut user, mut audited) = (None, Vec::new());
+        for command in read_envelope(&entry.data).ok()?.commands {
+            if let LoggedCommand::Other(command) = &command
+                && let CommandKind::Caller(caller) = command.kind
+            {
+                user = view.access().rights_of(caller).map(|rights| &rights.user[..]);
+            } else {
+                audited.push(events_of(&command, &|event| AuditEvent::new(event, user).with("index", entry.index.0)));
+            }
+        }
+        Some(AuditedCommands(audited))
+    }
+}
+
+impl AuditedCommands {
+    pub fn report(self, results: &[CommandResult], events: &mut Vec<AuditEvent>) {
+        for (caused, result) in self.0.into_iter().zip(results) {
+            if let Some(revision) = revision_after_success(result) {
+                events.extend(caused.into_iter().map(|event| event.with("revision", revision.0)));
+            }
+        }
+    }
+}
+
+/// `None`: the command has failed, or its conditions have kept it from doing anything.
+fn revision_after_success(result: &CommandResult) -> Option<Revision> {
+    match result {
+        CommandResult::Written { revision, .. }
+        | CommandResult::List { revision, .. }
+        | CommandResult::Lease { revision, .. } => Some(*revision),
+        CommandResult::Transaction(result) => (!result.results.is_empty()).then_some(result.revision),
+        CommandResult::Routine(Ok(result)) => {
+            (result.revision > result.began || result.returned == InstructionResult::Done).then_some(result.revision)
+        }
+        CommandResult::Routine(Err(_))
+        | CommandResult::Session { .. }
+        | CommandResult::Refused(_)
+        | CommandResult::Denied(_)
+        | CommandResult::Barred { .. } => None,
+    }
+}
+
+fn events_of(command: &LoggedCommand<'_>, new: &dyn Fn(&'static str) -> AuditEvent) -> Vec<AuditEvent> {
+    if let LoggedCommand::Other(command) = command
+        && let Some(Instruction::ChangeAccess(change)) = command.routine().map(|routine| routine.root())
+    {
+        return Vec::from_iter(event_of_change(change, new));
+    }
+    let mut events = Vec::new();
+    let Ok(()) = command.try_each_need::<Infallible>(&mut |need| {
+        let write = || new("write").with("operation", need.operation);
+        events.extend(match need.right {
+            Right::Key(permission, key) if permission.writes() => {
+                Some(write().with("key", Bytes::copy_from_slice(key)))
+            }
+            Right::Range(permission, range) if permission.writes() => Some(with_range(write(), range)),
+            Right::Lease(LeaseUse::End, lease) => Some(write().with("lease", lease.to_string())),
+            _ => None,
+        });
+        Ok(())
+    });
+    events
+}
+
+fn with_range(event: AuditEvent, range: &KeyRange) -> AuditEvent {
+    let copy = |key: &Bytes| Bytes::copy_from_slice(key);
+    match range.only_key() {
+        Some(key) => event.with("key", copy(key)),
+        None => event.with("from", copy(&range.start)).with_some("before", range.end.as_ref().map(copy)),
+    }
+}
+
+fn event_of_change(change: &AccessChange, new: &dyn Fn(&'static str) -> AuditEvent) -> Option<AuditEvent> {
+    use AccessChange::*;
+    let on_user = |event, user: &str| new(event).with("name", user);
+    let on_role = |event, role: &str| new(event).with("role", role);
+    Some(match change {
+        SetMode(mode) => new("set_mode").with("mode", mode.as_str()),
+        AddUser(user) => on_user("add_user", &user.name)
+            .with("roles", Detail::Texts(user.roles.clone()))
+            .with("home", user.home.clone())
+            .with("rate", user.requests_per_second),
+        RemoveUser { user } => on_user("remove_user", user),
+        SetPassword { user, hash } => on_user(if hash.is_some() { "set_password" } else { "remove_password" }, user),
+        SetHome { user, home } => on_user("set_home", user).with("home", home.clone()),
+        SetRate { user, requests_per_second } => on_user("set_rate", user).with("rate", *requests_per_second),
+        GrantRole { user, role } => on_user("grant_role", user).with("role", &role[..]),
+        RevokeRole { user, role } => on_user("revoke_role", user).with("role", &role[..]),
+        AddToken { user, label, .. } => on_user("add_token", user).with("label", &label[..]),
+        RemoveToken { user, label } => on_user("remove_token", user).with("label", &label[..]),
+        AddRole { role } => on_role("add_role", role),
+        RemoveRole { role } => on_role("remove_role", role),
+        AddRule { role, rule } => {
+            with_range(on_role("add_rule", role), &rule.range).with("permission", rule.permission.as_str())
+        }
+        RemoveRule { role, range } => with_range(on_role("remove_rule", role), range),
+        SetQuota { prefix, quota } => {
+            new("set_quota").with("prefix", prefix.clone()).with("bytes", quota.bytes).with("keys", quota.keys)
+        }
+        RemoveQuota { prefix } => new("remove_quota").with("prefix", prefix.clone()),
+        SetSigningKey(_) => return None,
+    })
+}
+
+impl Replica {
+    fn user_of(&self, caller: Caller) -> Option<String> {
+        self.served.access().rights_of(caller).map(|rights| rights.user.clone())
+    }
+
+    fn audit_request(&mut self, event: &'static str, waiter: Waiter, describe: impl FnOnce(AuditEvent) -> AuditEvent) {
+        if self.access.is_audited() {
+            let event = describe(of_client(event, waiter.origin(), self.user_of(waiter.caller()).as_deref()));
+            self.access.events.push(event);
+        }
+    }
+
+    pub(crate) fn audit_image(&mut self, waiter: Waiter, prefix: &Bytes) {
+        self.audit_request("backup", waiter, |event| event.with("prefix", Bytes::copy_from_slice(prefix)));
+    }
+
+    pub(super) fn audit_members_request(&mut self, waiter: Waiter, request: &Request) {
+        match request {
+            Request::ChangeMembers { change, .. } => self.audit_request("change_members", waiter, |event| {
+                let (kind, node) = change.kind_and_node();
+                event
+                    .with("change", kind)
+                    .with("member", u64::from(node.get()))
+                    .with_some("member_address", change.address())
+            }),
+            Request::Transfer { to } => self.audit_request("transfer", waiter, |event| {
+                event.with_some("member", to.map(|node| u64::from(node.get())))
+            }),
+            _ => {}
+        }
+    }
+
+    /// Completes the events of a turn. A refusal is logged by the node of its client, whichever node has decided.
+    #[inline]
+    pub fn finish_audit(&mut self, effects: &mut Effects) {
+        if self.access.is_audited() {
+            self.audit_refusals(&effects.net);
+            effects.audit.append(&mut self.access.events);
+        }
+    }
+
+    fn audit_refusals(&mut self, events: &[ToNet]) {
+        use ErrorCode::{LoginRequired, PermissionDenied, QuotaExceeded};
+        for event in events {
+            let ToNet::Reply { origin, reply: Reply { result, .. }, .. } = event else { continue };
+            let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
+            for error in results.iter().filter_map(|result| result.as_ref().err()) {
+                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) {
+                    let user = self.user_of(origin.requester.caller);
+                    self.access.audit_refusal("refusal", *origin, user.as_deref(), error);
+                }
+            }
+        }
+    }
+}
