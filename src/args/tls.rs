@@ -37,14 +37,16 @@ pub struct NodeTlsArgs {
     #[arg(long, value_name = "FILE")]
     tls_crl: Option<PathBuf>,
 
-    /// With optional, the node also accepts connections without TLS, while a cluster changes to TLS [default: required]
-    #[arg(long, value_name = "required|optional", value_parser = mode)]
+    /// With optional, the node also accepts connections without TLS, while a cluster changes to TLS. With login, clients need TLS but no certificate [default: required]
+    #[arg(long, value_name = "required|optional|login", value_parser = mode)]
     pub tls_mode: Option<TlsMode>,
 }
 
 fn mode(text: &str) -> Result<TlsMode, String> {
-    let mode = [TlsMode::Required, TlsMode::Optional].into_iter().find(|mode| text.eq_ignore_ascii_case(mode.as_str()));
-    mode.ok_or_else(|| "use required or optional".to_string())
+    let mode = [TlsMode::Required, TlsMode::Optional, TlsMode::Login]
+        .into_iter()
+        .find(|mode| text.eq_ignore_ascii_case(mode.as_str()));
+    mode.ok_or_else(|| "use required, optional or login".to_string())
 }
 
 impl NodeTlsArgs {
@@ -94,9 +96,21 @@ fn in_folder(folder: &Path, example: &str) -> Result<TlsFiles, String> {
     }
 }
 
+/// A folder with only one of the certificate and the key is incomplete, and loading it names the missing file.
+fn client_files(folder: &Path) -> Result<TlsFiles, String> {
+    let files = in_folder(folder, "client")?;
+    let is_present = |path: &PathBuf| path.symlink_metadata().is_ok();
+    if is_present(&files.certificate) || is_present(&files.key) || !is_present(&files.authority) {
+        return Ok(files);
+    }
+    let mut anonymous = TlsFiles::of_authority(files.authority);
+    anonymous.directory = files.directory;
+    Ok(anonymous)
+}
+
 #[derive(Args, Clone, Debug)]
 pub struct ClientTlsArgs {
-    /// Use TLS with this folder from raftkv certs. It holds cert.pem, key.pem and ca.pem, or tls.crt, tls.key and ca.crt [default: no TLS]
+    /// Use TLS with this folder from raftkv certs. It holds cert.pem, key.pem and ca.pem, or tls.crt, tls.key and ca.crt. For --tls-mode login, ca.pem is enough [default: no TLS]
     #[arg(long, value_name = "DIR", env = CERTS_VARIABLE, hide_env_values = true, value_parser = FolderParser)]
     certs: Option<ClientFolder>,
 }
@@ -127,7 +141,7 @@ impl TypedValueParser for FolderParser {
     type Value = ClientFolder;
 
     fn parse_ref(&self, _: &Command, _: Option<&Arg>, folder: &OsStr) -> Result<ClientFolder, clap::Error> {
-        let load = || Certificates::load(in_folder(Path::new(folder), "client")?).map_err(|error| error.to_string());
+        let load = || Certificates::load(client_files(Path::new(folder))?).map_err(|error| error.to_string());
         let loaded = (!folder.is_empty()).then(|| load().map(|loaded| (folder.into(), loaded))).transpose();
         loaded.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, format!("{why} (--certs or RAFTKV_CERTS)\n")))
     }

@@ -61,7 +61,8 @@ impl Authorities {
             };
             entries[index].issuers = issuers;
         }
-        let own_line = longest_line(&entries, anchors.len(), DEPTH_MAX);
+        let own_line =
+            if contents.chain.is_empty() { Vec::new() } else { longest_line(&entries, anchors.len(), DEPTH_MAX) };
         Ok(Authorities { entries, anchors, node_anchor_count: contents.node_authorities.len(), own_line, revocations })
     }
 
@@ -112,6 +113,12 @@ impl Authorities {
     /// The lifetime of the own certificate, then the lifetimes of its authorities.
     pub fn own_lifetimes(&self) -> impl Iterator<Item = Lifetime> {
         self.own_line.iter().map(|&index| self.entries[index].certificate.lifetime)
+    }
+
+    /// The time after which no node has a valid authority.
+    pub fn last_end(&self) -> SystemTime {
+        let ends = self.entries[..self.node_anchor_count].iter().map(|entry| entry.certificate.lifetime.end);
+        ends.max().expect("the file of the authorities has a certificate")
     }
 
     /// The certificates and lists that have no effect, or will soon lose it.

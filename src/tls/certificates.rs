@@ -48,8 +48,8 @@ impl Certificates {
         let read = files.read(None)?;
         let trust = Trust::new(&read, node, None)?;
         trust.expired.clone().map_or(Ok(()), Err)?;
-        if trust.is_revoked {
-            return Err(read.certificate.error("it is revoked; raftkv certs add makes a new certificate"));
+        if let Some(certificate) = read.certificate().filter(|_| trust.is_revoked) {
+            return Err(certificate.error("it is revoked; raftkv certs add makes a new certificate"));
         }
         let trust = Mutex::new(Arc::new(trust));
         let read = Mutex::new((read, Instant::now()));
@@ -90,7 +90,7 @@ impl Certificates {
             if read != *in_use {
                 let before = self.trust();
                 let trust = Arc::new(Trust::new(&read, self.0.node, Some(&before))?);
-                let is_new_fault = read.certificate != in_use.certificate || before.expires > SystemTime::now();
+                let is_new_fault = read.certificate() != in_use.certificate() || before.expires > SystemTime::now();
                 trust.expired.clone().filter(|_| is_new_fault).map_or(Ok(()), Err)?;
                 (*locked(&self.0.trust), *in_use) = (trust, read);
             }

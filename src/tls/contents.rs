@@ -44,7 +44,8 @@ pub(super) struct Item {
 pub(super) struct Contents {
     /// The own certificate, then its intermediate authorities.
     pub chain: Vec<Item>,
-    pub key: Item,
+    /// `None` with an empty chain.
+    pub key: Option<Item>,
     pub node_authorities: Vec<Item>,
     pub client_authorities: Vec<Item>,
     pub lists: Vec<Item>,
@@ -59,8 +60,12 @@ impl Contents {
             all.extend(items.iter().cloned());
             Ok::<Vec<Item>, CertificateError>(items.into_iter().filter(|item| item.block.kind == kind).collect())
         };
-        let chain = take(&files.certificate, BlockKind::Certificate)?;
-        let key = take(&files.key, BlockKind::Key)?.remove(0);
+        let (chain, key) = match &files.own {
+            Some(own) => {
+                (take(&own.certificate, BlockKind::Certificate)?, Some(take(&own.key, BlockKind::Key)?.remove(0)))
+            }
+            None => (Vec::new(), None),
+        };
         let node_authorities = take(&files.authority, BlockKind::Certificate)?;
         let client_authorities = files.client_authority.as_ref().map(|file| take(file, BlockKind::Certificate));
         let client_authorities = client_authorities.transpose()?.unwrap_or_default();
@@ -70,7 +75,7 @@ impl Contents {
         all.sort_by(|one, other| (&one.place.path, one.place.line).cmp(&(&other.place.path, other.place.line)));
         all.dedup_by(|one, other| one.place == other.place && one.block.der == other.block.der);
         let (lists, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|item| item.block.kind == BlockKind::List);
-        let used = || chain.iter().chain([&key]).chain(&node_authorities).chain(&client_authorities);
+        let used = || chain.iter().chain(&key).chain(&node_authorities).chain(&client_authorities);
         let unused = others.iter().filter(|item| used().all(|used| used.block.der != item.block.der));
         let unused = unused.filter_map(about_unused).collect();
         Ok(Contents { chain, key, node_authorities, client_authorities, lists, unused })

@@ -51,6 +51,11 @@ impl TlsFiles {
         }
     }
 
+    /// For a client that shows no certificate, and logs in instead. Only a node in [`TlsMode::Login`](crate::TlsMode::Login) accepts it.
+    pub fn of_authority(authority: impl Into<PathBuf>) -> TlsFiles {
+        TlsFiles::new("", "", authority)
+    }
+
     /// `cert.pem`, `key.pem` and `ca.pem`, as `raftkv certs` writes them. Also `client-ca.pem` and `crl.pem`, once they exist.
     ///
     /// The files of a Kubernetes Secret stand in for missing ones: `tls.crt`, `tls.key`, `ca.crt` and `ca.crl`.
@@ -81,9 +86,11 @@ impl TlsFiles {
         }
         let clients_in_use = in_use.and_then(|files| files.client_authority.as_ref());
         let lists_in_use = in_use.and_then(|files| files.revocations.as_ref());
+        let read_own =
+            || Ok(OwnFiles { certificate: PemFile::read(&self.certificate)?, key: PemFile::read(&self.key)? });
+        let has_own = [&self.certificate, &self.key].iter().any(|path| !path.as_os_str().is_empty());
         Ok(PemFiles {
-            certificate: PemFile::read(&self.certificate)?,
-            key: PemFile::read(&self.key)?,
+            own: has_own.then(read_own).transpose()?,
             authority: PemFile::read(&self.authority)?,
             client_authority: optional(&self.client_authority, &["client-ca.pem"], clients_in_use)?,
             revocations: optional(&self.revocations, &["crl.pem", "ca.crl"], lists_in_use)?,
@@ -115,11 +122,23 @@ pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
 
 #[derive(PartialEq)]
 pub(super) struct PemFiles {
-    pub certificate: PemFile,
-    pub key: PemFile,
+    /// `None`: a client that logs in without a certificate.
+    pub own: Option<OwnFiles>,
     pub authority: PemFile,
     pub client_authority: Option<PemFile>,
     pub revocations: Option<PemFile>,
+}
+
+impl PemFiles {
+    pub fn certificate(&self) -> Option<&PemFile> {
+        self.own.as_ref().map(|own| &own.certificate)
+    }
+}
+
+#[derive(PartialEq)]
+pub(super) struct OwnFiles {
+    pub certificate: PemFile,
+    pub key: PemFile,
 }
 
 #[derive(PartialEq)]

@@ -24,6 +24,9 @@ pub fn reason(error: &Error) -> String {
         Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) => {
             "it refuses this side's certificate; its own message names the cause".into()
         }
+        Error::AlertReceived(Alert::CertificateRequired) => {
+            "it needs a certificate from this side; only a node with --tls-mode login does not".into()
+        }
         Error::NoCertificatesPresented => "it has shown no certificate".into(),
         Error::PeerIncompatible(what) => {
             format!("it offers no common version and cipher ({what:?}); a client needs TLS 1.2 or 1.3, a node TLS 1.3")

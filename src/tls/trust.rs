@@ -26,7 +26,7 @@ use rustls::{CertificateError as Fault, ClientConfig, ClientConnection, Error, S
 use x509_parser::extensions::GeneralName;
 
 use super::authorities::Authorities;
-use super::contents::Contents;
+use super::contents::{Contents, Item};
 use super::files::PemFiles;
 use super::reasons::{reason, refusal};
 use super::verifier::Verifier;
@@ -56,11 +56,12 @@ pub enum Anonymous {
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Trust {
-    own: Arc<CertifiedKey>,
+    /// `None`: a client that logs in without a certificate.
+    own: Option<Arc<CertifiedKey>>,
     verifier: Arc<Verifier>,
     dialing: Arc<ClientConfig>,
     /// In the order of [`Anonymous`].
-    accepting: [Arc<ServerConfig>; 2],
+    accepting: Option<[Arc<ServerConfig>; 2]>,
     /// The first expiry in the own chain, including its authority.
     pub expires: SystemTime,
     /// A sentence for each block of the files that has no use.
@@ -85,7 +86,7 @@ impl Trust {
         // The first random number takes milliseconds, which must not stall the first handshake of a node.
         let _ = provider.secure_random.fill(&mut [0]);
         let (contents, algorithms) = (Contents::new(files)?, provider.signature_verification_algorithms);
-        let own = Arc::new(own_key(&contents, &provider)?);
+        let own = contents.key.as_ref().map(|key| own_key(&contents.chain, key, &provider)).transpose()?.map(Arc::new);
         let mut authorities = Authorities::new(&contents, algorithms.all)?;
         if let Some(in_use) = in_use {
             authorities.succeed(in_use.authorities())?;
@@ -96,21 +97,25 @@ impl Trust {
         let expires = authorities.own_lifetimes().map(|lifetime| lifetime.end).min();
         let mut trust = Trust {
             unused: contents.unused,
-            lacks_list: node.is_some() && !authorities.has_lists() && is_from_own_authority(&own.cert[0]),
+            lacks_list: node.is_some()
+                && !authorities.has_lists()
+                && own.as_ref().is_some_and(|own| is_from_own_authority(&own.cert[0])),
             is_revoked: false,
             expired: None,
-            dialing: dialing(&provider, &own, verifier.clone()),
-            accepting: [
-                accepting(&provider, &own, verifier.clone(), &[]),
-                accepting(&provider, &own, lenient, &HTTP_PROTOCOLS),
-            ],
-            expires: expires.expect("the own certificate has a lifetime"),
+            dialing: dialing(&provider, own.as_ref(), verifier.clone()),
+            accepting: own.as_ref().map(|own| {
+                [accepting(&provider, own, verifier.clone(), &[]), accepting(&provider, own, lenient, &HTTP_PROTOCOLS)]
+            }),
+            expires: expires.unwrap_or_else(|| authorities.last_end()),
             own,
             verifier,
         };
         if let Some(id) = node {
-            let checked = trust.verify(&trust.own.cert, node).and_then(|()| trust.verify(&trust.own.cert, None));
-            let unusable = |error| files.certificate.error(format_args!("node {id} can't use it: {}", reason(&error)));
+            let Some((own, certificate)) = trust.own.as_ref().zip(files.certificate()) else {
+                return Err(files.authority.error(format_args!("node {id} also needs a certificate and its key")));
+            };
+            let checked = trust.verify(&own.cert, node).and_then(|()| trust.verify(&own.cert, None));
+            let unusable = |error| certificate.error(format_args!("node {id} can't use it: {}", reason(&error)));
             match checked {
                 Ok(()) => {}
                 Err(Error::InvalidCertificate(Fault::Revoked)) => trust.is_revoked = true,
@@ -128,7 +133,8 @@ impl Trust {
     }
 
     pub fn accept(&self, anonymous: Anonymous) -> io::Result<TlsSession> {
-        let connection = ServerConnection::new(self.accepting[anonymous as usize].clone());
+        let accepting = self.accepting.as_ref().ok_or_else(|| io::Error::other("a server needs a certificate"))?;
+        let connection = ServerConnection::new(accepting[anonymous as usize].clone());
         Ok(TlsSession::new(connection.map_err(|error| refusal(&error))?.into()))
     }
 
@@ -154,7 +160,8 @@ impl Trust {
 
     /// Whether the own certificate has this host name.
     pub fn names(&self, host: &str) -> bool {
-        let own = self.own.end_entity_cert().and_then(ParsedCertificate::try_from);
+        let Some(own) = &self.own else { return false };
+        let own = own.end_entity_cert().and_then(ParsedCertificate::try_from);
         own.and_then(|own| rustls::client::verify_server_name(&own, &server_name(host)?)).is_ok()
     }
 
@@ -193,10 +200,7 @@ fn server_name(host: &str) -> Result<ServerName<'static>, Error> {
     name.map_err(|_| Error::General(format!("no certificate can have the name {host}")))
 }
 
-fn own_key(
-    Contents { chain, key, .. }: &Contents,
-    provider: &CryptoProvider,
-) -> Result<CertifiedKey, CertificateError> {
+fn own_key(chain: &[Item], key: &Item, provider: &CryptoProvider) -> Result<CertifiedKey, CertificateError> {
     let unusable = || key.place.error("use a key of the kind P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits");
     let certificates = chain.iter().map(|item| CertificateDer::from(item.block.der.clone())).collect();
     let secret = PrivateKeyDer::from_pem_slice(key.block.text.as_bytes()).map_err(|_| unusable())?;
@@ -209,14 +213,15 @@ fn own_key(
     })
 }
 
-fn dialing(provider: &Arc<CryptoProvider>, own: &Arc<CertifiedKey>, nodes: Arc<Verifier>) -> Arc<ClientConfig> {
+fn dialing(provider: &Arc<CryptoProvider>, own: Option<&Arc<CertifiedKey>>, nodes: Arc<Verifier>) -> Arc<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
         .expect("the provider has ciphers for TLS 1.3");
-    let mut config = builder
-        .dangerous()
-        .with_custom_certificate_verifier(nodes)
-        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
+    let builder = builder.dangerous().with_custom_certificate_verifier(nodes);
+    let mut config = match own {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone()))),
+        None => builder.with_no_client_auth(),
+    };
     config.resumption = Resumption::disabled();
     Arc::new(config)
 }
