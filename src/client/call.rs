@@ -15,6 +15,7 @@ use super::addresses::Addresses;
 use super::connecting::CurrentNode;
 use super::connection::Tcp;
 use super::error::why;
+use super::login::OwnLogin;
 use super::retry::{Failure, Pacing, retry};
 use super::session::OwnSession;
 use super::{Dialer, Error, Page, Pages, Patience, Tried};
@@ -26,7 +27,8 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 pub struct ClientSettings {
     /// Time limit for one call, including connecting and retries.
     pub timeout: Duration,
-    /// Time limit for connecting to one address. The first answer of the node there has the same limit again.
+    /// Time limit for connecting to one address. The first answer of the node there has the same limit again. With
+    /// credentials, both limits are three times as long.
     pub dial_timeout: Duration,
     /// The nodes that may answer reads. With `Any`, the client stays with the node that it has reached. This node
     /// answers reads itself, even if it does not lead.
@@ -68,6 +70,7 @@ pub struct Client {
     pub(super) checked_cluster: Option<String>,
     random: Random,
     pub(super) session: OwnSession,
+    pub(super) login: Option<OwnLogin>,
 }
 
 // After a panic in the middle of a call, the next call opens a new connection. Callers rely on these two traits.
@@ -77,6 +80,16 @@ impl RefUnwindSafe for Client {}
 /// Whether it matters to the caller if the request took effect without an answer. An unused session does no harm.
 fn has_effect(request: &Request) -> bool {
     request.is_write() && *request != Request::OpenSession
+}
+
+fn needs_login(answer: &Result<Outcome, Failure>) -> bool {
+    match answer {
+        Ok(Outcome::Run(results)) => {
+            results.iter().all(|result| result.as_ref().is_err_and(|error| error.code == ErrorCode::LoginRequired))
+        }
+        Ok(_) => false,
+        Err(failure) => failure.error().is(ErrorCode::LoginRequired),
+    }
 }
 
 impl Client {
@@ -96,6 +109,7 @@ impl Client {
             addresses: Addresses::new(addresses),
             link: None,
             checked_cluster: None,
+            login: None,
             random,
             session: OwnSession::Closed,
         }
@@ -112,7 +126,7 @@ impl Client {
         Client { addresses: Addresses::new(addresses), ..self.sibling(settings) }
     }
 
-    /// A client of the same nodes, with a connection and a session of its own.
+    /// A client of the same nodes, with the same credentials. It has a connection and a session of its own.
     #[doc(hidden)]
     pub fn sibling(&self, settings: ClientSettings) -> Client {
         let (dialer, addresses, random) =
@@ -123,6 +137,7 @@ impl Client {
             addresses,
             link: None,
             checked_cluster: self.checked_cluster.clone(),
+            login: self.login.clone(),
             random,
             session: OwnSession::Closed,
         }
@@ -197,6 +212,10 @@ impl Client {
     /// Sends any request, and repeats it as long as this is safe and may help.
     pub fn call(&mut self, request: &Request) -> Result<Outcome, Error> {
         request.check().map_err(Error::Refused)?;
+        if let Request::Login(credentials) = request {
+            // The user must outlive this connection.
+            self.set_credentials((**credentials).clone());
+        }
         if request.describe().fits_session() || request.is_numbered() {
             return self.write_once(request);
         }
@@ -230,6 +249,17 @@ impl Client {
 
     pub(super) fn attempt(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
         self.connected(patience)?;
+        let answer = self.exchange(request, patience);
+        if self.login.is_none() || !needs_login(&answer) {
+            return answer;
+        }
+        // The user was changed or added after the login of this connection. The request has had no effect.
+        self.link = None;
+        self.connected(patience)?;
+        self.exchange(request, patience)
+    }
+
+    fn exchange(&mut self, request: &Request, patience: Patience<'_>) -> Result<Outcome, Failure> {
         let mut link = self.link.take().expect("connected() leaves a link or an error");
         let share = self.share(request, patience);
         let if_not_leading = self.settings.read_by.if_not_leading(request);

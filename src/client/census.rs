@@ -114,6 +114,8 @@ impl Client {
             let (_, reply) = self.greet(address, &read, patience).map_err(Failure::Final)?;
             match reply.result {
                 Ok(_) => Ok(reply.leader),
+                // A node judges a user's read after the leader has confirmed it.
+                Err(error) if error.code == ErrorCode::PermissionDenied => Ok(reply.leader),
                 // The node may soon have room, and may be the only one that knows the leader.
                 Err(error) if error.code == ErrorCode::Busy => Err(Failure::Again(Error::Refused(error))),
                 Err(error) => Err(Failure::Final(Error::Refused(error))),

@@ -54,6 +54,7 @@ pub trait Dialer: Debug + Send + Sync {
 /// 5. After any error the client drops the channel.
 /// 6. [`Request::OpenSession`] comes before the first write, and writes then come inside [`Request::Once`]. A channel that
 ///    refuses the session with `bad_frame` gets plain writes.
+/// 7. A client with credentials sends [`Request::Login`] first. The login holds for all later requests of the channel.
 pub trait Channel: Debug + Send + Sync {
     /// Queues a request, which [`Channel::flush`] sends. Returns the id that the answer will carry.
     fn queue(&mut self, request: &Request, if_not_leading: IfNotLeading) -> u64;

@@ -7,6 +7,7 @@ use raftkv_base::NodeId;
 use raftkv_base::api::{ErrorCode, IfNotLeading, Leader, Outcome, ReadBy, Reply, Request, Status};
 
 use super::call::{another_answer, unreachable_at};
+use super::login::OwnLogin;
 use super::retry::Failure;
 use super::{Channel, Client, Error, Patience};
 
@@ -82,6 +83,9 @@ impl Client {
         if self.link.is_some() {
             return Ok(());
         }
+        if let Some(error) = self.login.as_ref().and_then(OwnLogin::recent_failure) {
+            return Err(Failure::Final(error));
+        }
         let candidates = self.addresses.candidates(self.settings.read_by, Instant::now());
         let mut failures: Vec<(String, Error)> = Vec::new();
         for (at, address) in candidates.iter().enumerate() {
@@ -89,13 +93,22 @@ impl Client {
             match self.dial(address, &candidates[..at], if is_last { patience } else { patience.half() }) {
                 Ok(()) => return Ok(()),
                 Err(Failure::Elsewhere(error)) => failures.push((address.clone(), error)),
-                Err(failure) => return Err(failure),
+                Err(failure) => {
+                    if let Some(login) = self.login.as_mut().filter(|_| failure.error().is(ErrorCode::LoginFailed)) {
+                        login.on_failure(failure.error());
+                    }
+                    return Err(failure);
+                }
             }
             if Instant::now() >= patience.until {
                 break;
             }
         }
         let is_shut_out = failures.iter().all(|(_, error)| error.is(ErrorCode::TlsRequired));
+        let has_no_users = self.login.is_some() && failures.iter().all(|(_, error)| error.is(ErrorCode::BadFrame));
+        if has_no_users && let Some((_, error)) = failures.pop() {
+            return Err(Failure::Final(error));
+        }
         let error = Error::nobody_serves(failures);
         Err(if candidates.is_empty() || is_shut_out { Failure::Final(error) } else { Failure::Again(error) })
     }
@@ -138,6 +151,7 @@ impl Client {
         });
         let greeted = greeted.map_err(|error| match error {
             Error::Interrupted => Failure::Final(error),
+            error if error.is_login_refusal() => Failure::Final(error),
             error => Failure::Elsewhere(error),
         });
         let checked = greeted.and_then(|(channel, status)| {
@@ -155,21 +169,6 @@ impl Client {
             learned_at,
         });
         Ok(())
-    }
-
-    /// Connects to `address`, sends a first request and waits for its answer.
-    pub(super) fn greet(
-        &self,
-        address: &str,
-        request: &Request,
-        patience: Patience<'_>,
-    ) -> Result<(Box<dyn Channel>, Reply), Error> {
-        let greeted = self.dialer.greet(address, request, self.settings.dial_timeout, patience);
-        greeted.map_err(|error| match error.kind() {
-            _ if patience.is_interrupted() => Error::Interrupted,
-            ErrorKind::InvalidData => Error::BadAnswer { address: address.to_string(), why: error.to_string() },
-            _ => unreachable_at(address, &error),
-        })
     }
 }
 

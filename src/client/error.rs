@@ -6,6 +6,8 @@ use std::time::Duration;
 use raftkv_base::api;
 use raftkv_base::api::Applied;
 
+use super::login::is_login_refusal;
+
 /// Why a call failed. [`Error::applied`] tells whether a write may have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -81,6 +83,12 @@ impl Error {
     /// Whether the request was refused with this code.
     pub fn is(&self, code: api::ErrorCode) -> bool {
         matches!(self, Error::Refused(refusal) if refusal.code == code)
+    }
+
+    /// Whether the client needs other credentials. Another attempt or another node would not help.
+    #[doc(hidden)]
+    pub fn is_login_refusal(&self) -> bool {
+        matches!(self, Error::Refused(refusal) if is_login_refusal(refusal.code))
     }
 
     /// Whether the request may have taken effect although the call failed.

@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request};
+use raftkv_base::api::{ErrorCode, IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Revision};
 
 use super::call::{another_answer, unreachable_at};
@@ -25,7 +25,7 @@ const RELEASE_WAIT: Duration = Duration::from_secs(1);
 /// Dropping the value releases the image on the node, and waits up to 1 s for that.
 ///
 /// A node forgets an idle image when a new one needs its place, and all images when its memory is scarce. The next
-/// call then fails with [`ErrorCode::NoSnapshot`](raftkv_base::api::ErrorCode::NoSnapshot), and the caller begins another image.
+/// call then fails with [`ErrorCode::NoSnapshot`], and the caller begins another image.
 #[derive(Debug)]
 pub struct Image {
     /// Knows only the address of the node that gives the image.
@@ -69,6 +69,9 @@ impl Client {
             match self.begin_image_at(&address, request, patience.half()) {
                 Ok(image) => return Ok(image),
                 Err(Error::Interrupted) => return Err(Failure::Final(Error::Interrupted)),
+                Err(error) if error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) => {
+                    return Err(Failure::Final(error));
+                }
                 Err(error) => failures.push((address, error)),
             }
             if Instant::now() >= patience.until {

@@ -5,6 +5,8 @@
 //! greeting, which asks the node for its status. The answer shows that the node is alive and has room for this client.
 //! It also names the node's peers and its leader.
 //!
+//! A client with [`Credentials`] logs in before each greeting: see [`Client::with_credentials`].
+//!
 //! Any node answers requests, because followers forward them to the leader. To save this detour, the client connects to
 //! the leader. There are two exceptions:
 //!
@@ -19,6 +21,7 @@
 //! | no connection, or a refused or unanswered greeting | goes to another node | the same: nothing was sent |
 //! | refused for a temporary reason (`busy`, `no_leader`, ...) | is sent again after a pause | the same |
 //! | `bad_frame`: the node does not know the request | goes to each other node once | the same |
+//! | `login_required`, with credentials | is sent again once, after a new login | the same |
 //! | refused for another reason | [`Error::Refused`] | [`Error::Refused`] |
 //! | the connection broke before the whole request was sent | goes to another node | the same: it was not applied |
 //! | the connection broke later, or no answer came | goes to another node | the same, in a session |
@@ -47,6 +50,7 @@ mod held_lease;
 mod image;
 mod leases;
 mod lock;
+mod login;
 #[doc(hidden)]
 pub mod loopback;
 mod one_cluster;
@@ -76,6 +80,7 @@ pub use lock::{Candidate, Lock};
 pub use pages::{Page, Pages};
 pub use patience::Patience;
 pub use pipeline::Pipeline;
+pub use raftkv_base::api::Credentials;
 #[doc(hidden)]
 pub use script_writer::ScriptWriter;
 pub use snapshot::TakenSnapshot;

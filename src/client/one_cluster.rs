@@ -63,7 +63,7 @@ impl Client {
         patience: Patience<'_>,
     ) -> Vec<(String, Status)> {
         let patience = Patience { until: patience.half().until.min(Instant::now() + OTHERS_AWAITED), ..patience };
-        let ask = |other: &String| match self.greet(other, &Request::Status, patience).ok()?.1.result {
+        let ask = |other: &String| match self.ask_about_node(other, &Request::Status, patience) {
             Ok(Outcome::Status(answer)) => Some((other.clone(), *answer)),
             _ => None,
         };

@@ -89,7 +89,6 @@ impl Client {
 
     /// Sends `request` on a new connection. It must be a request that the node answers by itself and at once.
     fn ask_one(&self, address: &str, request: &Request) -> Result<Outcome, Error> {
-        let (_, answer) = self.greet(address, request, self.settings().patience())?;
-        answer.result.map_err(Error::Refused)
+        self.ask_about_node(address, request, self.settings().patience())
     }
 }

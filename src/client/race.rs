@@ -24,6 +24,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::connection::Encryption;
 use super::error::why;
+use super::login::is_login_refusal;
 use super::{Channel, Connection, Patience};
 
 /// The next attempt starts after this time at the latest. RFC 8305 recommends the same time.
@@ -212,9 +213,11 @@ impl Racer {
 }
 
 impl Opened {
-    /// Whether the node refused this client. Another place may have room.
+    /// Whether the node refused this client. Another place may have room, but would refuse the same credentials.
     fn is_turned_away(&self) -> bool {
-        self.answer.as_ref().is_some_and(|answer| answer.result.is_err())
+        self.answer
+            .as_ref()
+            .is_some_and(|answer| answer.result.as_ref().is_err_and(|error| !is_login_refusal(error.code)))
     }
 
     fn ready(self) -> io::Result<Opened> {

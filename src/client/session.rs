@@ -153,6 +153,7 @@ impl Client {
             Err(failure) if ends_session(failure.error()) => {
                 Ok(OwnSession::Refused { retry_at: Instant::now() + OPEN_AGAIN })
             }
+            Err(failure) if failure.error().is_login_refusal() => Err(failure),
             // No node answers in this way, but a user's own `Channel` without sessions may.
             Ok(_) | Err(Failure::Final(Error::Refused(_))) => Ok(OwnSession::Closed),
             Err(failure) => Err(failure),
