@@ -151,6 +151,7 @@
 //! | 0 | `commit` | the macro that finds the commit for `raftkv --version` |
 //! | 0 | `http2` | a safe interface to libnghttp2 |
 //! | 0 | `manual` | the pages of the manual |
+//! | 1 | `auth` | users, roles and quotas, and the check of permissions |
 //! | 1 | `clock` | the clock of nodes and clients |
 //! | 1 | `kv` | the key-value state machine |
 //! | 1 | `raft` | consensus |
@@ -164,7 +165,7 @@
 //! | 6 | `http` | the HTTP port, which carries the calls of `etcd` too |
 //! | 7 | `cli` | the command line |
 //!
-//! `base`, `raft`, `kv` and `wire` are pure: they do no input or output, and their callers pass in the time and the
+//! `base`, `auth`, `raft`, `kv` and `wire` are pure: they do no input or output, and their callers pass in the time and the
 //! random numbers. Some files of `server` are pure too; the test lists them.
 //!
 //! Follow these rules when you add a feature:

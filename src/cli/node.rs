@@ -2,12 +2,15 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `args`, `http_args`, `memory_args` | the options of a node |
+//! | `args`, `access_args`, `http_args`, `memory_args` | the options of a node |
+//! | `audit_log` | writes the file of `--audit-log` |
 //! | `config` | the options from variables and a file; `raftkv config` |
 //! | `signals` | how a node reacts to signals |
 //! | `template` | the id from the host's name, and the node's own entry in `--peer` |
 
+pub(crate) mod access_args;
 pub mod args;
+mod audit_log;
 pub mod config;
 pub(crate) mod http_args;
 pub(crate) mod memory_args;
@@ -19,6 +22,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use args::NodeArgs;
+use audit_log::AuditLog;
 use config::Sources;
 use log::{Level, LevelFilter};
 use parking_lot::Mutex;
@@ -36,7 +40,7 @@ use super::{Exit, VERSION};
 
 /// Runs a node until it ends, and returns its exit status.
 pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
-    let (settings, more) = match args.settings().and_then(|settings| Ok((settings, args.more_settings()?))) {
+    let (settings, more, audit_log) = match prepare(&args) {
         Ok(settings) => settings,
         Err(sentence) => {
             complain(&sources.explain(&sentence));
@@ -65,7 +69,9 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     };
     stop.started(node.stopper());
     notify(NotifyState::Ready);
-    match node.wait() {
+    let end = node.wait();
+    audit_log.iter().for_each(|log| log.flush());
+    match end {
         End::Stopped => {
             log::info!("stopped");
             Exit::Done.into()
@@ -83,6 +89,12 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
             Exit::NodeIo.into()
         }
     }
+}
+
+fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditLog>>), String> {
+    let (settings, mut more) = (args.settings()?, args.more_settings()?);
+    let audit_log = args.access.open_audit_log(args.id, &mut more)?;
+    Ok((settings, more, audit_log))
 }
 
 fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {

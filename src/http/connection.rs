@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use raftkv_base::access::AccessMode;
 use raftkv_base::api::{Error, ErrorCode, Request};
 use raftkv_base::limits::{
     COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX,
@@ -31,10 +32,11 @@ use raftkv_wire::input::take_with;
 use super::etcd_node::EtcdNode;
 use super::gateway::{GatewayCall, GatewayProgress};
 use super::grpc::GrpcConnection;
+use super::login::{HttpUser, after_login, challenge};
 use super::port::{PAUSE, Site, has_memory};
 use super::request::RequestParser;
 use super::response::HttpResponse;
-use super::routes::{Caller, Continuation, Handled, HttpStep, is_watch, route};
+use super::routes::{Continuation, Handled, HttpStep, Visitor, is_probe, is_watch, route};
 
 /// A connection takes this many steps before the next one has its turn.
 const TURN_STEPS_MAX: usize = 4;
@@ -64,6 +66,8 @@ pub struct HttpConnection {
     promised_bytes: usize,
     /// The body of the current request. Its continuation may hold it.
     request_bytes: usize,
+    user: HttpUser,
+    is_from_page: bool,
 }
 
 enum HttpState {
@@ -96,6 +100,8 @@ impl HttpConnection {
             has_watch: false,
             promised_bytes: 0,
             request_bytes: 0,
+            user: HttpUser::default(),
+            is_from_page: false,
         }
     }
 
@@ -137,16 +143,26 @@ impl HttpConnection {
             self.input = BytesMut::new();
         }
         let Some(taken) = taken.transpose() else { return self.await_request(state, out, visit.port.now) };
-        let caller = if visit.port.is_stranger { Caller::Stranger } else { Caller::Trusted };
+        let caller = if visit.port.is_stranger { Visitor::Stranger } else { Visitor::Trusted };
         (self.is_last, self.wants_body, self.request_bytes) = match &taken {
             Ok(request) => {
-                (request.is_last || caller == Caller::Stranger, request.method != "HEAD", request.body.len())
+                (request.is_last || caller == Visitor::Stranger, request.method != "HEAD", request.body.len())
             }
             Err(_) => (true, true, 0),
         };
         self.has_watch = taken.as_ref().is_ok_and(is_watch);
         self.next_call();
-        let handled = taken.and_then(|request| route(request, caller, &visit.port, &self.site));
+        let handled = taken.and_then(|request| {
+            self.is_from_page = request.header("x-raftkv") == Some("page");
+            let credentials = self.user.begin(&request, visit);
+            let is_protected = is_probe(&request) && visit.served().access_mode() == AccessMode::On;
+            let handled =
+                route(request, if is_protected { Visitor::Stranger } else { caller }, &visit.port, &self.site);
+            match credentials {
+                Some(credentials) => after_login(credentials, handled),
+                None => handled,
+            }
+        });
         self.perform(handled, out, visit)
     }
 
@@ -170,6 +186,9 @@ impl HttpConnection {
 
     fn perform(&mut self, handled: Handled, out: &mut BytesMut, visit: &mut Visit<'_>) -> HttpState {
         match handled.unwrap_or_else(|error| HttpStep::Respond(error.response())) {
+            HttpStep::Respond(response) if response.status == 401 => {
+                self.respond(response.with("WWW-Authenticate", challenge(self.is_from_page)), out, visit.port.now)
+            }
             HttpStep::Respond(response) => self.respond(response, out, visit.port.now),
             HttpStep::Stream(part, next) => {
                 out.extend_from_slice(&part);
@@ -178,7 +197,10 @@ impl HttpConnection {
             }
             HttpStep::Ask(request, then) => {
                 self.until = visit.port.now + self.site.node_timeout;
-                self.ask(request, then, visit)
+                match self.user.enter(request) {
+                    Ok(request) => self.ask(request, then, visit),
+                    Err(refusal) => HttpState::Answered(Box::new(Err(refusal)), then),
+                }
             }
             HttpStep::Call(call) => {
                 self.has_watch = call.is_endless();
@@ -207,7 +229,7 @@ impl HttpConnection {
         self.until = now + self.site.node_timeout + request.describe().wait().unwrap_or_default();
         let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
         self.next_call();
-        match visit.ask(Tag { call: self.call, part: 0 }, raftkv_base::access::Caller::ANONYMOUS, request) {
+        match visit.ask(Tag { call: self.call, part: 0 }, self.user.caller(), request) {
             Some(answer) => HttpState::Answered(Box::new(answer), then),
             None => self.wait_in(HttpState::Asking { then, if_lost }),
         }
@@ -216,7 +238,7 @@ impl HttpConnection {
     /// An answer shares its values with the store, so it takes its memory only now. One put can wake all watchers.
     fn go_on(
         &mut self,
-        answer: Box<Answer>,
+        mut answer: Box<Answer>,
         then: Continuation,
         out: &mut BytesMut,
         visit: &mut Visit<'_>,
@@ -229,6 +251,7 @@ impl HttpConnection {
             }
         }
         self.release_promise();
+        self.user.on_answer(&mut answer);
         let handled = then(*answer, &self.site);
         self.perform(handled, out, visit)
     }

@@ -8,6 +8,7 @@
 //! | `connection` | the states of a connection in HTTP/1 |
 //! | `request`, `query`, `response` | the forms of HTTP/1 |
 //! | `origin` | keeps the pages of other sites out |
+//! | `login` | finds the user of a request |
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
 //! | `keys`, `transaction`, `events` | keys and listings; transactions; watches |
 //! | `grpc`, `gateway` | carry the calls of `raftkv_etcd` in gRPC, and in JSON |
@@ -22,6 +23,7 @@ mod gateway;
 mod grpc;
 pub mod json;
 mod keys;
+mod login;
 mod metrics;
 mod monitoring;
 mod origin;

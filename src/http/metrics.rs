@@ -4,6 +4,7 @@ use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
+use raftkv_base::access::AccessMode;
 use raftkv_base::api::{ErrorCode, Status, StoredData};
 use raftkv_base::{CloseReason, Members, Role};
 use raftkv_server::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
@@ -15,6 +16,7 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
     let mut out = Exposition::default();
     out.consensus(status);
     out.clients(site);
+    out.users(site);
     stored.into_iter().for_each(|stored| out.storage(stored));
     site.stages.iter().for_each(|stages| out.stages(stages, &site.roster.get().known.members));
     resident().into_iter().for_each(|bytes| out.process(bytes));
@@ -98,6 +100,20 @@ impl Exposition {
         self.family("peer_lag_entries", "On the leader: committed entries that the peer lacks.", lags);
         self.one("scrub_passes_total", "Complete checks of the disk.", status.scrub.passes);
         self.one("damage_found_total", "Damaged places on the disk.", status.scrub.damaged);
+    }
+
+    fn users(&mut self, site: &Site) {
+        let (mode, counters) = (site.served.access_mode(), &site.served.access_counters);
+        let modes = AccessMode::ALL.map(|other| (label("mode", other.as_str()), (other == mode).into()));
+        self.family("authentication", "1 for the mode of authentication.", modes);
+        self.one("logins_total", "Successful logins at this node.", counters.logins.load(Relaxed));
+        self.one(
+            "trial_refusals_total",
+            "Requests that a trial of authentication has let pass without their right.",
+            counters.trial_refusals.load(Relaxed),
+        );
+        let dropped = site.audit.as_ref().map(|sink| sink.dropped());
+        self.one("audit_dropped_total", "Lines that the audit log lacks.", dropped);
     }
 
     fn clients(&mut self, site: &Site) {

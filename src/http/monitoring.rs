@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use raftkv_base::NodeId;
+use raftkv_base::api::ErrorCode::{LoginRequired, PermissionDenied, RateLimited};
 use raftkv_base::api::{MemberList, MemberStatus, Outcome, Request, Status, StoredData};
 use raftkv_server::metrics::BUCKET_BOUNDS_US;
 use serde_json::{Value, json};
@@ -16,7 +17,14 @@ use crate::json::{status_json, storage_json};
 /// A node that can't report its storage still reports the rest.
 fn with_facts(then: impl FnOnce(&Status, Option<&StoredData>, &Site) -> Handled + Send + 'static) -> Handled {
     ask(Request::Storage, |stored, _| {
-        let stored = if let Ok(Outcome::Storage(stored)) = stored { Some(stored) } else { None };
+        let stored = match stored {
+            Ok(Outcome::Storage(stored)) => Some(stored),
+            // This request checks the right to monitor.
+            Err(error) if matches!(error.code, LoginRequired | PermissionDenied | RateLimited) => {
+                return Err(error.into());
+            }
+            _ => None,
+        };
         ask(Request::Status, move |status, site| {
             let Outcome::Status(status) = status? else { return unexpected() };
             then(&status, stored.as_deref(), site)
@@ -34,6 +42,7 @@ pub fn status() -> Handled {
     with_facts(|status, stored, site| {
         let mut object = status_json(status);
         (object["storage"], object["counts"]) = (json!(stored.map(storage_json)), counts_json(site));
+        object["authentication"] = json!(site.served.access_mode().as_str());
         ask(Request::Members, |members, _| {
             match members {
                 Ok(Outcome::Members(list)) => object["members"] = members_json(&list),

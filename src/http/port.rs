@@ -10,7 +10,9 @@ use raftkv_base::Moment;
 use raftkv_base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 use raftkv_server::metrics::{NetCounters, Stages};
 use raftkv_server::net::{Circumstances, ClientSession, LocalAccess, NetLimits, SessionSettings, SharedRoster};
+use raftkv_server::node::audit::AuditSink;
 use raftkv_server::node::start::{Node, NodeError};
+use raftkv_server::reads::Served;
 use raftkv_tls::Certificates;
 
 use super::connection::HttpConnection;
@@ -37,6 +39,8 @@ pub struct Site {
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
     pub roster: SharedRoster,
+    pub served: Arc<Served>,
+    pub audit: Option<Arc<dyn AuditSink>>,
     /// The node answers each request within this time, unless it hangs.
     pub node_timeout: Duration,
     /// When the last write of `/ready?write` has succeeded.
@@ -67,7 +71,7 @@ pub fn open_session(site: &Arc<Site>, now: Moment) -> Box<dyn ClientSession> {
 /// The port is served until the node ends.
 pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let HttpSettings { listener, names, connections_max, request_timeout } = settings;
-    let LocalAccess { counters, stages, tls, roster } = node.access.clone();
+    let LocalAccess { counters, stages, tls, roster, served, audit } = node.access.clone();
     let own_counters = Arc::<NetCounters>::default();
     let site = Arc::new(Site {
         names,
@@ -75,6 +79,8 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         counters: [counters, Arc::clone(&own_counters)],
         stages,
         roster,
+        served,
+        audit,
         node_timeout: 2 * request_timeout,
         ..Site::default()
     });

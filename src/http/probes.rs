@@ -1,4 +1,4 @@
-//! `/health` and `/ready`. They need no certificate, and take any `Host`.
+//! `/health` and `/ready`. They need no certificate and no user, and take any `Host`.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::port::Site;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Caller, Handled, ask, respond, unexpected};
+use super::routes::{Handled, Visitor, ask, respond, unexpected};
 
 /// A successful write counts this long, so that probes can't fill the log.
 const READY_FOR: Duration = Duration::from_secs(1);
@@ -26,9 +26,9 @@ pub fn health() -> Handled {
     })
 }
 
-pub fn ready(request: &HttpRequest, caller: Caller, site: &Site) -> Handled {
+pub fn ready(request: &HttpRequest, caller: Visitor, site: &Site) -> Handled {
     // A page of another site can read the answer if its DNS name points at this node.
-    let caller = if origin::has_own_host(request, site) { caller } else { Caller::Stranger };
+    let caller = if origin::has_own_host(request, site) { caller } else { Visitor::Stranger };
     let must_write = wants_write(&request.query)?;
     // The status comes after the read, because a node that has lost its data learns from the log that it does not count.
     ask(Request::Get { key: PROBED_KEY.into(), revision: None }, move |read, _| {
@@ -69,7 +69,7 @@ fn check_reads(read: Result<Outcome, Error>, status: &Status) -> Result<(), Http
 }
 
 /// Commits an entry that changes nothing. Its put never runs, but a cluster without room refuses the entry for it.
-fn try_write(problems: Vec<String>, caller: Caller) -> Handled {
+fn try_write(problems: Vec<String>, caller: Visitor) -> Handled {
     ask(
         Transaction::new().otherwise(Action::put(PROBED_KEY, vec![0; 256])).into(),
         move |outcome, site| match outcome {
@@ -87,8 +87,8 @@ fn ok() -> Handled {
     respond(HttpResponse::json(200, &json!({ "ok": true })))
 }
 
-fn not_ready(mut error: HttpError, mut problems: &[String], caller: Caller) -> Handled {
-    if caller == Caller::Stranger {
+fn not_ready(mut error: HttpError, mut problems: &[String], caller: Visitor) -> Handled {
+    if caller == Visitor::Stranger {
         error.message = "this node is not ready; raftkv status shows the cause".to_string();
         problems = &[];
     }

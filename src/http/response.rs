@@ -17,7 +17,7 @@ const ALWAYS: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff
 
 #[derive(Debug)]
 pub struct HttpResponse {
-    status: u16,
+    pub status: u16,
     /// Whole lines. They never contain a client's text.
     headers: String,
     /// `None`: the body lasts until the connection ends, or the status has none.

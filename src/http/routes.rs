@@ -20,9 +20,9 @@ const TLS_REQUIRED: &str =
 
 /// The rights of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Caller {
+pub enum Visitor {
     Trusted,
-    /// It lacks the required certificate, and may ask only for the node's health.
+    /// It lacks the required certificate or user, and may ask only for the node's health.
     Stranger,
 }
 
@@ -59,9 +59,9 @@ pub fn is_probe(request: &HttpRequest) -> bool {
     request.path == "/health" || request.path == "/ready"
 }
 
-pub fn route(request: HttpRequest, caller: Caller, port: &Circumstances, site: &Site) -> Handled {
+pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: &Site) -> Handled {
     let path = request.path.as_str();
-    if caller == Caller::Stranger && !is_probe(&request) {
+    if caller == Visitor::Stranger && !is_probe(&request) {
         return Err(Error::new(ErrorCode::TlsRequired, TLS_REQUIRED).into());
     }
     origin::check(&request, site)?;

@@ -15,6 +15,7 @@ use raftkv_server::node::settings::checks::Audience;
 use raftkv_server::node::settings::{Leases, MoreSettings, Settings, Tuning, checks};
 use raftkv_server::node::start::listen::resolves_to_this_machine;
 
+use super::access_args::AccessArgs;
 use super::http_args::HttpArgs;
 use super::memory_args;
 use super::template::id_or_hostname;
@@ -96,6 +97,9 @@ pub struct NodeArgs {
 
     #[command(flatten)]
     pub http: HttpArgs,
+
+    #[command(flatten)]
+    pub access: AccessArgs,
 
     /// Shortest election timeout, in milliseconds
     #[arg(long, value_name = "MS", value_parser = number::<u64>(TIMEOUT_MS))]
@@ -363,6 +367,7 @@ impl NodeArgs {
         more.history.bytes_max = bytes(self.history_mib);
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.join = self.join.iter().map(Address::to_string).collect();
+        self.access.fill(&mut more)?;
         Ok(more)
     }
 

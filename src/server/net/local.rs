@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use super::{NodeTls, SharedRoster};
 use crate::metrics::{NetCounters, Stages};
+use crate::node::audit::AuditSink;
+use crate::reads::Served;
 
 #[derive(Clone)]
 pub struct LocalAccess {
@@ -11,4 +13,6 @@ pub struct LocalAccess {
     pub stages: Option<Arc<Stages>>,
     pub tls: Option<NodeTls>,
     pub roster: SharedRoster,
+    pub served: Arc<Served>,
+    pub audit: Option<Arc<dyn AuditSink>>,
 }

@@ -32,6 +32,7 @@ use raftkv_disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again
 use raftkv_tls::Certificates;
 use warnings::about_the_options;
 
+use super::audit::AuditSink;
 use super::background::FULL_RETRY;
 use super::background::report::settings_of_network;
 use super::consensus::ConsensusEvent;
@@ -166,7 +167,7 @@ impl Node {
         let mut opening = Opening::new(name(settings, address, &limits, instance));
         let tuning = settings.tuning.clone();
         let (keeps_nothing, on_role_change) = (false, Box::new(|| {}));
-        let more = memory::with_limits(more);
+        let (audit, more) = (more.audit_sink.clone(), memory::with_limits(more));
         let (data_bytes_max, join) = (more.data_bytes_max.unwrap_or(0), more.join.clone());
         let (memory, http_url) = (memory::describe(&more), more.http_url.clone());
         let network = settings_of_network(settings, &limits);
@@ -206,7 +207,7 @@ impl Node {
             clock: raftkv_clock::now,
             stages: opened.stages.clone(),
         };
-        let mut node = Node::start_threads(opened, config, address)?;
+        let mut node = Node::start_threads(opened, config, address, audit)?;
         if is_alone {
             let named =
                 flags.into_iter().map(|(_, address)| address).chain(join.iter().map(|address| address.as_str().into()));
@@ -222,7 +223,12 @@ impl Node {
         Ok(node)
     }
 
-    fn start_threads(opened: OpenedCore, config: NetConfig, address: SocketAddr) -> Result<Node, NodeError> {
+    fn start_threads(
+        opened: OpenedCore,
+        config: NetConfig,
+        address: SocketAddr,
+        audit: Option<Arc<dyn AuditSink>>,
+    ) -> Result<Node, NodeError> {
         let (me, peer_credit) = (config.me.clone(), PeerCredit::default());
         let tls = config.tls.clone();
         let reloading = tls.as_ref().map(|tls| Reloading::begin(tls.certificates.clone())).transpose();
@@ -239,7 +245,8 @@ impl Node {
         }
         let net = spawn_loop(format!("net-{}", me.id), net, &core.ender)
             .map_err(|source| io("the network thread can't be started", source))?;
-        let access = LocalAccess { counters, stages: core.stages.clone(), tls, roster };
+        let access =
+            LocalAccess { counters, stages: core.stages.clone(), tls, roster, served: Arc::clone(&served), audit };
         let (loops, joining, peer_check) = (vec![net], None, None);
         Ok(Node { core, access, me, served, mailboxes, loops, address, joining, peer_check, _reloading })
     }

@@ -11,7 +11,7 @@ pub enum Instead {
 
 use Instead::{Nothing, Use};
 
-const FOREIGN: [(&[&str], Instead); 24] = [
+const FOREIGN: [(&[&str], Instead); 25] = [
     (&["SET", "STORE", "WRITE", "INSERT", "UPDATE", "MSET", "GETSET"], Use("PUT key value")),
     (&["READ", "FETCH", "MGET", "SHOW", "CAT"], Use("GET key")),
     (&["EXISTS", "HAS"], Use("GET key, which answers (nil) if there is none")),
@@ -23,7 +23,8 @@ const FOREIGN: [(&[&str], Instead); 24] = [
     (&["SNAPSHOT"], Nothing("run raftkv snapshot in a shell")),
     (&["SCRUB"], Nothing("run raftkv scrub in a shell")),
     (&["RAFTKV"], Nothing("leave raftkv out: a line begins with the command itself")),
-    (&["AUTH", "LOGIN", "ACL", "USER"], Nothing("there are no users and passwords yet")),
+    (&["AUTH"], Use("LOGIN name password")),
+    (&["ACL", "USER"], Nothing("run raftkv user in a shell")),
     (&["SELECT", "USE", "CREATE"], Nothing("there is one set of keys; give the keys of each program their own prefix")),
     (&["EXPIRE", "PEXPIRE", "SETEX", "PSETEX"], Use("TTL 30s PUT key value")),
     (&["PTTL"], Use("EXPIRY key")),

@@ -1,0 +1,70 @@
+//! The options of a node for the audit log, and for a lost root password.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use raftkv_base::NodeId;
+use raftkv_base::access::Secret;
+use raftkv_base::access::limits::PASSWORD_BYTES_MAX;
+use raftkv_server::node::audit::{AuditScope, AuditSink};
+use raftkv_server::node::settings::MoreSettings;
+
+use super::audit_log::AuditLog;
+
+const RESCUE_PASSWORD_BYTES_MIN: usize = 12;
+
+#[derive(Args, Clone, Debug)]
+pub struct AccessArgs {
+    /// Append logins, refusals, backups and changes of users and members to this file, as lines of JSON [default: no audit log]
+    #[arg(long, value_name = "FILE")]
+    audit_log: Option<PathBuf>,
+
+    /// Add the user and the key of each write to the audit log
+    #[arg(long)]
+    audit_writes: bool,
+
+    /// For a lost root password: at this node, root can log in with the password in this file [default: none]
+    #[arg(long, value_name = "FILE")]
+    rescue_password_file: Option<PathBuf>,
+}
+
+impl AccessArgs {
+    /// Sets all that needs no change on the disk.
+    pub fn fill(&self, more: &mut MoreSettings) -> Result<(), String> {
+        more.audit_scope = match (&self.audit_log, self.audit_writes) {
+            (None, true) => return Err("--audit-writes needs --audit-log FILE".to_string()),
+            (None, false) => AuditScope::Nothing,
+            (Some(_), false) => AuditScope::Access,
+            (Some(_), true) => AuditScope::AccessAndWrites,
+        };
+        more.rescue_password = self.rescue_password()?;
+        Ok(())
+    }
+
+    fn rescue_password(&self) -> Result<Option<Secret>, String> {
+        let Some(path) = &self.rescue_password_file else { return Ok(None) };
+        let content = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let text = raftkv_base::text::decode_file(&content).map_err(|why| format!("{}: {why}", path.display()))?;
+        let password = Secret::new(text.lines().next().unwrap_or_default());
+        if !(RESCUE_PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
+            return Err(format!(
+                "the password in --rescue-password-file needs {RESCUE_PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"
+            ));
+        }
+        Ok(Some(password))
+    }
+
+    pub fn open_audit_log(&self, node: NodeId, more: &mut MoreSettings) -> Result<Option<Arc<AuditLog>>, String> {
+        let Some(path) = &self.audit_log else { return Ok(None) };
+        let log = AuditLog::open(path, node).map_err(|error| {
+            format!(
+                "--audit-log {} can't be opened: {error}; name a file in a folder that this user may write",
+                path.display()
+            )
+        })?;
+        let log = Arc::new(log);
+        more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);
+        Ok(Some(log))
+    }
+}

@@ -1,0 +1,128 @@
+//! Finds the user of a request in HTTP/1: from the header `Authorization`, or else from the connection's certificate.
+//!
+//! A connection remembers its last login until the cluster's users change. So only its first request waits for the password.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use raftkv_base::access::{Caller, Identity};
+use raftkv_base::api::{Answer, Credentials, Error, ErrorCode, Outcome, Request};
+use raftkv_server::net::Visit;
+
+use super::request::HttpRequest;
+use super::routes::{Handled, HttpStep, ask, is_probe};
+
+#[derive(Default)]
+pub struct HttpUser {
+    /// The user of the current request. `None` is anonymous, and needs no allocation.
+    identity: Option<Arc<Identity>>,
+    /// The header for which `identity` holds, and the number of changes of the users at that time.
+    holds_for: Option<(Option<String>, u64)>,
+    /// The same for the login in progress.
+    awaited: Option<(Option<String>, u64)>,
+}
+
+/// The page has its own form. With the scheme Basic, the browser would show another one over it.
+pub fn challenge(is_from_page: bool) -> &'static str {
+    if is_from_page { r#"Bearer realm="raftkv""# } else { r#"Basic realm="raftkv", charset="UTF-8""# }
+}
+
+fn credentials_of(header: &str) -> Result<Credentials, Error> {
+    let malformed = || {
+        let message =
+            "the header Authorization needs Basic with name:password in base64 and UTF-8, or Bearer with a token";
+        Error::new(ErrorCode::LoginFailed, message)
+    };
+    let (scheme, rest) = header.trim().split_once(' ').ok_or_else(malformed)?;
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Ok(Credentials::token(rest.trim()));
+    }
+    let pair =
+        STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic")).ok_or_else(malformed)?;
+    let colon = pair.iter().position(|byte| *byte == b':').filter(|_| pair.len() > 1).ok_or_else(malformed)?;
+    Ok(Credentials::password(str::from_utf8(&pair[..colon]).map_err(|_| malformed())?, &pair[colon + 1..]))
+}
+
+impl HttpUser {
+    pub fn caller(&self) -> Caller {
+        self.identity.as_ref().map_or(Caller::ANONYMOUS, |identity| identity.caller)
+    }
+
+    /// Takes the user of a new request. Returns the credentials if they need a login first.
+    pub fn begin(&mut self, request: &HttpRequest, visit: &Visit<'_>) -> Option<Result<Credentials, Error>> {
+        let changes = visit.served().access_changes();
+        if changes == 0 {
+            return None;
+        }
+        if is_probe(request) {
+            *self = HttpUser {
+                identity: Some(Arc::new(Identity { caller: Caller::NODE, ..Identity::default() })),
+                ..HttpUser::default()
+            };
+            return None;
+        }
+        // A proxy may add a header of its own, which has done no harm so far.
+        let header = request.header("authorization").filter(|_| !visit.served().access().ignores_logins());
+        if self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes) {
+            return None;
+        }
+        let key = Some((header.map(str::to_string), changes));
+        self.identity = visit.certified_user().map(Arc::new);
+        (self.holds_for, self.awaited) = if header.is_some() { (None, key) } else { (key, None) };
+        header.map(credentials_of)
+    }
+
+    /// Moves a request into the user's home.
+    pub fn enter(&self, request: Request) -> Result<Request, Error> {
+        match self.identity.as_ref().filter(|identity| !identity.home.is_none()) {
+            Some(identity) => identity.home.enter(request),
+            None => Ok(request),
+        }
+    }
+
+    /// Each answer of the node passes here, also that to a login.
+    pub fn on_answer(&mut self, answer: &mut Answer) {
+        match (answer, &self.identity) {
+            (Ok(Outcome::LoggedIn(identity)), _) => {
+                self.holds_for = self.awaited.take();
+                if !identity.caller.is_anonymous() {
+                    self.identity = Some(Arc::clone(identity));
+                }
+            }
+            (Ok(outcome), Some(identity)) if !identity.home.is_none() => identity.home.leave(outcome),
+            _ => {}
+        }
+    }
+}
+
+/// Puts a login before the first question of `handled`. A request that asks the node nothing needs no user, and etcd's gateway
+/// has its own tokens.
+pub fn after_login(credentials: Result<Credentials, Error>, handled: Handled) -> Handled {
+    let Ok(HttpStep::Ask(..)) = handled else { return handled };
+    ask(Request::Login(Box::new(credentials?)), |answer, _| answer.map_err(Into::into).and(handled))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_gives_its_credentials_in_any_letter_case() {
+        let basic = |pair: &str| STANDARD.encode(pair);
+        assert_eq!(
+            credentials_of(&format!("bASIC  {} ", basic("jürgen:a:b c"))),
+            Ok(Credentials::password("jürgen", "a:b c"))
+        );
+        assert_eq!(credentials_of("BEARER rkv_1"), Ok(Credentials::token("rkv_1")));
+        for wrong in [
+            "Basic",
+            "Basic !",
+            "Digest YTpi",
+            &format!("Basic {}", basic("no colon")),
+            &format!("Basic {}", basic(":")),
+        ] {
+            assert_eq!(credentials_of(wrong).unwrap_err().code, ErrorCode::LoginFailed, "{wrong}");
+        }
+    }
+}
