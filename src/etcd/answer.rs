@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use bytes::{BufMut, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use raftkv_base::access::Home;
 use raftkv_base::{LeaseId, Record, RecordParts};
 
 use crate::call::OUTPUT_BYTES_TARGET;
@@ -102,10 +103,10 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    pub fn to_message(&self) -> KeyValue {
+    pub fn to_message(&self, home: &Home) -> KeyValue {
         let RecordParts { key, value, create_revision, mod_revision, version } = self.record.parts();
         KeyValue {
-            key: key.to_vec().into(),
+            key: key[home.0.len()..].to_vec().into(),
             create_revision: create_revision.0.cast_signed(),
             mod_revision: mod_revision.0.cast_signed(),
             version: version.cast_signed(),
@@ -126,19 +127,21 @@ pub(crate) enum PairContent {
 #[derive(Default)]
 pub(crate) struct Pairs {
     pub content: PairContent,
+    /// Each key begins with the home of the caller, which the answer leaves out.
+    home_bytes: usize,
     pairs: VecDeque<Pair>,
     encoded_bytes: usize,
 }
 
 impl Pairs {
-    pub fn new(content: PairContent) -> Pairs {
-        Pairs { content, ..Pairs::default() }
+    pub fn new(content: PairContent, home_bytes: usize) -> Pairs {
+        Pairs { content, home_bytes, ..Pairs::default() }
     }
 
     fn view<'a>(&self, pair: &'a Pair) -> PairView<'a> {
         let parts = pair.record.parts();
         let value = if self.content == PairContent::Whole { parts.value } else { &[] };
-        PairView { parts: RecordParts { value, ..parts }, lease: pair.lease }
+        PairView { parts: RecordParts { key: &parts.key[self.home_bytes..], value, ..parts }, lease: pair.lease }
     }
 
     pub fn len(&self) -> usize {

@@ -15,11 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{ErrorCode, Request};
+use raftkv_base::access::limits::SECRET_BYTES_MAX;
+use raftkv_base::access::{AccessMode, Caller, Identity, Secret};
+use raftkv_base::api::{Error, ErrorCode, Request};
 use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::View;
 
+use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::methods::{self, Method};
 use crate::status::CallError;
@@ -50,12 +53,30 @@ pub trait CallHost {
     fn note_revision(&self, revision: Revision);
     /// Whether the port has memory for further large answers.
     fn has_memory(&self) -> bool;
-    /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command.
-    fn read(&self, read: &mut dyn FnMut(View<'_>));
+    /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command. Fails if the rules of that
+    /// state refuse `needs`.
+    fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;
+    /// The revision of the state in [`CallHost::read`].
+    fn sound_revision(&self) -> Option<Revision>;
     /// Returns the answer if it is there at once. Otherwise [`Call::on_answer`] gets it, with the same `part`.
-    fn ask(&mut self, part: u16, request: Request) -> Option<Answer>;
+    fn ask(&mut self, part: u16, caller: Caller, request: Request) -> Option<Answer>;
     /// Makes the node answer the waiting poll of this call now.
     fn end_wait(&mut self);
+
+    /// The number of changes of users and roles that this node has applied. The methods below use the same rules, which may lag.
+    fn access_changes(&self) -> u64;
+    fn access_mode(&self) -> AccessMode;
+    /// Authentication is off, and no user has a home.
+    fn ignores_logins(&self) -> bool;
+    /// `None`: the token is unknown or has ended, or the node ignores logins.
+    fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
+    /// The user of the connection's certificate.
+    fn certified_user(&mut self) -> Option<Arc<Identity>>;
+    /// `None`: the cluster has no signing key yet.
+    fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String>;
+    fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error>;
+    /// Whether the caller has the rights, and consensus need not count or report the read.
+    fn passes_unseen(&self, caller: Caller, needs: &ReadNeeds) -> bool;
 }
 
 /// The gateway keeps some behaviour of its released versions.
@@ -108,6 +129,7 @@ enum CallState {
 
 /// The requests of one step.
 struct Questions {
+    caller: Caller,
     parts: Vec<Question>,
     open: usize,
     then: Resumption,
@@ -135,9 +157,24 @@ impl Call {
         Call {
             method,
             state: CallState::Waiting { until, is_due: false, next },
-            exchange: Exchange { options, inbox, input_ended: false, out, gathered_bytes: 0, if_canceled },
+            exchange: Exchange {
+                options,
+                token: None,
+                identity: None,
+                inbox,
+                input_ended: false,
+                out,
+                gathered_bytes: 0,
+                if_canceled,
+            },
             input_bytes: 0,
         }
+    }
+
+    /// Takes the value of the metadata `token` or `authorization`.
+    pub fn set_token(&mut self, value: &[u8]) {
+        let token = value.strip_prefix(b"Bearer ").unwrap_or(value);
+        self.exchange.token = (!token.is_empty()).then(|| Secret::new(&token[..token.len().min(SECRET_BYTES_MAX)]));
     }
 
     /// A call that has failed before its handler.
@@ -258,7 +295,13 @@ impl Call {
     fn resume(&mut self, node: &mut dyn CallHost, next: impl FnOnce(&mut Context<'_>) -> Flow) {
         let flow = next(&mut Context { node, call: &mut self.exchange });
         let question = |request| Question { request, answer: None };
+        let mut caller = self.exchange.caller();
         let (parts, then) = match flow {
+            Ok(Step::AskAsNode(request, then)) => {
+                // A cluster without users may have members that know no callers.
+                caller = if node.access_changes() == 0 { Caller::ANONYMOUS } else { Caller::NODE };
+                (vec![question(request)], Resumption::One(then))
+            }
             Ok(Step::Ask(request, then)) => (vec![question(request)], Resumption::One(then)),
             Ok(Step::AskAll(requests, then)) => (requests.into_iter().map(question).collect(), Resumption::All(then)),
             Ok(Step::Wait(until, next)) => {
@@ -269,14 +312,18 @@ impl Call {
             Err(status) => return self.end(Err(status), node),
         };
         let now = node.now();
-        self.send(Questions { parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
+        self.send(Questions { caller, parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
     }
 
     fn end(&mut self, status: Result<(), CallError>, node: &mut dyn CallHost) {
         if let Some(request) = self.exchange.if_canceled.take().filter(|_| status.is_err()) {
-            node.ask(u16::MAX, request);
+            node.ask(u16::MAX, self.exchange.caller(), request);
         }
-        self.state = CallState::Ended(Some(status.map_err(|status| self.method.report(status))));
+        let report = |status: CallError| {
+            let has_lost_user = self.exchange.identity.is_some() && status.requires_login();
+            self.method.report(if has_lost_user { status.about_token() } else { status })
+        };
+        self.state = CallState::Ended(Some(status.map_err(report)));
         self.exchange.inbox.clear();
         self.exchange.gathered_bytes = 0;
     }
@@ -285,7 +332,7 @@ impl Call {
     fn send(&mut self, mut questions: Questions, node: &mut dyn CallHost) {
         let wait = questions.parts.first().and_then(|first| first.request.describe().wait());
         for (part, question) in (0..).zip(&mut questions.parts).filter(|(_, question)| question.answer.is_none()) {
-            question.answer = node.ask(part, question.request.clone());
+            question.answer = node.ask(part, questions.caller, question.request.clone());
             questions.open += usize::from(question.answer.is_none());
         }
         questions.is_waiting = wait.is_some();

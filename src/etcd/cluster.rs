@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raftkv_base::api::{ErrorCode, MemberChange, MemberRole, Outcome, Request};
 use raftkv_base::{NodeId, Revision};
 
+use crate::access::{ReadNeeds, require_root};
 use crate::messages::etcdserverpb::{
     Member, MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest,
     MemberRemoveResponse, MoveLeaderRequest, MoveLeaderResponse,
@@ -16,7 +17,10 @@ use crate::step::{Answer, Context, Continuation, Flow, ask};
 
 fn member(id: NodeId, address: &str, is_learner: bool, cx: &Context<'_>) -> Member {
     // The state knows the port of a member that has been down since this node started.
-    let noted = || cx.read(|view| view.url_of(id).map(|url| String::from_utf8_lossy(url).into_owned()))?;
+    let noted = || {
+        cx.read(&ReadNeeds::Login, |view| view.url_of(id).map(|url| String::from_utf8_lossy(url).into_owned()))
+            .ok()??
+    };
     Member {
         id: id.get().into(),
         name: format!("node{id}"),
@@ -48,8 +52,10 @@ fn find_member(id: u64, then: impl Continuation<Option<(NodeId, bool)>>) -> Flow
     })
 }
 
-fn not_found() -> CallError {
-    CallError::of_etcd(Code::NotFound, "member not found")
+/// Ends a call whose change consensus never judges. A missing right is reported first.
+fn refuse(code: Code, sentence: &str, cx: &Context<'_>) -> Flow {
+    require_root("change the members or the leader", cx)?;
+    Err(CallError::of_etcd(code, sentence))
 }
 
 /// The leader refuses a change with raftkv's own reason, such as a majority that would be lost.
@@ -71,8 +77,8 @@ fn change(change: MemberChange, then: impl Continuation<Vec<Member>>) -> Flow {
 
 pub(crate) fn remove(cx: &mut Context<'_>) -> Flow {
     let MemberRemoveRequest { id } = request(cx)?;
-    find_member(id, |found, _| {
-        let (id, _) = found.ok_or_else(not_found)?;
+    find_member(id, |found, cx| {
+        let Some((id, _)) = found else { return refuse(Code::NotFound, "member not found", cx) };
         change(MemberChange::Remove { id }, |members, cx| {
             cx.finish(&MemberRemoveResponse { header: cx.header(Revision::ZERO), members })
         })
@@ -81,10 +87,10 @@ pub(crate) fn remove(cx: &mut Context<'_>) -> Flow {
 
 pub(crate) fn promote(cx: &mut Context<'_>) -> Flow {
     let MemberPromoteRequest { id } = request(cx)?;
-    find_member(id, |found, _| {
-        let (id, is_voter) = found.ok_or_else(not_found)?;
+    find_member(id, |found, cx| {
+        let Some((id, is_voter)) = found else { return refuse(Code::NotFound, "member not found", cx) };
         if is_voter {
-            return Err(CallError::of_etcd(Code::FailedPrecondition, "can only promote a learner member"));
+            return refuse(Code::FailedPrecondition, "can only promote a learner member", cx);
         }
         change(MemberChange::Promote { id }, |members, cx| {
             cx.finish(&MemberPromoteResponse { header: cx.header(Revision::ZERO), members })
@@ -95,9 +101,9 @@ pub(crate) fn promote(cx: &mut Context<'_>) -> Flow {
 /// Any node takes it, while etcd wants it at the leader.
 pub(crate) fn move_leader(cx: &mut Context<'_>) -> Flow {
     let MoveLeaderRequest { target_id } = request(cx)?;
-    find_member(target_id, |found, _| {
+    find_member(target_id, |found, cx| {
         let Some((id, true)) = found else {
-            return Err(CallError::of_etcd(Code::FailedPrecondition, "bad leader transferee"));
+            return refuse(Code::FailedPrecondition, "bad leader transferee", cx);
         };
         ask(Request::Transfer { to: Some(id) }, |answer, cx| {
             check_change(answer)?;

@@ -5,6 +5,7 @@ use raftkv_base::limits::POLL_WAIT_MAX;
 use raftkv_base::{Instruction, RecordMaker, Revision};
 use raftkv_kv::View;
 
+use crate::access::{ReadNeeds, ask_verdict, needs_verdict};
 use crate::answer::Pair;
 use crate::messages::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
@@ -16,23 +17,25 @@ use crate::range::read::RangeRead;
 use crate::range::require_key;
 use crate::state::{await_change, confirm, glance};
 use crate::status::{CallError, Code};
-use crate::step::{Context, Flow, Until, run, wait};
+use crate::step::{Context, Continuation, Flow, Until, run, wait};
 use crate::txn::end_of_lease;
 
 fn not_leader() -> CallError {
     CallError::new(Code::Unknown, "election: not leader")
 }
 
-fn place_of(leader: Option<LeaderKey>) -> Result<Place, CallError> {
-    let leader = leader.ok_or_else(|| CallError::new(Code::Unknown, "\"leader\" field must be provided"))?;
+fn place_of(leader: Option<LeaderKey>, cx: &Context<'_>) -> Result<Place, CallError> {
+    let mut leader = leader.ok_or_else(|| CallError::new(Code::Unknown, "\"leader\" field must be provided"))?;
     require_key(&leader.key)?;
+    cx.home().enter_key(&mut leader.key);
     Ok(Place { key: leader.key, created: Revision(leader.rev.cast_unsigned()), lease: leader.lease })
 }
 
 pub(crate) fn campaign(cx: &mut Context<'_>) -> Flow {
     let CampaignRequest { name, lease, value } = request(cx)?;
-    Waiter::join(name.clone(), lease, value, |won, cx| {
-        let (Place { key, created, lease }, revision) = won.ok_or_else(not_leader)?;
+    Waiter::join(name.clone(), lease, value, cx, |won, cx| {
+        let (Place { mut key, created, lease }, revision) = won.ok_or_else(not_leader)?;
+        cx.home().leave_key(&mut key);
         let leader = LeaderKey { name, key, rev: created.0.cast_signed(), lease };
         cx.finish(&CampaignResponse { header: cx.header(revision), leader: Some(leader) })
     })
@@ -40,7 +43,7 @@ pub(crate) fn campaign(cx: &mut Context<'_>) -> Flow {
 
 pub(crate) fn proclaim(cx: &mut Context<'_>) -> Flow {
     let ProclaimRequest { leader, value } = request(cx)?;
-    let place = place_of(leader)?;
+    let place = place_of(leader, cx)?;
     let put = Instruction::Put { key: place.key.clone(), value, end: end_of_lease(place.lease) };
     run(place.if_held(put), |result, cx| {
         if !has_held(&result) {
@@ -52,7 +55,7 @@ pub(crate) fn proclaim(cx: &mut Context<'_>) -> Flow {
 
 pub(crate) fn resign(cx: &mut Context<'_>) -> Flow {
     let ResignRequest { leader } = request(cx)?;
-    run(place_of(leader)?.leave(), |result, cx| cx.finish(&ResignResponse { header: cx.header(result.revision) }))
+    run(place_of(leader, cx)?.leave(), |result, cx| cx.finish(&ResignResponse { header: cx.header(result.revision) }))
 }
 
 fn first_of(keys: &KeyRange) -> RangeRead {
@@ -60,13 +63,23 @@ fn first_of(keys: &KeyRange) -> RangeRead {
 }
 
 fn answer(leader: &Pair, revision: Revision, cx: &Context<'_>) -> LeaderResponse {
-    LeaderResponse { header: cx.header(revision), kv: Some(leader.to_message()) }
+    LeaderResponse { header: cx.header(revision), kv: Some(leader.to_message(cx.home())) }
+}
+
+/// Goes on with the keys of the election that the request names, and with a confirmed revision.
+fn find_election(cx: &mut Context<'_>, then: impl Continuation<(KeyRange, Revision)>) -> Flow {
+    let LeaderRequest { mut name } = request(cx)?;
+    cx.home().enter_key(&mut name);
+    let keys = keys_of(&name);
+    if needs_verdict(&keys, cx) {
+        return ask_verdict(keys.clone(), |needed, cx| then((keys, needed), cx));
+    }
+    confirm(|needed, cx| then((keys, needed), cx))
 }
 
 pub(crate) fn leader(cx: &mut Context<'_>) -> Flow {
-    let LeaderRequest { name } = request(cx)?;
-    confirm(move |needed, cx| {
-        find(first_of(&keys_of(&name)), needed, cx, |(leader, revision), cx| {
+    find_election(cx, |(keys, needed), cx| {
+        find(first_of(&keys), needed, cx, |(leader, revision), cx| {
             let leader = leader.ok_or_else(|| CallError::new(Code::Unknown, "election: no leader"))?;
             cx.finish(&answer(&leader, revision, cx))
         })
@@ -74,8 +87,7 @@ pub(crate) fn leader(cx: &mut Context<'_>) -> Flow {
 }
 
 pub(crate) fn observe(cx: &mut Context<'_>) -> Flow {
-    let LeaderRequest { name } = request(cx)?;
-    confirm(move |needed, cx| find_leader(keys_of(&name), needed, cx))
+    find_election(cx, |(keys, needed), cx| find_leader(keys, needed, cx))
 }
 
 fn find_leader(keys: KeyRange, needed: Revision, cx: &mut Context<'_>) -> Flow {
@@ -122,10 +134,16 @@ fn follow(keys: KeyRange, leader: Pair, from: Revision) -> Flow {
                 }
             }
         };
-        glance(signal.revision.unwrap_or(from.prev()), cx, look, |news, cx| match news {
-            News::None(from) => follow(keys, leader, from),
-            News::Value(leader, revision) => announce(keys, leader, revision, cx),
-            News::End(revision) => find_leader(keys, revision, cx),
-        })
+        glance(
+            signal.revision.unwrap_or(from.prev()),
+            ReadNeeds::Range(keys.clone()),
+            cx,
+            look,
+            |news, cx| match news {
+                News::None(from) => follow(keys, leader, from),
+                News::Value(leader, revision) => announce(keys, leader, revision, cx),
+                News::End(revision) => find_leader(keys, revision, cx),
+            },
+        )
     })
 }

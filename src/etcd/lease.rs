@@ -102,7 +102,9 @@ pub(crate) fn time_to_live(cx: &mut Context<'_>) -> Flow {
     let LeaseTimeToLiveRequest { id, keys } = request(cx)?;
     run(Instruction::Lease { id: lease_of(id), with_keys: keys }, move |result, cx| {
         let ended = LeaseTimeToLiveResponse { header: cx.header(result.revision), id, ttl: -1, ..Default::default() };
-        let InstructionResult::Lease { left_ms, ttl_ms, keys } = result.returned else { return cx.finish(&ended) };
+        let InstructionResult::Lease { left_ms, ttl_ms, mut keys } = result.returned else { return cx.finish(&ended) };
+        keys.retain(|key| key.starts_with(&cx.home().0));
+        keys.iter_mut().for_each(|key| cx.home().leave_key(key));
         let [ttl, granted_ttl] = [left_ms, ttl_ms].map(|ms| (ms / 1000).cast_signed());
         cx.finish(&LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..ended })
     })

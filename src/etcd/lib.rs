@@ -6,6 +6,9 @@
 //! slices. The history keeps that revision readable meanwhile. The reads of a transaction work in the same way, after its
 //! writes. So no read is too large for consensus, and a follower shares one ReadIndex request among many reads.
 //!
+//! **Each request and each read names the call's user.** Consensus judges the requests. The host shows its state only to a handler
+//! that names its [`ReadNeeds`]. A handler puts the user's home before each key, and takes it off each key of an answer.
+//!
 //! **Handlers return steps.** A handler never waits. It returns a `Step` with the closure that goes on after the event.
 //!
 //! | file | content |
@@ -14,13 +17,16 @@
 //! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
 //! | `status`, `answer` | errors; messages that are written in pieces |
 //! | `state` | how a handler gets at a state that is new enough |
+//! | `access`, `auth` | the user of a call, and the rights of its reads; the service Auth |
 //! | `range`, `txn`, `compaction` | the service KV |
 //! | `watch`, `lease` | the services Watch and Lease |
 //! | `queue`, `election` | the services Lock and Election |
 //! | `cluster`, `maintenance`, `snapshot` | the services for operators, and the probe |
 //! | `reflection` | gRPC's reflection |
 
+mod access;
 mod answer;
+mod auth;
 mod call;
 mod cluster;
 mod compaction;
@@ -42,6 +48,7 @@ mod tests;
 mod txn;
 mod watch;
 
+pub use access::ReadNeeds;
 pub use answer::PREFIX_BYTES;
 pub use call::{Call, CallHost, CallOptions, Dialect, Progress};
 pub use maintenance::GATEWAY_VERSION;

@@ -1,21 +1,23 @@
-//! The short methods of the services Maintenance and Auth, and gRPC's probe. As in etcd, they need no leader.
+//! The short methods of the service Maintenance, and gRPC's probe. As in etcd, they need no leader.
 
 use bytes::Bytes;
 use raftkv_base::Revision;
+use raftkv_base::access::Power;
 use raftkv_base::api::{KeyRange, Order, Outcome, Request, StoredData};
 use raftkv_kv::{Version, View, Walk};
 
+use crate::access::{ReadNeeds, require_root};
 use crate::messages::etcdserverpb::alarm_request::AlarmAction;
 use crate::messages::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse, DefragmentResponse, HashKvRequest,
-    HashKvResponse, HashResponse, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentResponse, HashKvRequest, HashKvResponse,
+    HashResponse, StatusResponse,
 };
 use crate::messages::grpc_health_v1::health_check_response::ServingStatus;
 use crate::messages::grpc_health_v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::methods::request;
 use crate::state::Reading;
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, Flow, Until, ask, revision_of, wait};
+use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, revision_of, wait};
 
 /// The version of etcd whose answers gRPC gives. Kubernetes turns features on by it.
 pub(crate) const GRPC_VERSION: &str = "3.6.0";
@@ -26,14 +28,17 @@ const HASHED_BYTES_MAX: usize = 1024 * 1024;
 
 /// A node that can't report its storage still reports the rest.
 fn with_storage(then: impl Continuation<StoredData>) -> Flow {
-    ask(Request::Storage, |answer, cx| match answer {
+    let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Storage(stored)) => then(*stored, cx),
         _ => then(StoredData::default(), cx),
-    })
+    };
+    Ok(Step::AskAsNode(Request::Storage, Box::new(on_answer)))
 }
 
-pub(crate) fn status(_: &mut Context<'_>) -> Flow {
-    with_storage(|stored, _| {
+/// Only a user who may monitor learns the size of the data.
+pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
+    let may_monitor = cx.enforce(&ReadNeeds::Power("read the figures of the storage", Power::Monitor)).is_ok();
+    let report = |stored: StoredData| {
         ask(Request::Status, move |answer, cx| {
             let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
             let leaderless = status.leader.is_none().then(|| "etcdserver: no leader".to_string());
@@ -59,12 +64,16 @@ pub(crate) fn status(_: &mut Context<'_>) -> Flow {
             let db_size_quota = stored.data_bytes_max.cast_signed();
             cx.finish(&StatusResponse { version, storage_version, db_size_quota, ..for_gateway })
         })
-    })
+    };
+    if may_monitor { with_storage(move |stored, _| report(stored)) } else { report(StoredData::default()) }
 }
 
 /// An alarm follows the state of the node, so nobody needs to raise or clear it.
 pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
     let asked: AlarmRequest = request(cx)?;
+    if asked.action != AlarmAction::Get as i32 {
+        require_root("change the alarms", cx)?;
+    }
     if asked.action == AlarmAction::Activate as i32 {
         let message = "raftkv raises and clears its alarms by itself; raftkv status shows the problems of all nodes";
         return Err(CallError::new(Code::Unimplemented, message));
@@ -78,6 +87,7 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
 }
 
 pub(crate) fn defragment(cx: &mut Context<'_>) -> Flow {
+    require_root("defragment", cx)?;
     cx.finish(&DefragmentResponse { header: cx.header(cx.local_revision()) })
 }
 
@@ -97,6 +107,10 @@ impl Hashing {
 }
 
 impl Reading for Hashing {
+    fn needs(&self) -> ReadNeeds {
+        ReadNeeds::Power("hash all keys", Power::Root)
+    }
+
     fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         let at = *self.at.get_or_insert(view.revision());
         self.begun.get_or_insert((view.revision(), view.compacted()));
@@ -144,25 +158,17 @@ pub(crate) fn hash_kv(cx: &mut Context<'_>) -> Flow {
     })
 }
 
-pub(crate) fn auth_status(cx: &mut Context<'_>) -> Flow {
-    cx.finish(&AuthStatusResponse { header: cx.header(cx.local_revision()), enabled: false, auth_revision: 1 })
-}
-
-/// Clients go on without a token after this sentence.
-pub(crate) fn authenticate(_: &mut Context<'_>) -> Flow {
-    Err(CallError::of_etcd(Code::FailedPrecondition, "authentication is not enabled"))
-}
-
 /// The answer shows that the consensus thread runs. A node without a leader counts as healthy, or Kubernetes would restart it.
 pub(crate) fn check_health(cx: &mut Context<'_>) -> Flow {
     let HealthCheckRequest { service } = request(cx)?;
     if !service.is_empty() {
         return Err(CallError::new(Code::NotFound, "unknown service"));
     }
-    ask(Request::Status, |answer, cx| {
+    let on_answer = |answer: Answer, cx: &mut Context<'_>| {
         answer?;
         cx.finish(&HealthCheckResponse { status: ServingStatus::Serving.into() })
-    })
+    };
+    Ok(Step::AskAsNode(Request::Status, Box::new(on_answer)))
 }
 
 /// The status changes only when the node stops, which ends the call.

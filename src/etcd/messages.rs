@@ -3,6 +3,8 @@
 #![allow(clippy::all)]
 
 #[rustfmt::skip]
+pub mod authpb;
+#[rustfmt::skip]
 pub mod etcdserverpb;
 #[rustfmt::skip]
 pub mod grpc_health_v1;

@@ -6,9 +6,10 @@ use raftkv_base::api::{Action, Condition, ErrorCode, Transaction};
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_base::{Instruction, Revision};
 
+use crate::access::{identify, require_login};
 use crate::status::{CallError, Code};
 use crate::step::{Context, Flow, ask, decode};
-use crate::{cluster, compaction, election, lease, maintenance, queue, range, reflection, snapshot, txn, watch};
+use crate::{auth, cluster, compaction, election, lease, maintenance, queue, range, reflection, snapshot, txn, watch};
 
 /// The longest request, as in etcd.
 const REQUEST_BYTES_MAX: usize = 1536 * 1024;
@@ -57,12 +58,23 @@ enum Needs {
     NoCertificate,
 }
 
+/// Who may reach the handler. Each request and each read of the handler is judged as well.
+#[derive(Clone, Copy)]
+enum Gate {
+    /// The call has no user, so a token that has ended does no harm.
+    Open,
+    /// The handler's first request or read refuses a stranger.
+    Handler,
+    Login,
+}
+
 struct Row {
     path: &'static str,
     /// The paths of the JSON gateway, after `/v3/`.
     gateway: &'static [&'static str],
     shape: Shape,
     needs: Needs,
+    gate: Gate,
     handler: fn(&mut Context<'_>) -> Flow,
 }
 
@@ -71,64 +83,76 @@ const fn row(
     gateway: &'static [&'static str],
     shape: Shape,
     needs: Needs,
+    gate: Gate,
     handler: fn(&mut Context<'_>) -> Flow,
 ) -> Row {
-    Row { path, gateway, shape, needs, handler }
+    Row { path, gateway, shape, needs, gate, handler }
 }
 
 /// The most frequent methods come first.
 #[rustfmt::skip]
 const METHODS: &[Row] = {
-    use {Needs::*, Shape::*};
+    use {Gate::*, Needs::*, Shape::*};
     &[
-        row("/etcdserverpb.KV/Put", &["kv/put"], Unary, Store, txn::put),
-        row("/etcdserverpb.KV/Range", &["kv/range"], Unary, Store, range::range),
-        row("/etcdserverpb.KV/Txn", &["kv/txn"], Unary, Store, txn::txn),
-        row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Unary, Store, txn::delete_range),
-        row("/etcdserverpb.KV/RangeStream", &[], Download, Store, range::range_stream),
-        row("/etcdserverpb.KV/Compact", &["kv/compaction"], Unary, Store, compaction::compact),
-        row("/etcdserverpb.Watch/Watch", &["watch"], Watch, Store, watch::watch),
-        row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Unary, Store, lease::grant),
-        row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Dialogue, Store, lease::keep_alive),
-        row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Unary, Store, lease::revoke),
-        row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Unary, Store, lease::time_to_live),
-        row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Unary, Store, lease::list),
-        row("/v3lockpb.Lock/Lock", &["lock/lock"], Queued, Store, queue::lock),
-        row("/v3lockpb.Lock/Unlock", &["lock/unlock"], Unary, Store, queue::unlock),
-        row("/v3electionpb.Election/Campaign", &["election/campaign"], Queued, Store, election::campaign),
-        row("/v3electionpb.Election/Proclaim", &["election/proclaim"], Unary, Store, election::proclaim),
-        row("/v3electionpb.Election/Leader", &["election/leader"], Unary, Store, election::leader),
-        row("/v3electionpb.Election/Observe", &["election/observe"], Subscription, Store, election::observe),
-        row("/v3electionpb.Election/Resign", &["election/resign"], Unary, Store, election::resign),
-        row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Unary, Nothing, cluster::list),
+        row("/etcdserverpb.KV/Put", &["kv/put"], Unary, Store, Handler, txn::put),
+        row("/etcdserverpb.KV/Range", &["kv/range"], Unary, Store, Handler, range::range),
+        row("/etcdserverpb.KV/Txn", &["kv/txn"], Unary, Store, Handler, txn::txn),
+        row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Unary, Store, Handler, txn::delete_range),
+        row("/etcdserverpb.KV/RangeStream", &[], Download, Store, Handler, range::range_stream),
+        row("/etcdserverpb.KV/Compact", &["kv/compaction"], Unary, Store, Handler, compaction::compact),
+        row("/etcdserverpb.Watch/Watch", &["watch"], Watch, Store, Login, watch::watch),
+        row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Unary, Store, Handler, lease::grant),
+        row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Dialogue, Store, Handler, lease::keep_alive),
+        row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Unary, Store, Handler, lease::revoke),
+        row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Unary, Store, Handler, lease::time_to_live),
+        row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Unary, Store, Handler, lease::list),
+        row("/v3lockpb.Lock/Lock", &["lock/lock"], Queued, Store, Handler, queue::lock),
+        row("/v3lockpb.Lock/Unlock", &["lock/unlock"], Unary, Store, Handler, queue::unlock),
+        row("/v3electionpb.Election/Campaign", &["election/campaign"], Queued, Store, Handler, election::campaign),
+        row("/v3electionpb.Election/Proclaim", &["election/proclaim"], Unary, Store, Handler, election::proclaim),
+        row("/v3electionpb.Election/Leader", &["election/leader"], Unary, Store, Handler, election::leader),
+        row("/v3electionpb.Election/Observe", &["election/observe"], Subscription, Store, Handler, election::observe),
+        row("/v3electionpb.Election/Resign", &["election/resign"], Unary, Store, Handler, election::resign),
+        row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Unary, Nothing, Login, cluster::list),
         // The released gateway changes no members, and operators may have opened it to more clients for that reason.
-        row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, cluster::remove),
-        row("/etcdserverpb.Cluster/MemberPromote", &[], Unary, Nothing, cluster::promote),
-        row("/etcdserverpb.Maintenance/MoveLeader", &[], Unary, Nothing, cluster::move_leader),
-        row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Unary, StoreIfLed, maintenance::status),
-        row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Unary, StoreIfLed, maintenance::alarm),
-        row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, StoreIfLed, maintenance::defragment),
-        row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, StoreIfLed, maintenance::hash),
-        row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, StoreIfLed, maintenance::hash_kv),
-        row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Store, snapshot::snapshot),
-        row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, StoreIfLed, maintenance::auth_status),
-        row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Unary, Nothing, maintenance::authenticate),
-        row("/grpc.health.v1.Health/Check", &[], Unary, NoCertificate, maintenance::check_health),
-        row("/grpc.health.v1.Health/Watch", &[], Subscription, Nothing, maintenance::watch_health),
-        row("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &[], Dialogue, Nothing, reflection::serve),
-        row("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", &[], Dialogue, Nothing, reflection::serve),
+        row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, Handler, cluster::remove),
+        row("/etcdserverpb.Cluster/MemberPromote", &[], Unary, Nothing, Handler, cluster::promote),
+        row("/etcdserverpb.Maintenance/MoveLeader", &[], Unary, Nothing, Handler, cluster::move_leader),
+        row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Unary, StoreIfLed, Handler, maintenance::status),
+        row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Unary, StoreIfLed, Login, maintenance::alarm),
+        row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, StoreIfLed, Login, maintenance::defragment),
+        row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, StoreIfLed, Login, maintenance::hash),
+        row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, StoreIfLed, Login, maintenance::hash_kv),
+        row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Store, Handler, snapshot::snapshot),
+        row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, StoreIfLed, Handler, auth::status),
+        row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Unary, Nothing, Open, auth::authenticate),
+        row("/etcdserverpb.Auth/AuthEnable", &["auth/enable"], Unary, Store, Handler, auth::enable),
+        row("/etcdserverpb.Auth/AuthDisable", &["auth/disable"], Unary, Store, Handler, auth::disable),
+        row("/etcdserverpb.Auth/UserAdd", &["auth/user/add"], Unary, Store, Handler, auth::add_user),
+        row("/etcdserverpb.Auth/UserGet", &["auth/user/get"], Unary, Store, Handler, auth::get_user),
+        row("/etcdserverpb.Auth/UserList", &["auth/user/list"], Unary, Store, Handler, auth::list_users),
+        row("/etcdserverpb.Auth/UserDelete", &["auth/user/delete"], Unary, Store, Handler, auth::delete_user),
+        row("/etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], Unary, Store, Handler, auth::change_password),
+        row("/etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], Unary, Store, Handler, auth::grant_role),
+        row("/etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], Unary, Store, Handler, auth::revoke_role),
+        row("/etcdserverpb.Auth/RoleAdd", &["auth/role/add"], Unary, Store, Handler, auth::add_role),
+        row("/etcdserverpb.Auth/RoleGet", &["auth/role/get"], Unary, Store, Handler, auth::get_role),
+        row("/etcdserverpb.Auth/RoleList", &["auth/role/list"], Unary, Store, Handler, auth::list_roles),
+        row("/etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], Unary, Store, Handler, auth::delete_role),
+        row("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], Unary, Store, Handler, auth::grant_permission),
+        row("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], Unary, Store, Handler, auth::revoke_permission),
+        row("/grpc.health.v1.Health/Check", &[], Unary, NoCertificate, Open, maintenance::check_health),
+        row("/grpc.health.v1.Health/Watch", &[], Subscription, Nothing, Open, maintenance::watch_health),
+        row("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &[], Dialogue, Nothing, Open, reflection::serve),
+        row("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", &[], Dialogue, Nothing, Open, reflection::serve),
     ]
 };
 
 /// The beginnings of the paths of etcd's other methods, each with raftkv's own way.
-const OTHER_WAYS: [(&str, &str); 4] = [
+const OTHER_WAYS: [(&str, &str); 3] = [
     ("/etcdserverpb.Cluster/MemberAdd", "raftkv member add adds a member, or raftkv node --join"),
     ("/etcdserverpb.Cluster/MemberUpdate", "raftkv member move changes the address of a member"),
     ("/etcdserverpb.Maintenance/Downgrade", "raftkv backup and raftkv restore take the data to an older version"),
-    (
-        "/etcdserverpb.Auth/",
-        "authentication is off, and has no users or roles; raftkv certs makes certificates for clients",
-    ),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,9 +204,18 @@ impl Method {
     }
 }
 
-/// The first step of each call. A store begins at revision 0, and etcd at 1.
+/// The first step of each call.
 pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
-    let Row { needs, handler, .. } = METHODS[method.0];
+    let row = &METHODS[method.0];
+    match row.gate {
+        Gate::Open => prepare_store(row, cx),
+        Gate::Handler => identify(cx, |(), cx| prepare_store(row, cx)),
+        Gate::Login => identify(cx, |(), cx| require_login(cx, |(), cx| prepare_store(row, cx))),
+    }
+}
+
+/// A store begins at revision 0, and etcd at 1.
+fn prepare_store(&Row { needs, handler, .. }: &Row, cx: &mut Context<'_>) -> Flow {
     let has_leader = cx.node.leaderless_since().is_none();
     if needs == Needs::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));

@@ -10,6 +10,7 @@ use raftkv_base::api::{Comparison, KeyRange, Order, Request};
 use raftkv_base::limits::POLL_WAIT_MAX;
 use raftkv_base::{Attribute, Instruction, InstructionResult, Record, Revision, RoutineCondition, RoutineResult};
 
+use crate::access::ReadNeeds;
 use crate::answer::Pair;
 use crate::lease::grant_any;
 use crate::messages::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
@@ -83,28 +84,43 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    pub fn join(name: Bytes, lease: i64, value: Bytes, then: impl Continuation<Option<(Place, Revision)>>) -> Flow {
-        let with_lease = move |lease: i64| {
+    /// The place has its whole key, with the caller's home.
+    pub fn join(
+        mut name: Bytes,
+        lease: i64,
+        value: Bytes,
+        cx: &Context<'_>,
+        then: impl Continuation<Option<(Place, Revision)>>,
+    ) -> Flow {
+        cx.home().enter_key(&mut name);
+        let with_lease = move |lease: i64, cx: &Context<'_>| {
             let sign = if lease < 0 { "-" } else { "" };
             let key = [&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into();
             let place = Place { key, created: Revision::ZERO, lease };
-            Waiter { keys: keys_of(&name), value, place, put_at: Revision::ZERO, then: Box::new(then) }.put_key()
+            Waiter { keys: keys_of(&name), value, place, put_at: Revision::ZERO, then: Box::new(then) }.put_key(cx)
         };
-        if lease == 0 { grant_any(DEFAULT_TTL, |(_, lease), _| with_lease(lease)) } else { with_lease(lease) }
+        if lease == 0 { grant_any(DEFAULT_TTL, |(_, lease), cx| with_lease(lease, cx)) } else { with_lease(lease, cx) }
     }
 
     /// A caller that asks again with the same lease keeps its place. It puts the key again, so that the late cancel of an earlier
     /// call can't take the lock away.
-    fn put_key(mut self) -> Flow {
+    fn put_key(mut self, cx: &Context<'_>) -> Flow {
         let key = self.place.key.clone();
         let put = Instruction::Put { key: key.clone(), value: self.value.clone(), end: end_of_lease(self.place.lease) };
-        run(Instruction::all(vec![put]), |result, cx| {
+        let may_read_queue = (!cx.caller().is_anonymous()).then(|| Instruction::RequireRead(self.keys.clone()));
+        run(Instruction::all([put].into_iter().chain(may_read_queue).collect()), |result, cx| {
             self.put_at = result.revision;
             // A holder that asks again must keep its lock. So the call withdraws only a new key, until it has to wait.
             cx.call.if_canceled = Some(self.withdrawal(result.revision));
             let look = move |view: raftkv_kv::View<'_>| view.get(&key).map(Record::create_revision);
-            glance(result.revision, cx, look, move |created, cx| self.on_placed(created, result.revision, cx))
+            glance(result.revision, self.needs(), cx, look, move |created, cx| {
+                self.on_placed(created, result.revision, cx)
+            })
         })
+    }
+
+    fn needs(&self) -> ReadNeeds {
+        ReadNeeds::Range(self.keys.clone())
     }
 
     /// Deletes the key if it has this create revision, and if no later call has put it.
@@ -138,7 +154,7 @@ impl Waiter {
                 let is_same = |now: &&Record| now.create_revision() == predecessor.create_revision();
                 (view.get(predecessor.key()).filter(is_same).cloned(), view.revision())
             };
-            glance(revision, cx, look, |(predecessor, revision), cx| match predecessor {
+            glance(revision, self.needs(), cx, look, |(predecessor, revision), cx| match predecessor {
                 Some(predecessor) => self.await_end_of(predecessor, revision),
                 None => self.find_predecessor(revision, cx),
             })
@@ -150,20 +166,24 @@ impl Waiter {
         let look = move |view: raftkv_kv::View<'_>| {
             view.get(&key).filter(|record| record.create_revision() == created).map(|_| view.revision())
         };
-        glance(confirmed, cx, look, |revision, cx| (self.then)(revision.map(|revision| (self.place, revision)), cx))
+        glance(confirmed, self.needs(), cx, look, |revision, cx| {
+            (self.then)(revision.map(|revision| (self.place, revision)), cx)
+        })
     }
 }
 
 pub(crate) fn lock(cx: &mut Context<'_>) -> Flow {
     let LockRequest { name, lease } = request(cx)?;
-    Waiter::join(name, lease, Bytes::new(), |won, cx| {
-        let (place, revision) = won.ok_or_else(|| CallError::new(Code::Unknown, "mutex: session is expired"))?;
+    Waiter::join(name, lease, Bytes::new(), cx, |won, cx| {
+        let (mut place, revision) = won.ok_or_else(|| CallError::new(Code::Unknown, "mutex: session is expired"))?;
+        cx.home().leave_key(&mut place.key);
         cx.finish(&LockResponse { header: cx.header(revision), key: place.key })
     })
 }
 
 pub(crate) fn unlock(cx: &mut Context<'_>) -> Flow {
-    let UnlockRequest { key } = request(cx)?;
+    let UnlockRequest { mut key } = request(cx)?;
     require_key(&key)?;
+    cx.home().enter_key(&mut key);
     run(Instruction::Delete(key), |result, cx| cx.finish(&UnlockResponse { header: cx.header(result.revision) }))
 }

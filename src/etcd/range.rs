@@ -5,9 +5,11 @@ mod ranking;
 pub(crate) mod read;
 
 use raftkv_base::Revision;
+use raftkv_base::access::Home;
 use raftkv_base::api::{KeyRange, ListingRestarts};
 
 use self::read::{RangeRead, ReadAt};
+use crate::access::{ask_verdict, needs_verdict};
 use crate::answer::Pieces;
 use crate::messages::etcdserverpb::RangeRequest;
 use crate::messages::etcdserverpb::RangeResponse;
@@ -28,6 +30,15 @@ pub(crate) fn selected(key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange
     }
 }
 
+/// Like [`selected`], below the caller's home.
+pub(crate) fn selected_in(home: &Home, key: &bytes::Bytes, range_end: &bytes::Bytes) -> KeyRange {
+    let mut range = selected(key, range_end);
+    if !home.is_none() {
+        home.enter_range(&mut range);
+    }
+    range
+}
+
 pub(crate) fn require_key(key: &[u8]) -> Result<(), CallError> {
     if key.is_empty() { Err(CallError::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
 }
@@ -35,21 +46,25 @@ pub(crate) fn require_key(key: &[u8]) -> Result<(), CallError> {
 /// Goes on with the revision that the state must have.
 fn when_current(
     asked: &RangeRequest,
+    read: RangeRead,
     cx: &mut Context<'_>,
-    then: impl FnOnce(Revision, &mut Context<'_>) -> Flow + Send + 'static,
+    then: impl FnOnce(RangeRead, Revision, &mut Context<'_>) -> Flow + Send + 'static,
 ) -> Flow {
+    if needs_verdict(read.range(), cx) {
+        return ask_verdict(read.range().clone(), |needed, cx| then(read, needed, cx));
+    }
     // The gateway's reads have always been linearizable. A follower acknowledges a write before it has applied it.
     if asked.serializable && !cx.is_gateway() {
-        then(cx.node.known_revision().max(Revision(1)), cx)
+        then(read, cx.node.known_revision().max(Revision(1)), cx)
     } else {
-        confirm(then)
+        confirm(|needed, cx| then(read, needed, cx))
     }
 }
 
 pub(crate) fn range(cx: &mut Context<'_>) -> Flow {
     let asked: RangeRequest = request(cx)?;
-    let read = RangeRead::new(&asked, cx.call.options.dialect)?;
-    when_current(&asked, cx, move |needed, cx| read_whole(read, needed, ListingRestarts::default(), cx))
+    let read = RangeRead::new(&asked, cx.call.options.dialect, cx.home())?;
+    when_current(&asked, read, cx, |read, needed, cx| read_whole(read, needed, ListingRestarts::default(), cx))
 }
 
 fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, cx: &mut Context<'_>) -> Flow {
@@ -70,8 +85,8 @@ fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, 
 
 pub(crate) fn range_stream(cx: &mut Context<'_>) -> Flow {
     let asked: RangeRequest = request(cx)?;
-    let read = RangeRead::new(&asked, cx.call.options.dialect)?.in_chunks_of(CHUNK_BYTES)?;
-    when_current(&asked, cx, move |needed, cx| read_chunk(read, needed, cx))
+    let read = RangeRead::new(&asked, cx.call.options.dialect, cx.home())?.in_chunks_of(CHUNK_BYTES)?;
+    when_current(&asked, read, cx, read_chunk)
 }
 
 fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> Flow {

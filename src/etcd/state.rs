@@ -7,6 +7,7 @@ use raftkv_base::api::{ErrorCode, KeyRange, Outcome, Request, WatchPoll};
 use raftkv_base::{Moment, Revision, Role};
 use raftkv_kv::View;
 
+use crate::access::ReadNeeds;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, Flow, Step, Until, wait};
 
@@ -18,8 +19,8 @@ const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const GATHERED_BYTES_SMALL: usize = 256 * 1024;
 
 /// A linearizable read whose answer matters only for its revision. All such reads of a turn share one request.
-pub(crate) fn confirmation() -> Request {
-    Request::Get { key: Bytes::from_static(b"\0revision"), revision: None }
+pub(crate) fn confirmation(then: impl Continuation<Answer>) -> Flow {
+    Ok(Step::AskAsNode(Request::Get { key: Bytes::from_static(b"\0revision"), revision: None }, Box::new(then)))
 }
 
 /// The revision in the answer to a [`confirmation`]. It includes every write that was acknowledged before the question.
@@ -31,11 +32,14 @@ pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> 
 }
 
 pub(crate) fn confirm(then: impl Continuation<Revision>) -> Flow {
-    Ok(Step::Ask(confirmation(), Box::new(|answer, cx| then(confirmed_revision(answer)?, cx))))
+    confirmation(|answer, cx| then(confirmed_revision(answer)?, cx))
 }
 
 /// Work on the node's own state, in slices. Consensus waits during each slice.
 pub(crate) trait Reading: Sized + Send + 'static {
+    /// The rules of each slice's state must grant these rights.
+    fn needs(&self) -> ReadNeeds;
+
     /// Does a bounded part of the work. Returns whether the work is complete.
     fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError>;
 
@@ -45,20 +49,32 @@ pub(crate) trait Reading: Sized + Send + 'static {
 
     /// Runs the slices on a state that has the revision `needed`, and passes the result on.
     fn run(self, needed: Revision, cx: &mut Context<'_>, then: impl Continuation<Result<Self, CallError>>) -> Flow {
-        Slices { reading: self, needed, stalled_since: None }.go_on(cx, then)
+        Slices { needs: self.needs(), reading: self, needed, stalled_since: None, has_confirmed_rules: false }
+            .go_on(cx, then)
     }
 }
 
 struct Slices<R> {
     reading: R,
+    needs: ReadNeeds,
     needed: Revision,
     stalled_since: Option<Moment>,
+    has_confirmed_rules: bool,
 }
 
 impl<R: Reading> Slices<R> {
     fn go_on(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> Flow {
-        let read = cx.read(|view| (view.revision() >= self.needed).then(|| self.reading.read_some(view)));
-        let Some(result) = read.flatten() else { return self.await_state(cx, then) };
+        let read = cx.read(&self.needs, |view| (view.revision() >= self.needed).then(|| self.reading.read_some(view)));
+        let result = match read.map(Option::flatten) {
+            Ok(Some(result)) => result,
+            Ok(None) => return self.await_state(cx, then),
+            Err(refusal) if self.has_confirmed_rules => Err(refusal),
+            // A grant makes no revision, so a state with the needed revision can still lack it.
+            Err(_) => {
+                self.has_confirmed_rules = true;
+                return confirmation(|_, cx| self.go_on(cx, then));
+            }
+        };
         self.stalled_since = None;
         cx.call.gathered_bytes = self.reading.gathered_bytes();
         match result.and_then(|is_complete| check_memory(cx).map(|()| is_complete)) {
@@ -73,7 +89,7 @@ impl<R: Reading> Slices<R> {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
             self.stalled_since = Some(now);
-            return Ok(Step::Ask(confirmation(), Box::new(|_, cx| self.go_on(cx, then))));
+            return confirmation(|_, cx| self.go_on(cx, then));
         };
         if now.since(since) >= STATE_AWAITED_MAX {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
@@ -96,11 +112,16 @@ fn check_memory(cx: &Context<'_>) -> Result<(), CallError> {
 
 /// A reading of a single slice.
 pub(crate) struct Glance<F, T> {
+    needs: ReadNeeds,
     look: Option<F>,
     seen: Option<T>,
 }
 
 impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> Reading for Glance<F, T> {
+    fn needs(&self) -> ReadNeeds {
+        self.needs.clone()
+    }
+
     fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         self.seen = self.look.take().map(|look| look(view));
         Ok(true)
@@ -110,11 +131,12 @@ impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> Reading for G
 /// Looks once at a state that has the revision `needed`.
 pub(crate) fn glance<T: Send + 'static>(
     needed: Revision,
+    needs: ReadNeeds,
     cx: &mut Context<'_>,
     look: impl FnOnce(View<'_>) -> T + Send + 'static,
     then: impl Continuation<T>,
 ) -> Flow {
-    let glance = Glance { look: Some(look), seen: None };
+    let glance = Glance { needs, look: Some(look), seen: None };
     glance.run(needed, cx, |glance, cx| then(glance?.seen.expect("it has looked"), cx))
 }
 

@@ -53,6 +53,20 @@ impl CallError {
         self.message.ends_with(COMPACTED)
     }
 
+    pub(crate) fn requires_login(&self) -> bool {
+        self.cause.starts_with(ErrorCode::LoginRequired.as_str())
+    }
+
+    /// Clients log in again after this sentence.
+    pub(crate) fn about_token(self) -> CallError {
+        CallError { cause: self.cause, ..CallError::of_etcd(Code::Unauthenticated, "invalid auth token") }
+    }
+
+    /// The form in which etcd puts an error into the `cancel_reason` of a watch.
+    pub(crate) fn as_cancel_reason(&self) -> String {
+        format!("rpc error: code = {:?} desc = {}", self.code, self.message)
+    }
+
     /// Replaces an error that came after the write. A client must not conclude that nothing was done.
     pub(crate) fn after_write(self) -> CallError {
         let cause = if self.cause.is_empty() { self.message } else { self.cause };

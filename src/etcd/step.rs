@@ -1,14 +1,17 @@
 //! What a handler can do: the steps that it returns, and the context in which it runs.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
+use raftkv_base::access::{Caller, Home, Identity, Secret};
 pub use raftkv_base::api::Answer;
 use raftkv_base::api::{Outcome, Request};
 use raftkv_base::{Instruction, Revision, RoutineResult};
 use raftkv_kv::View;
 
+use crate::access::ReadNeeds;
 use crate::answer::put_prefix;
 use crate::call::{CallHost, CallOptions, Dialect};
 use crate::messages::etcdserverpb::ResponseHeader;
@@ -27,6 +30,8 @@ pub(crate) enum Step {
     Done,
     /// A message from the client ends the wait of a poll.
     Ask(Request, Then<Answer>),
+    /// The request has the node's own rights. So the handler must pass nothing on that needs a right.
+    AskAsNode(Request, Then<Answer>),
     /// The requests are independent of each other.
     AskAll(Vec<Request>, Then<Vec<Answer>>),
     Wait(Until, Then<()>),
@@ -47,6 +52,10 @@ pub(crate) enum Until {
 /// The part of a call that its handler and its transport share.
 pub(crate) struct Exchange {
     pub options: CallOptions,
+    /// The first step of the call replaces it with `identity`.
+    pub token: Option<Secret>,
+    /// `None`: the caller is anonymous.
+    pub identity: Option<Arc<Identity>>,
     pub inbox: VecDeque<Bytes>,
     pub input_ended: bool,
     /// Messages with their prefixes. The last one may be incomplete.
@@ -57,6 +66,12 @@ pub(crate) struct Exchange {
     pub if_canceled: Option<Request>,
 }
 
+impl Exchange {
+    pub fn caller(&self) -> Caller {
+        self.identity.as_ref().map_or(Caller::ANONYMOUS, |identity| identity.caller)
+    }
+}
+
 pub(crate) struct Context<'a> {
     pub node: &'a mut dyn CallHost,
     pub call: &'a mut Exchange,
@@ -65,6 +80,25 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     pub fn is_gateway(&self) -> bool {
         self.call.options.dialect == Dialect::Gateway
+    }
+
+    /// Whether the cluster has ever had a user, as far as this node knows.
+    pub fn has_users(&self) -> bool {
+        self.node.access_changes() > 0
+    }
+
+    pub fn caller(&self) -> Caller {
+        self.call.caller()
+    }
+
+    pub fn home(&self) -> &Home {
+        static NO_HOME: Home = Home(Bytes::new());
+        self.call.identity.as_ref().map_or(&NO_HOME, |identity| &identity.home)
+    }
+
+    /// By the rules that this node has applied.
+    pub fn enforce(&self, needs: &ReadNeeds) -> Result<(), CallError> {
+        if self.has_users() { Ok(self.node.enforce(self.caller(), needs)?) } else { Ok(()) }
     }
 
     pub fn header(&self, revision: Revision) -> Option<ResponseHeader> {
@@ -84,13 +118,13 @@ impl Context<'_> {
     }
 
     /// Consensus waits meanwhile, so `read` must be short. `None`: see [`CallHost::read`].
-    pub fn read<T>(&self, read: impl FnOnce(View<'_>) -> T) -> Option<T> {
-        read_state(&*self.node, read)
+    pub fn read<T>(&self, needs: &ReadNeeds, read: impl FnOnce(View<'_>) -> T) -> Result<Option<T>, CallError> {
+        read_state(&*self.node, self.caller(), needs, read)
     }
 
     /// The node's own revision, which may lag.
     pub fn local_revision(&self) -> Revision {
-        self.read(|view| view.revision()).unwrap_or_default()
+        self.node.sound_revision().unwrap_or_default()
     }
 
     pub fn next_message<M: Message + Default>(&mut self) -> Result<Option<M>, CallError> {
@@ -99,10 +133,15 @@ impl Context<'_> {
 }
 
 /// Like [`Context::read`], for a handler that writes into the output meanwhile.
-pub(crate) fn read_state<T>(node: &dyn CallHost, read: impl FnOnce(View<'_>) -> T) -> Option<T> {
+pub(crate) fn read_state<T>(
+    node: &dyn CallHost,
+    caller: Caller,
+    needs: &ReadNeeds,
+    read: impl FnOnce(View<'_>) -> T,
+) -> Result<Option<T>, CallError> {
     let (mut read, mut result) = (Some(read), None);
-    node.read(&mut |view| result = read.take().map(|read| read(view)));
-    result
+    node.read(caller, needs, &mut |view| result = read.take().map(|read| read(view)))?;
+    Ok(result)
 }
 
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, CallError> {

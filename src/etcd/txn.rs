@@ -26,11 +26,12 @@ use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, ask, decode};
 
 pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
-    let asked: PutRequest = request(cx)?;
+    let mut asked: PutRequest = request(cx)?;
     if asked.lease != 0 || asked.prev_kv || asked.ignore_value || asked.ignore_lease {
         return begin(OperationRequest::RequestPut(asked), cx);
     }
     require_key(&asked.key)?;
+    cx.home().enter_key(&mut asked.key);
     ask(Request::Write(Operation::Put { key: asked.key, value: asked.value }), |answer, cx| {
         let Outcome::Put { revision } = answer? else { return Err(CallError::unexpected()) };
         cx.node.note_revision(revision);
@@ -49,7 +50,7 @@ pub(crate) fn txn(cx: &mut Context<'_>) -> Flow {
 }
 
 fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> Flow {
-    write(Plan::new(asked, cx.call.options.dialect)?, Level::Current, ListingRestarts::default())
+    write(Plan::new(asked, cx)?, Level::Current, ListingRestarts::default())
 }
 
 fn write(plan: Plan, level: Level, restarts: ListingRestarts) -> Flow {
@@ -83,7 +84,7 @@ fn result_of(answer: Answer) -> Result<RoutineResult, CallError> {
 fn read(result: RoutineResult, plan: Plan, attempt: (Level, ListingRestarts), cx: &mut Context<'_>) -> Flow {
     let (revision, has_written) = (result.revision, result.revision > result.began);
     cx.node.note_revision(revision);
-    let report = TxnReport::new(plan.root(), result)?;
+    let report = TxnReport::new(plan.root(), result, cx.home())?;
     if !report.has_reads() {
         return report.into_answer(cx.header(revision)).finish(cx);
     }

@@ -13,26 +13,28 @@
 
 mod delivery;
 mod groups;
+mod rights;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_base::access::{Caller, Home};
 use raftkv_base::api::{ErrorCode, KeyRange};
-use raftkv_base::{Moment, Revision};
+use raftkv_base::{Instruction, Moment, Revision};
 use raftkv_kv::View;
 
 use self::delivery::{Delivered, Delivery, Writer};
 use self::groups::Groups;
-use crate::answer::put_prefix;
+use crate::access::ReadNeeds;
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::etcdserverpb::watch_create_request::FilterType;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::range::selected;
+use crate::range::selected_in;
 use crate::state::{Signal, await_change, confirmation, confirmed_revision};
 use crate::status::CallError;
-use crate::step::{Answer, Context, Flow, Step, Until, read_state, revision_of, wait};
+use crate::step::{Answer, Context, Flow, Step, Until, ask, read_state, revision_of, routine_result, wait};
 
 /// The id in an answer that belongs to no watch.
 const NO_WATCH: i64 = -1;
@@ -49,6 +51,8 @@ const STEP_MESSAGES_MAX: usize = 1024;
 
 pub(crate) struct Subscription {
     range: KeyRange,
+    /// The events leave out this many bytes of each key.
+    home_bytes: usize,
     /// No search needs to look at an earlier revision for it.
     from: Revision,
     with_previous: bool,
@@ -63,6 +67,9 @@ pub(crate) struct Subscription {
 type Subscriptions = BTreeMap<i64, Subscription>;
 
 struct WatchStream {
+    caller: Caller,
+    /// All watches have passed the rules after this number of changes of the users.
+    judged_changes: u64,
     watches: Subscriptions,
     held_bytes: usize,
     next_id: i64,
@@ -76,6 +83,8 @@ struct WatchStream {
 
 pub(crate) fn watch(cx: &mut Context<'_>) -> Flow {
     let stream = WatchStream {
+        caller: cx.caller(),
+        judged_changes: 0,
         watches: BTreeMap::new(),
         held_bytes: 0,
         next_id: 0,
@@ -92,6 +101,17 @@ fn answer(id: i64, revision: Revision, cx: &Context<'_>) -> WatchResponse {
     WatchResponse { header: cx.header(revision), watch_id: id, ..WatchResponse::default() }
 }
 
+/// Answers the request for a new watch.
+fn refuse(cancel_reason: String, revision: Revision, cx: &mut Context<'_>) {
+    cx.send(&WatchResponse { created: true, canceled: true, cancel_reason, ..answer(NO_WATCH, revision, cx) });
+}
+
+fn watched_by(asked: &WatchCreateRequest, home: &Home) -> KeyRange {
+    // The copies let the message go.
+    let [key, range_end] = [&asked.key, &asked.range_end].map(|bytes| Bytes::copy_from_slice(bytes));
+    selected_in(home, &key.max(Bytes::from_static(&[0])), &range_end)
+}
+
 impl WatchStream {
     fn go_on(mut self: Box<Self>, cx: &mut Context<'_>) -> Flow {
         cx.call.gathered_bytes = self.held_bytes;
@@ -103,7 +123,8 @@ impl WatchStream {
         }
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
         let mut writer = Writer { header, dialect, out: &mut cx.call.out, visits: 0 };
-        match read_state(&*cx.node, |view| self.work(view, &mut writer)).transpose()? {
+        // `work` judges the range of each watch.
+        match read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.work(view, &mut writer))?.transpose()? {
             None => self.await_state(cx, |stream, cx| stream.go_on(cx)),
             Some(work) => {
                 self.stalled_since = None;
@@ -136,15 +157,40 @@ impl WatchStream {
         if cx.node.leaderless_since().is_some() && !cx.is_gateway() {
             return self.take_messages(count, Revision::ZERO, cx);
         }
-        let on_answer = move |answer: Answer, cx: &mut Context<'_>| match confirmed_revision(answer) {
+        let count = match rights::first_for_verdict(count, cx) {
+            Some((0, range)) => return self.ask_verdict(range),
+            Some((earlier, _)) => earlier,
+            None => count,
+        };
+        confirmation(move |answer, cx| self.on_confirmation(count, confirmed_revision(answer), cx))
+    }
+
+    /// The client's next message creates a watch of `range`.
+    fn ask_verdict(self: Box<Self>, range: KeyRange) -> Flow {
+        ask(Instruction::RequireRead(range).into(), |answer, cx| match answer {
+            Err(error) if matches!(error.code, ErrorCode::PermissionDenied | ErrorCode::RateLimited) => {
+                cx.call.inbox.pop_front();
+                refuse(CallError::from(error).as_cancel_reason(), cx.local_revision(), cx);
+                wait(Until::Turn, |cx| self.go_on(cx))
+            }
+            answer => self.on_confirmation(1, routine_result(answer).map(|result| result.revision), cx),
+        })
+    }
+
+    fn on_confirmation(
+        self: Box<Self>,
+        count: usize,
+        confirmed: Result<Revision, CallError>,
+        cx: &mut Context<'_>,
+    ) -> Flow {
+        match confirmed {
             Err(status) if cx.is_gateway() => Err(status),
             confirmed => self.take_messages(count, confirmed.unwrap_or_default(), cx),
-        };
-        Ok(Step::Ask(confirmation(), Box::new(on_answer)))
+        }
     }
 
     fn take_messages(mut self: Box<Self>, count: usize, confirmed: Revision, cx: &mut Context<'_>) -> Flow {
-        let Some((local, compacted)) = cx.read(|view| (view.revision(), view.compacted())) else {
+        let Some((local, compacted)) = cx.read(&ReadNeeds::Login, |view| (view.revision(), view.compacted()))? else {
             return self.await_state(cx, move |stream, cx| stream.take_messages(count, confirmed, cx));
         };
         let now = local.max(confirmed).max(Revision(1));
@@ -183,20 +229,26 @@ impl WatchStream {
 
     /// Returns the id of the new watch.
     fn on_create(&mut self, asked: &WatchCreateRequest, now: Revision, cx: &mut Context<'_>) -> Option<i64> {
-        let created = match asked.start_revision {
-            ..0 if !cx.is_gateway() => Err("etcdserver: mvcc: required revision has been compacted"),
-            _ => self.create(asked, now, cx.is_gateway()),
+        let range = watched_by(asked, cx.home());
+        let created = match cx.enforce(&ReadNeeds::Range(range.clone())) {
+            Err(refusal) => Err(refusal.as_cancel_reason()),
+            Ok(()) => self.create(asked, range, now, cx).map_err(str::to_string),
         };
-        let head = WatchResponse { created: true, ..answer(created.unwrap_or(NO_WATCH), now, cx) };
-        let cancel_reason = created.err().unwrap_or_default().to_string();
-        cx.send(&WatchResponse { canceled: created.is_err(), cancel_reason, ..head });
-        created.ok()
+        let id = created.map_err(|reason| refuse(reason, now, cx)).ok()?;
+        cx.send(&WatchResponse { created: true, ..answer(id, now, cx) });
+        Some(id)
     }
 
-    fn create(&mut self, asked: &WatchCreateRequest, now: Revision, must_fragment: bool) -> Result<i64, &'static str> {
-        // The copies let the message go.
-        let [key, range_end] = [&asked.key, &asked.range_end].map(|bytes| Bytes::copy_from_slice(bytes));
-        let range = selected(&key.max(Bytes::from_static(&[0])), &range_end);
+    fn create(
+        &mut self,
+        asked: &WatchCreateRequest,
+        range: KeyRange,
+        now: Revision,
+        cx: &Context<'_>,
+    ) -> Result<i64, &'static str> {
+        if asked.start_revision < 0 && !cx.is_gateway() {
+            return Err("etcdserver: mvcc: required revision has been compacted");
+        }
         if !range.contains(&range.start) {
             return Err("mvcc: watcher range is empty");
         }
@@ -210,12 +262,13 @@ impl WatchStream {
         let lacks = |filter: FilterType| !asked.filters.contains(&filter.into());
         let subscription = Subscription {
             range,
+            home_bytes: cx.home().0.len(),
             from: revision_of(asked.start_revision).unwrap_or(now.next()),
             with_previous: asked.prev_kv,
             with_puts: lacks(FilterType::Noput),
             with_deletes: lacks(FilterType::Nodelete),
             with_progress: asked.progress_notify,
-            takes_fragments: asked.fragment || must_fragment,
+            takes_fragments: asked.fragment || cx.is_gateway(),
             is_quiet: true,
         };
         self.held_bytes += WATCH_OVERHEAD_BYTES + subscription.range.bytes();
@@ -245,9 +298,7 @@ impl WatchStream {
         if self.remove(id) {
             let compact_revision = first.0.cast_signed();
             let canceled = WatchResponse { canceled: true, compact_revision, ..writer.head(id, Revision::ZERO) };
-            let bytes = prost::Message::encoded_len(&canceled);
-            put_prefix(bytes, bytes, writer.out);
-            prost::Message::encode_raw(&canceled, writer.out);
+            writer.send(&canceled, &[]);
         }
     }
 
@@ -257,6 +308,9 @@ impl WatchStream {
     fn work(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<Work, CallError> {
         let first = view.first_watchable().max(view.compacted().unwrap_or_default());
         while writer.has_time() && writer.out.len() < OUTPUT_BYTES_TARGET {
+            if self.judged_changes != view.access().changes() {
+                self.judge_again(view, writer)?;
+            }
             if let Some(delivery) = self.deliveries.front_mut() {
                 let (id, watch) =
                     (delivery.id, self.watches.get_mut(&delivery.id).expect("its end removes its deliveries"));
@@ -316,12 +370,14 @@ impl WatchStream {
         }
         // A node that has stopped applying the log looks like an idle one. Only a read exposes it.
         let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
-            Err(error) if error.code == ErrorCode::Timeout && cx.read(|view| view.revision() < from) == Some(true) => {
+            Err(error)
+                if error.code == ErrorCode::Timeout && cx.node.sound_revision().is_some_and(|own| own < from) =>
+            {
                 Err(error.into())
             }
             _ => self.go_on(cx),
         };
-        Ok(Step::Ask(confirmation(), Box::new(on_answer)))
+        confirmation(on_answer)
     }
 }
 

@@ -29,7 +29,7 @@ use raftkv_http2::PREFACE;
 use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit, result_cost_bytes};
 use raftkv_wire::input::take_with;
 
-use super::etcd_node::EtcdNode;
+use super::etcd_node::{EtcdNode, KnownUsers};
 use super::gateway::{GatewayCall, GatewayProgress};
 use super::grpc::GrpcConnection;
 use super::login::{HttpUser, after_login, challenge};
@@ -45,6 +45,7 @@ const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
 
 pub struct HttpConnection {
     site: Arc<Site>,
+    known_users: KnownUsers,
     parser: RequestParser,
     input: BytesMut,
     input_ended: bool,
@@ -86,6 +87,7 @@ impl HttpConnection {
     pub fn new(site: Arc<Site>, now: Moment) -> HttpConnection {
         HttpConnection {
             site,
+            known_users: KnownUsers::default(),
             parser: RequestParser::default(),
             input: BytesMut::new(),
             input_ended: false,
@@ -262,7 +264,10 @@ impl HttpConnection {
 
     fn run_call(&mut self, mut call: Box<GatewayCall>, out: &mut BytesMut, visit: &mut Visit<'_>) -> HttpState {
         let now = visit.port.now;
-        let progress = call.advance(out, &mut EtcdNode { site: &self.site, visit, call: self.call });
+        let progress = call.advance(
+            out,
+            &mut EtcdNode { site: &self.site, visit, call: self.call, known_users: &mut self.known_users },
+        );
         self.is_streaming = call.is_streaming();
         match progress {
             GatewayProgress::Works => HttpState::Calling(call),
@@ -337,7 +342,7 @@ impl ClientSession for HttpConnection {
     fn on_close(&mut self, visit: &mut Visit<'_>) {
         self.release_promise();
         if let HttpState::Calling(call) = replace(&mut self.state, HttpState::Finished) {
-            call.cancel(&mut EtcdNode { site: &self.site, visit, call: self.call });
+            call.cancel(&mut EtcdNode { site: &self.site, visit, call: self.call, known_users: &mut self.known_users });
         }
     }
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
-use raftkv_base::access::{Caller, Need, Permission, Right};
-use raftkv_base::api::Request;
+use raftkv_base::access::{AccessMode, Caller, Identity, Secret};
+use raftkv_base::api::{Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{Answer, CallHost};
+use raftkv_etcd::{Answer, CallHost, ReadNeeds};
 use raftkv_kv::View;
 use raftkv_server::net::{Tag, Visit};
 
@@ -19,6 +19,44 @@ pub struct EtcdNode<'a, 'v> {
     pub visit: &'a mut Visit<'v>,
     /// The number of the call in its session.
     pub call: u32,
+    pub known_users: &'a mut KnownUsers,
+}
+
+/// The users that the calls of one connection have had since the last change of the users.
+#[derive(Default)]
+pub struct KnownUsers {
+    access_changes: u64,
+    /// The outer `None`: no call has looked yet.
+    of_certificate: Option<Option<Arc<Identity>>>,
+    of_last_token: Option<KnownToken>,
+}
+
+struct KnownToken {
+    token: Secret,
+    identity: Arc<Identity>,
+    until_s: u64,
+}
+
+impl EtcdNode<'_, '_> {
+    fn forget_outdated_users(&mut self) {
+        let access_changes = self.access_changes();
+        if self.known_users.access_changes != access_changes {
+            *self.known_users = KnownUsers { access_changes, ..KnownUsers::default() };
+        }
+    }
+
+    fn look_up(&self, token: &Secret) -> Option<KnownToken> {
+        let access = Some(self.visit.served().access()).filter(|access| !access.ignores_logins())?;
+        let of_program = || Some((access.identify_token(token.expose())?, u64::MAX));
+        let (identity, until_s) = access.identify_signed(token.expose()).or_else(of_program)?;
+        Some(KnownToken { token: token.clone(), identity: Arc::new(identity), until_s })
+    }
+}
+
+/// A proxy can send the calls of several clients on one connection. So the time must not show where two tokens differ.
+fn is_same_token(one: &Secret, other: &Secret) -> bool {
+    let (one, other) = (one.expose(), other.expose());
+    one.len() == other.len() && one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other)) == 0
 }
 
 impl CallHost for EtcdNode<'_, '_> {
@@ -68,16 +106,57 @@ impl CallHost for EtcdNode<'_, '_> {
         has_memory(&self.visit.port)
     }
 
-    fn read(&self, read: &mut dyn FnMut(View<'_>)) {
-        let all_keys = Need { operation: "read", right: Right::Prefix(Permission::Read, &[]) };
-        let _ = self.visit.served().read_sound(Caller::ANONYMOUS, &all_keys, read);
+    fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {
+        self.visit.served().read_sound(caller, needs, read).unwrap_or(Ok(()))
     }
 
-    fn ask(&mut self, part: u16, request: Request) -> Option<Answer> {
-        self.visit.ask(Tag { call: self.call, part }, Caller::ANONYMOUS, request)
+    fn sound_revision(&self) -> Option<Revision> {
+        self.visit.served().sound_revision()
+    }
+
+    fn ask(&mut self, part: u16, caller: Caller, request: Request) -> Option<Answer> {
+        self.visit.ask(Tag { call: self.call, part }, caller, request)
     }
 
     fn end_wait(&mut self) {
         self.visit.end_wait(self.call);
+    }
+
+    fn access_changes(&self) -> u64 {
+        self.visit.served().access_changes()
+    }
+
+    fn access_mode(&self) -> AccessMode {
+        self.visit.served().access_mode()
+    }
+
+    fn ignores_logins(&self) -> bool {
+        self.access_changes() == 0 || self.visit.served().access().ignores_logins()
+    }
+
+    fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>> {
+        self.forget_outdated_users();
+        if !self.known_users.of_last_token.as_ref().is_some_and(|last| is_same_token(&last.token, token)) {
+            self.known_users.of_last_token = self.look_up(token);
+        }
+        let known = self.known_users.of_last_token.as_ref()?;
+        (self.unix_ms() / 1000 < known.until_s).then(|| Arc::clone(&known.identity))
+    }
+
+    fn certified_user(&mut self) -> Option<Arc<Identity>> {
+        self.forget_outdated_users();
+        self.known_users.of_certificate.get_or_insert_with(|| self.visit.certified_user().map(Arc::new)).clone()
+    }
+
+    fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String> {
+        self.visit.served().access().sign_login(caller, until_s)
+    }
+
+    fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error> {
+        self.visit.served().enforce(caller, needs)
+    }
+
+    fn passes_unseen(&self, caller: Caller, needs: &ReadNeeds) -> bool {
+        self.visit.served().passes_unseen(caller, needs)
     }
 }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use protox::Compiler;
 
-const ETCD_FILES: [&str; 6] = [
+const ETCD_FILES: [&str; 7] = [
+    "etcd/auth.proto",
     "etcd/kv.proto",
     "etcd/rpc.proto",
     "etcd/lock.proto",
@@ -16,8 +17,8 @@ const ETCD_FILES: [&str; 6] = [
     "grpc/reflection.proto",
 ];
 /// The package of each of these files.
-const ETCD_PACKAGES: [&str; 6] =
-    ["mvccpb", "etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1", "grpc.reflection.v1"];
+const ETCD_PACKAGES: [&str; 7] =
+    ["authpb", "mvccpb", "etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1", "grpc.reflection.v1"];
 
 fn root() -> PathBuf {
     env!("CARGO_MANIFEST_DIR").into()

@@ -8,6 +8,7 @@
 
 use std::ops::RangeInclusive;
 
+use raftkv_base::access::Home;
 use raftkv_base::api::{KeyRange, Order};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{RecordMaker, RecordParts, Revision};
@@ -15,7 +16,8 @@ use raftkv_kv::{StoredRecord, Version, View, Walk};
 
 use super::count::Counting;
 use super::ranking::Ranking;
-use super::{require_key, selected};
+use super::{require_key, selected_in};
+use crate::access::ReadNeeds;
 use crate::answer::{Pair, PairContent, Pairs, Pieces};
 use crate::call::Dialect;
 use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -60,6 +62,8 @@ impl ReadAt {
 #[derive(Clone)]
 struct Query {
     range: KeyRange,
+    /// The answer leaves out this many bytes of each key.
+    home_bytes: usize,
     /// `None`: only the count.
     content: Option<PairContent>,
     limit: usize,
@@ -118,7 +122,7 @@ pub(crate) struct RangeRead {
 }
 
 impl RangeRead {
-    pub fn new(asked: &RangeRequest, dialect: Dialect) -> Result<RangeRead, CallError> {
+    pub fn new(asked: &RangeRequest, dialect: Dialect, home: &Home) -> Result<RangeRead, CallError> {
         require_key(&asked.key)?;
         let (Ok(order), Ok(target)) = (SortOrder::try_from(asked.sort_order), SortTarget::try_from(asked.sort_target))
         else {
@@ -126,7 +130,8 @@ impl RangeRead {
         };
         let content = if asked.keys_only { PairContent::WithoutValue } else { PairContent::Whole };
         let mut query = Query {
-            range: selected(&asked.key, &asked.range_end),
+            range: selected_in(home, &asked.key, &asked.range_end),
+            home_bytes: home.0.len(),
             content: (!asked.count_only).then_some(content),
             limit: usize::try_from(asked.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
             target,
@@ -142,9 +147,10 @@ impl RangeRead {
     }
 
     /// Reads all pairs of `range`.
-    pub fn all(range: KeyRange, instant: ReadAt) -> RangeRead {
+    pub fn all(range: KeyRange, home: &Home, instant: ReadAt) -> RangeRead {
         let query = Query {
             range,
+            home_bytes: home.0.len(),
             content: Some(PairContent::Whole),
             limit: usize::MAX,
             target: SortTarget::Key,
@@ -160,7 +166,7 @@ impl RangeRead {
     /// Reads the key of `range` that was created first, or with [`Order::Descending`] last, among those created `before`.
     pub fn by_creation(range: KeyRange, order: Order, before: Option<Revision>) -> RangeRead {
         let created = 0..=before.map_or(i64::MAX, |before| before.0.cast_signed() - 1);
-        let all = RangeRead::all(range, ReadAt::Current).query;
+        let all = RangeRead::all(range, &Home::default(), ReadAt::Current).query;
         let query = Query { limit: 1, target: SortTarget::Create, order, limits_keys: false, created, ..all };
         RangeRead::of(query, ReadAt::Current)
     }
@@ -170,7 +176,7 @@ impl RangeRead {
             instant,
             stage: Stage::Walking(None),
             store_revision: None,
-            pairs: Pairs::new(query.content.unwrap_or_default()),
+            pairs: Pairs::new(query.content.unwrap_or_default(), query.home_bytes),
             ranking: (query.target != SortTarget::Key).then(|| Ranking::new(query.target, query.order, query.limit)),
             count: 0,
             admitted: 0,
@@ -194,6 +200,10 @@ impl RangeRead {
 
     pub fn anew(&self) -> RangeRead {
         RangeRead::of(self.query.clone(), self.instant.clone())
+    }
+
+    pub fn range(&self) -> &KeyRange {
+        &self.query.range
     }
 
     pub fn instant(&self) -> &ReadAt {
@@ -221,7 +231,7 @@ impl RangeRead {
     pub fn take_pairs(&mut self) -> Pairs {
         self.copied_bytes = 0;
         let content = self.pairs.content;
-        std::mem::replace(&mut self.pairs, Pairs::new(content))
+        std::mem::replace(&mut self.pairs, Pairs::new(content, self.query.home_bytes))
     }
 
     /// The fields of a `RangeResponse`.
@@ -303,6 +313,10 @@ impl RangeRead {
 }
 
 impl Reading for RangeRead {
+    fn needs(&self) -> ReadNeeds {
+        ReadNeeds::Range(self.query.range.clone())
+    }
+
     fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         if self.store_revision.is_none() {
             self.begin(view)?;

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::Buf;
 use prost::Message;
+use raftkv_base::access::{self, AccessMode, Identity, Secret};
 use raftkv_base::api::{Answer, Error, ErrorCode, Outcome, Request};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Command, CommandKind, Members, Moment, NodeId, Revision};
 use raftkv_kv::{CommandResult, Store, View};
 
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::{Call, CallError, CallHost, CallOptions, Dialect, Method, Progress};
+use crate::{Call, CallError, CallHost, CallOptions, Dialect, Method, Progress, ReadNeeds};
 
 /// A call that is still ready after this many runs spins.
 const RUNS_MAX: usize = 100;
@@ -187,13 +188,50 @@ impl CallHost for Follower {
         true
     }
 
-    fn read(&self, read: &mut dyn FnMut(View<'_>)) {
+    fn read(&self, _: access::Caller, _: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {
         if self.is_readable {
             read(self.own.view());
         }
+        Ok(())
     }
 
-    fn ask(&mut self, _: u16, request: Request) -> Option<Answer> {
+    fn sound_revision(&self) -> Option<Revision> {
+        self.is_readable.then(|| self.own.view().revision())
+    }
+
+    fn access_changes(&self) -> u64 {
+        0
+    }
+
+    fn access_mode(&self) -> AccessMode {
+        AccessMode::Off
+    }
+
+    fn ignores_logins(&self) -> bool {
+        true
+    }
+
+    fn user_of_token(&mut self, _: &Secret) -> Option<Arc<Identity>> {
+        None
+    }
+
+    fn certified_user(&mut self) -> Option<Arc<Identity>> {
+        None
+    }
+
+    fn sign_login(&self, _: access::Caller, _: u64) -> Option<String> {
+        None
+    }
+
+    fn enforce(&self, _: access::Caller, _: &ReadNeeds) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn passes_unseen(&self, _: access::Caller, _: &ReadNeeds) -> bool {
+        true
+    }
+
+    fn ask(&mut self, _: u16, _: access::Caller, request: Request) -> Option<Answer> {
         if let Request::Changes(_) = request {
             self.poll = Some(request);
             return None;

@@ -2,11 +2,13 @@
 
 use std::vec;
 
+use raftkv_base::access::Home;
 use raftkv_base::api::KeyRange;
 use raftkv_base::{InstructionResult, Revision, RoutineResult};
 use raftkv_kv::View;
 
 use super::plan::Planned;
+use crate::access::ReadNeeds;
 use crate::answer::{Pairs, Pieces};
 use crate::messages::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader, TxnResponse};
 use crate::range::read::{RangeRead, ReadAt};
@@ -39,14 +41,15 @@ pub(super) struct TxnReport {
 }
 
 /// Follows the operations in their order.
-struct Replay {
+struct Replay<'a> {
+    home: &'a Home,
     before: Revision,
     /// The keys that the operations so far have written.
     written: Vec<KeyRange>,
     reads: Vec<RangeRead>,
 }
 
-impl Replay {
+impl Replay<'_> {
     fn revision(&self) -> Revision {
         if self.written.is_empty() { self.before } else { self.before.next() }
     }
@@ -63,13 +66,14 @@ impl Replay {
             }
             (Planned::Put(put), _) => {
                 let range = KeyRange::key(&put.key);
-                self.reads.extend(put.prev_kv.then(|| RangeRead::all(range.clone(), ReadAt::At(self.before))));
+                self.reads
+                    .extend(put.prev_kv.then(|| RangeRead::all(range.clone(), self.home, ReadAt::At(self.before))));
                 self.written.push(range);
                 PerformedKind::Put { with_previous: put.prev_kv }
             }
             (Planned::Delete { range, with_previous }, InstructionResult::Number(deleted)) => {
                 let with_previous = *with_previous && deleted > 0;
-                self.reads.extend(with_previous.then(|| RangeRead::all(range.clone(), self.instant())));
+                self.reads.extend(with_previous.then(|| RangeRead::all(range.clone(), self.home, self.instant())));
                 self.written.extend((deleted > 0).then(|| range.clone()));
                 PerformedKind::Delete { deleted, with_previous }
             }
@@ -100,8 +104,8 @@ impl Replay {
 }
 
 impl TxnReport {
-    pub fn new(root: &Planned, result: RoutineResult) -> Result<TxnReport, CallError> {
-        let mut replay = Replay { before: result.began, written: Vec::new(), reads: Vec::new() };
+    pub fn new(root: &Planned, result: RoutineResult, home: &Home) -> Result<TxnReport, CallError> {
+        let mut replay = Replay { home, before: result.began, written: Vec::new(), reads: Vec::new() };
         let returned = match (root, result.returned) {
             (Planned::Txn { .. }, branch) => Some(branch),
             (_, InstructionResult::Branch { results, .. }) => results.into_iter().next(),
@@ -121,6 +125,10 @@ impl TxnReport {
 }
 
 impl Reading for TxnReport {
+    fn needs(&self) -> ReadNeeds {
+        ReadNeeds::Ranges(self.reads.iter().map(|read| read.range().clone()).collect())
+    }
+
     fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
         for read in self.reads[self.done..].iter_mut().take(SLICE_KEYS_MAX) {
             if !read.read_some(view)? {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use raftkv_base::access::Home;
 use raftkv_base::api::{Action, Comparison, Expected, KeyRange, Request};
 use raftkv_base::limits::ROUTINE_PARTS_MAX;
 use raftkv_base::protobuf::fields::fields;
@@ -13,8 +14,9 @@ use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::messages::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
 use crate::range::read::{RangeRead, ReadAt};
-use crate::range::{require_key, selected};
+use crate::range::{require_key, selected_in};
 use crate::status::{CallError, Code};
+use crate::step::Context;
 
 /// Most conditions or operations in one list, as in etcd. A nested transaction has what the lists around it leave.
 const OPERATIONS_MAX: usize = raftkv_base::limits::GATEWAY_OPERATIONS_MAX;
@@ -35,38 +37,48 @@ pub(super) enum Planned {
     Txn { conditions: Vec<RoutineCondition>, success: Vec<Planned>, failure: Vec<Planned> },
 }
 
-pub(super) struct Plan(Planned);
+pub(super) struct Plan {
+    root: Planned,
+    /// The keys that any branch reads from the history. The write needs the right on them, so a refused read refuses the write.
+    /// Empty for an anonymous caller, which has either all rights or none.
+    later_reads: Vec<KeyRange>,
+}
 
 impl Plan {
-    pub fn new(asked: OperationRequest, dialect: Dialect) -> Result<Plan, CallError> {
-        let root = planned(asked, OPERATIONS_MAX, dialect)?;
+    pub fn new(asked: OperationRequest, cx: &Context<'_>) -> Result<Plan, CallError> {
+        let root = planned(asked, OPERATIONS_MAX, cx.call.options.dialect, cx.home())?;
         // etcd reports all other faults first.
         if let Planned::Txn { .. } = root {
             root.writes()?;
         }
-        Ok(Plan(root))
+        let mut later_reads = Vec::new();
+        if !cx.caller().is_anonymous() {
+            root.list_reads(&mut later_reads);
+        }
+        Ok(Plan { root, later_reads })
     }
 
     pub fn root(&self) -> &Planned {
-        &self.0
+        &self.root
     }
 
     /// A routine returns a branch: that of the transaction, or one whose first result is that of the only operation.
     pub fn request(&self, level: Level) -> Request {
-        if let Some(request) = self.0.as_conditional_put() {
+        if let Some(request) = self.root.as_conditional_put(&self.later_reads) {
             return request;
         }
-        let root = self.0.instruction(level).expect("the root is no range");
-        let hold = (level == Level::Current && self.0.reads_after_write()).then_some(Instruction::HoldHistory);
-        match (root, hold) {
-            (Instruction::If { conditions, mut then, mut otherwise }, hold)
-                if matches!(self.0, Planned::Txn { .. }) =>
-            {
+        let root = self.root.instruction(level).expect("the root is no range");
+        let hold = (level == Level::Current && self.root.reads_after_write()).then_some(Instruction::HoldHistory);
+        // The needs of a branch count even if the other branch runs.
+        let rights = self.later_reads.iter().cloned().map(Instruction::RequireRead);
+        match root {
+            Instruction::If { conditions, mut then, mut otherwise } if matches!(self.root, Planned::Txn { .. }) => {
                 then.extend(hold.clone());
+                then.extend(rights);
                 otherwise.extend(hold);
                 Instruction::If { conditions, then, otherwise }.into()
             }
-            (root, hold) => Instruction::all([root].into_iter().chain(hold).collect()).into(),
+            root => Instruction::all([root].into_iter().chain(hold).chain(rights).collect()).into(),
         }
     }
 }
@@ -91,10 +103,10 @@ pub(super) fn check_element_count(message: &[u8]) -> Result<(), CallError> {
     Ok(())
 }
 
-fn planned(asked: OperationRequest, room: usize, dialect: Dialect) -> Result<Planned, CallError> {
+fn planned(asked: OperationRequest, room: usize, dialect: Dialect, home: &Home) -> Result<Planned, CallError> {
     Ok(match asked {
-        OperationRequest::RequestRange(range) => Planned::Range(Box::new(RangeRead::new(&range, dialect)?)),
-        OperationRequest::RequestPut(put) => {
+        OperationRequest::RequestRange(range) => Planned::Range(Box::new(RangeRead::new(&range, dialect, home)?)),
+        OperationRequest::RequestPut(mut put) => {
             require_key(&put.key)?;
             if put.ignore_value && !put.value.is_empty() {
                 return Err(invalid("value is provided"));
@@ -102,13 +114,14 @@ fn planned(asked: OperationRequest, room: usize, dialect: Dialect) -> Result<Pla
             if put.ignore_lease && put.lease != 0 {
                 return Err(invalid("lease is provided"));
             }
+            home.enter_key(&mut put.key);
             Planned::Put(put)
         }
         OperationRequest::RequestDeleteRange(delete) => {
             require_key(&delete.key)?;
-            Planned::Delete { range: selected(&delete.key, &delete.range_end), with_previous: delete.prev_kv }
+            Planned::Delete { range: selected_in(home, &delete.key, &delete.range_end), with_previous: delete.prev_kv }
         }
-        OperationRequest::RequestTxn(txn) => planned_txn(txn, room, dialect)?,
+        OperationRequest::RequestTxn(txn) => planned_txn(txn, room, dialect, home)?,
     })
 }
 
@@ -116,21 +129,23 @@ fn planned_txn(
     TxnRequest { compare, success, failure }: TxnRequest,
     room: usize,
     dialect: Dialect,
+    home: &Home,
 ) -> Result<Planned, CallError> {
     let longest = compare.len().max(success.len()).max(failure.len());
     let left = room.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
     // The gateway has always given each list the whole limit.
     let left = if dialect == Dialect::Gateway { room } else { left };
     let branch = |operations: Vec<RequestOp>| {
-        let one =
-            |RequestOp { request }| planned(request.ok_or_else(|| CallError::invalid(KEY_NOT_FOUND))?, left, dialect);
+        let one = |RequestOp { request }| {
+            planned(request.ok_or_else(|| CallError::invalid(KEY_NOT_FOUND))?, left, dialect, home)
+        };
         operations.into_iter().map(one).collect::<Result<Vec<_>, _>>()
     };
-    let conditions = compare.into_iter().map(condition).collect::<Result<_, _>>()?;
+    let conditions = compare.into_iter().map(|compare| condition(compare, home)).collect::<Result<_, _>>()?;
     Ok(Planned::Txn { conditions, success: branch(success)?, failure: branch(failure)? })
 }
 
-fn condition(compare: Compare) -> Result<RoutineCondition, CallError> {
+fn condition(compare: Compare, home: &Home) -> Result<RoutineCondition, CallError> {
     require_key(&compare.key)?;
     let unknown = |_| CallError::invalid("the comparison has an unknown result or target");
     let how = match CompareResult::try_from(compare.result).map_err(unknown)? {
@@ -146,7 +161,7 @@ fn condition(compare: Compare) -> Result<RoutineCondition, CallError> {
         CompareTarget::Value => Attribute::Value(compare.value),
         CompareTarget::Lease => Attribute::Lease(compare.lease),
     };
-    Ok(RoutineCondition::Each { range: selected(&compare.key, &compare.range_end), how, attribute })
+    Ok(RoutineCondition::Each { range: selected_in(home, &compare.key, &compare.range_end), how, attribute })
 }
 
 /// The keys that some operations may write.
@@ -191,6 +206,17 @@ impl Planned {
             Planned::Delete { range, .. } => WriteSet { puts: BTreeSet::new(), deletes: vec![range] },
             Planned::Txn { success, failure, .. } => WriteSet::of_branch(success)?.with(WriteSet::of_branch(failure)?),
         })
+    }
+
+    fn list_reads(&self, reads: &mut Vec<KeyRange>) {
+        match self {
+            Planned::Range(read) => reads.push(read.range().clone()),
+            Planned::Put(put) => reads.extend(put.prev_kv.then(|| KeyRange::key(&put.key))),
+            Planned::Delete { range, with_previous } => reads.extend(with_previous.then(|| range.clone())),
+            Planned::Txn { success, failure, .. } => {
+                success.iter().chain(failure).for_each(|inner| inner.list_reads(reads));
+            }
+        }
     }
 
     fn has(&self, is_wanted: fn(&Planned) -> bool) -> bool {
@@ -246,7 +272,7 @@ impl Planned {
     }
 
     /// Kubernetes creates and updates nearly all objects in this way, which the store applies without a draft.
-    fn as_conditional_put(&self) -> Option<Request> {
+    fn as_conditional_put(&self, later_reads: &[KeyRange]) -> Option<Request> {
         let Planned::Txn { conditions, success, failure } = self else { return None };
         let ([RoutineCondition::Each { range, how, attribute }], [Planned::Put(put)]) = (&conditions[..], &success[..])
         else {
@@ -254,6 +280,10 @@ impl Planned {
         };
         let is_plain = put.lease == 0 && !(put.prev_kv || put.ignore_value || put.ignore_lease);
         if !is_plain || range.only_key() != Some(&put.key) || failure.iter().any(Planned::has_instruction) {
+            return None;
+        }
+        // The comparison needs the right to read only its own key.
+        if later_reads.iter().any(|read| read != range) {
             return None;
         }
         let expected = match *attribute {

@@ -56,7 +56,7 @@ impl Writer<'_> {
         head.encode_raw(self.out);
     }
 
-    fn send(&mut self, head: &WatchResponse, events: &[u8]) {
+    pub fn send(&mut self, head: &WatchResponse, events: &[u8]) {
         self.begin(head, events.len());
         self.out.put_slice(events);
     }
@@ -69,11 +69,15 @@ struct EventView<'a> {
     previous: Option<PairView<'a>>,
 }
 
+fn without_home<'a>(parts: RecordParts<'a>, watch: &Subscription) -> RecordParts<'a> {
+    RecordParts { key: &parts.key[watch.home_bytes..], ..parts }
+}
+
 impl<'a> EventView<'a> {
     /// `None`: the watch filters it out.
     fn of(change: KeyChange<'a>, view: View<'a>, watch: &Subscription, visits: &mut usize) -> Option<EventView<'a>> {
         let pair = |version: raftkv_kv::Version<'a>| PairView {
-            parts: version.record.parts(),
+            parts: without_home(version.record.parts(), watch),
             lease: view.lease_of_version(version),
         };
         let previous = change.previous.filter(|_| watch.with_previous).map(pair);
@@ -82,7 +86,7 @@ impl<'a> EventView<'a> {
                 watch.with_puts.then(|| EventView { kind: EventType::Put, current: pair(version), previous })
             }
             None => {
-                let (key, mod_revision) = (change.key, change.revision);
+                let (key, mod_revision) = (&change.key[watch.home_bytes..], change.revision);
                 let parts = RecordParts { key, value: &[], create_revision: Revision::ZERO, mod_revision, version: 0 };
                 let current = PairView { parts, lease: LeaseId(0) };
                 watch.with_deletes.then_some(EventView { kind: EventType::Delete, current, previous })

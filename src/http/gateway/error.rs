@@ -9,7 +9,7 @@ fn http_status(code: Code) -> u16 {
     match code {
         Code::InvalidArgument | Code::OutOfRange => 400,
         Code::PermissionDenied => 403,
-        Code::Unauthenticated => 403,
+        Code::Unauthenticated => 401,
         Code::NotFound => 404,
         Code::FailedPrecondition => 412,
         Code::ResourceExhausted => 429,

@@ -92,6 +92,9 @@ impl GatewayCall {
         }
         let requires_leader = request.header("grpc-metadata-hasleader") == Some("true");
         let mut call = Call::new(method, CallOptions { dialect: Dialect::Gateway, requires_leader });
+        if let Some(token) = request.header("authorization") {
+            call.set_token(token.as_bytes());
+        }
         messages.into_iter().for_each(|message| call.on_message(message));
         call.on_input_end();
         Ok(GatewayCall {

@@ -1,6 +1,7 @@
 //! The headers of a request in gRPC, and the headers and trailers of its answer. Pure.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use raftkv_base::access::Secret;
 use raftkv_etcd::{Call, CallError, CallOptions, Code, Dialect, Method, Shape};
 use raftkv_http2::{Header, StreamId};
 
@@ -20,6 +21,7 @@ pub struct RequestHead {
     is_post: bool,
     is_grpc: bool,
     requires_leader: bool,
+    token: Option<Secret>,
 }
 
 pub struct OpenedCall {
@@ -42,6 +44,8 @@ impl RequestHead {
                 self.is_grpc = matches!(value.strip_prefix(b"application/grpc"), Some(b"" | b"+proto" | [b';', ..]));
             }
             b"hasleader" => self.requires_leader = value == b"true",
+            b"token" => self.token = Some(Secret::new(value)),
+            b"authorization" if self.token.is_none() => self.token = Some(Secret::new(value)),
             _ => {}
         }
     }
@@ -51,7 +55,11 @@ impl RequestHead {
         let (status, http_status) = match self.method.filter(|_| self.is_post && self.is_grpc) {
             Some(Ok(method)) => {
                 let (shape, needs_certificate) = (method.shape(), method.needs_certificate());
-                return OpenedCall { call: Call::new(method, options), shape, needs_certificate, http_status: "200" };
+                let mut call = Call::new(method, options);
+                if let Some(token) = &self.token {
+                    call.set_token(token.expose());
+                }
+                return OpenedCall { call, shape, needs_certificate, http_status: "200" };
             }
             Some(Err(status)) => (status, "200"),
             None => (CallError::new(Code::Internal, "this port speaks HTTP/2 only for gRPC; use HTTP/1.1"), "415"),

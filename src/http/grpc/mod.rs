@@ -27,7 +27,7 @@ use raftkv_http2::{Connection, Http2Settings, StreamId};
 use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit};
 use streams::{OpenStreams, Response, Stream};
 
-use super::etcd_node::EtcdNode;
+use super::etcd_node::{EtcdNode, KnownUsers};
 use super::events::check_room;
 use super::port::{PAUSE, SWEEP_INTERVAL, Site, has_memory};
 
@@ -46,6 +46,7 @@ const TLS_REQUIRED: &str =
 
 pub struct GrpcConnection {
     site: Arc<Site>,
+    known_users: KnownUsers,
     http2: Connection,
     streams: OpenStreams,
     /// The streams that wait for the end of a pause, for memory, or for other streams' output.
@@ -68,6 +69,7 @@ impl GrpcConnection {
         });
         GrpcConnection {
             site,
+            known_users: KnownUsers::default(),
             http2,
             streams: OpenStreams::default(),
             pausing: Vec::new(),
@@ -81,7 +83,12 @@ impl GrpcConnection {
 
     fn cancel_closed(&mut self, visit: &mut Visit<'_>) {
         for (id, call) in self.streams.canceled.drain(..) {
-            call.cancel(&mut EtcdNode { site: &self.site, visit, call: id.cast_unsigned() });
+            call.cancel(&mut EtcdNode {
+                site: &self.site,
+                visit,
+                call: id.cast_unsigned(),
+                known_users: &mut self.known_users,
+            });
         }
     }
 
@@ -92,7 +99,15 @@ impl GrpcConnection {
         self.streams.change_all(|id, stream| {
             if matches!(stream.shape, Shape::Watch | Shape::Subscription | Shape::Dialogue) {
                 let status = CallError::of(ErrorCode::ShuttingDown, "this node is stopping; ask another one");
-                stream.call.fail(&mut EtcdNode { site: &self.site, visit, call: id.cast_unsigned() }, status);
+                stream.call.fail(
+                    &mut EtcdNode {
+                        site: &self.site,
+                        visit,
+                        call: id.cast_unsigned(),
+                        known_users: &mut self.known_users,
+                    },
+                    status,
+                );
             }
         });
     }
@@ -110,7 +125,12 @@ impl GrpcConnection {
     fn sweep(&mut self, visit: &mut Visit<'_>) {
         let is_jammed = self.streams.is_jammed();
         self.streams.change_all(|id, stream| {
-            stream.call.on_sweep(&mut EtcdNode { site: &self.site, visit, call: id.cast_unsigned() });
+            stream.call.on_sweep(&mut EtcdNode {
+                site: &self.site,
+                visit,
+                call: id.cast_unsigned(),
+                known_users: &mut self.known_users,
+            });
             if stream.count_stuck(is_jammed) == STUCK_SWEEPS_MAX {
                 self.http2.reset(id);
             }
@@ -120,10 +140,10 @@ impl GrpcConnection {
     /// Runs the call of a stream, and tells HTTP/2 what it has done. Returns the length of the new output.
     fn run(&mut self, id: StreamId, visit: &mut Visit<'_>) -> usize {
         let (is_jammed, has_room) = (self.streams.is_jammed(), self.streams.has_room_for_message());
-        let GrpcConnection { site, http2, streams, pausing, .. } = self;
+        let GrpcConnection { site, http2, streams, pausing, known_users, .. } = self;
         let run = |stream: &mut Stream| {
             let has_room = has_room && has_memory(&visit.port);
-            let mut node = EtcdNode { site, visit, call: id.cast_unsigned() };
+            let mut node = EtcdNode { site, visit, call: id.cast_unsigned(), known_users };
             if let Err(status) = admit(stream, &node) {
                 stream.call.fail(&mut node, status);
             }

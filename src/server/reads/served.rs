@@ -175,7 +175,17 @@ impl Served {
 
     /// By the rules that this node has applied. It takes no lock while the cluster has never had a user.
     pub fn allows(&self, caller: Caller, request: &Request) -> bool {
-        self.access_changes() == 0 || self.store().view().judge(caller).enforce(request).is_ok()
+        self.access_changes() == 0 || self.enforce(caller, request).is_ok()
+    }
+
+    /// By the rules that this node has applied.
+    pub fn enforce(&self, caller: Caller, needs: &impl Needs) -> Result<(), Error> {
+        self.store().view().judge(caller).enforce(needs)
+    }
+
+    /// See [`raftkv_auth::Judge::passes_unseen`].
+    pub fn passes_unseen(&self, caller: Caller, needs: &impl Needs) -> bool {
+        self.store().view().judge(caller).passes_unseen(needs)
     }
 
     /// The revision of the state in [`Served::read_sound`].

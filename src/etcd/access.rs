@@ -1,0 +1,99 @@
+//! Finds the user of a call, and names the rights that its reads need.
+
+use raftkv_base::access::{Need, Needs, Permission, Power, Right};
+use raftkv_base::api::{ErrorCode, KeyRange, Request};
+use raftkv_base::{Instruction, Revision};
+
+use crate::state::confirmation;
+use crate::status::CallError;
+use crate::step::{Context, Continuation, Flow, ask, run};
+
+/// Each token that raftkv has made begins with these bytes.
+const TOKEN_START: &[u8] = b"rkv";
+
+/// The rights for one look at the node's own state. The handler must look at nothing else.
+#[derive(Clone, Debug)]
+pub enum ReadNeeds {
+    /// Revisions and members, but no key.
+    Login,
+    Range(KeyRange),
+    Ranges(Vec<KeyRange>),
+    /// With the operation, for the refusal.
+    Power(&'static str, Power),
+}
+
+pub(crate) fn need_to_read(range: &KeyRange) -> Need<'_> {
+    Need { operation: "read", right: Right::Range(Permission::Read, range) }
+}
+
+impl Needs for ReadNeeds {
+    fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
+        match self {
+            ReadNeeds::Login => meet(Need { operation: "use this service", right: Right::Login }),
+            ReadNeeds::Range(range) => meet(need_to_read(range)),
+            ReadNeeds::Ranges(ranges) => ranges.iter().try_for_each(|range| meet(need_to_read(range))),
+            ReadNeeds::Power(operation, power) => meet(Need { operation, right: Right::Power(*power) }),
+        }
+    }
+}
+
+/// Sets the user of the call: that of its token, or else that of its certificate.
+pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+    let Some(token) = cx.call.token.take() else { return identify_by_certificate(cx, then) };
+    cx.call.identity = cx.node.user_of_token(&token);
+    if cx.call.identity.is_some() {
+        return then((), cx);
+    }
+    if !token.expose().starts_with(TOKEN_START) {
+        return on_unknown_token(cx, then);
+    }
+    // Another node may have signed the token for a user that this node has not applied yet.
+    confirmation(move |answer, cx| {
+        cx.call.identity = cx.node.user_of_token(&token);
+        match answer {
+            _ if cx.call.identity.is_some() => then((), cx),
+            Err(error) if error.code != ErrorCode::LoginRequired => Err(error.into()),
+            _ => on_unknown_token(cx, then),
+        }
+    })
+}
+
+fn on_unknown_token(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+    if cx.node.ignores_logins() {
+        return identify_by_certificate(cx, then);
+    }
+    Err(CallError::of(ErrorCode::LoginRequired, "the token is wrong, or has ended; log in again").about_token())
+}
+
+fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+    if cx.has_users() {
+        cx.call.identity = cx.node.certified_user();
+    }
+    then((), cx)
+}
+
+/// Whether consensus must see a read of `range` first. It counts the user's rate, and reports refusals, also those of a trial.
+pub(crate) fn needs_verdict(range: &KeyRange, cx: &Context<'_>) -> bool {
+    cx.has_users() && !cx.node.passes_unseen(cx.caller(), &ReadNeeds::Range(range.clone()))
+}
+
+/// Asks consensus whether the caller may read `range`. Goes on with a confirmed revision.
+pub(crate) fn ask_verdict(range: KeyRange, then: impl Continuation<Revision>) -> Flow {
+    run(Instruction::RequireRead(range), |result, cx| then(result.revision, cx))
+}
+
+/// Goes on if the caller has a user, or needs none. The node answers a request for its status without a leader.
+pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+    if !cx.has_users() || cx.node.passes_unseen(cx.caller(), &ReadNeeds::Login) {
+        return then((), cx);
+    }
+    ask(Request::Status, |answer, cx| {
+        answer?;
+        then((), cx)
+    })
+}
+
+/// By the rules that this node has applied.
+pub(crate) fn require_root(operation: &'static str, cx: &Context<'_>) -> Result<(), CallError> {
+    cx.enforce(&ReadNeeds::Power(operation, Power::Root))
+}
