@@ -58,7 +58,7 @@ pub enum Instruction {
         key: Bytes,
         end: NewEnd,
     },
-    /// Copies the value and its end. Returns 1, or 0 for an absent key.
+    /// Copies the value and its end. Another user's lease gives only its deadline. Returns 1, or 0 for an absent key.
     Copy {
         from: Bytes,
         to: Bytes,

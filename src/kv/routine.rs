@@ -185,9 +185,9 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 InstructionResult::Done
             }
             Retime { key, end } => self.copy(key, key, self.end(key, *end)?),
-            Copy { from, to } => self.copy(from, to, self.draft.end_of(from)),
+            Copy { from, to } => self.copy(from, to, self.end_for_copy(from)),
             Move { from, to } => {
-                self.copy(from, to, self.draft.end_of(from));
+                self.copy(from, to, self.end_for_copy(from));
                 number(self.draft.delete(from).into())
             }
             Splice { key, offset, bytes } => {
@@ -340,6 +340,14 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             NewEnd::AfterMs(ms) => self.draft.end_for(Lifetime::Ttl(Duration::from_millis(ms))).map(Some),
             NewEnd::Lease(id) => self.draft.end_for(Lifetime::Lease(id)).map(Some),
         }
+    }
+
+    /// A copy gets only the present deadline of another user's lease. A foreign key would keep the owner from ending its lease.
+    fn end_for_copy(&self, from: &[u8]) -> Option<KeyEnd> {
+        let end = self.draft.end_of(from)?;
+        let lease = end.lease().and_then(|id| self.draft.stored.store.expiries.lease(id));
+        let foreign = lease.filter(|lease| self.listed_owner.is_some_and(|user| user != lease.head.owner));
+        Some(foreign.map_or(end, |lease| KeyEnd::DeadlineMs(lease.head.deadline_ms)))
     }
 
     fn copy(&mut self, from: &Bytes, to: &Bytes, end: Option<KeyEnd>) -> InstructionResult {
