@@ -188,7 +188,8 @@ impl Access {
     fn restore_user(&mut self, name: String, user: User) -> Option<ItemKey> {
         let is_free =
             |caller: Caller| (1..=self.head.last_number).contains(&caller.0) && self.rights_of(caller).is_none();
-        (user.callers().all(is_free) && !self.has_user(&name)).then_some(())?;
+        let has_id = (1..=self.head.last_number).contains(&user.id.0);
+        (has_id && user.callers().all(is_free) && !self.has_user(&name)).then_some(())?;
         self.link(name.clone(), user);
         Some(ItemKey::User(name))
     }

@@ -1,10 +1,12 @@
 //! Tests of a store with transactions, history and sessions.
 
+mod callers;
 mod changes;
 mod etcd;
 mod expiry;
 mod limits;
 mod model;
+mod quotas;
 mod sessions;
 mod single_key;
 

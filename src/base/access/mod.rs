@@ -13,6 +13,8 @@ mod codec;
 mod home;
 pub mod limits;
 mod needs;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 

@@ -377,7 +377,7 @@ mod tests {
     fn what_is_not_known_is_an_error_and_never_skipped() {
         let mut later = envelope(vec![delete(1)]);
         later.version = ENVELOPE_VERSION_MAX + 1;
-        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains("version 7"));
+        assert!(decode_envelope(encode_envelope(&later)).unwrap_err().contains(&format!("version {}", later.version)));
         assert!(decode_envelope(Bytes::new()).unwrap_err().contains("version 0"));
         // Version 1, with one command. Its only operation has the unknown number 3.
         let unknown = Bytes::from_static(b"\x08\x01\x1a\x04\x32\x02\x1a\x00");

@@ -5,7 +5,7 @@ use crate::api::{Change, ChangePage, LeaseCommand, LeaseResult, Lifetime, TimeLe
 use crate::decimal::Decimal;
 use crate::{Attribute, Instruction, InstructionFault, InstructionResult, NewEnd, RoutineCondition, RoutineResult};
 
-fn range(random: &mut Random) -> KeyRange {
+pub(super) fn range(random: &mut Random) -> KeyRange {
     KeyRange { start: bytes(random, 0), end: maybe(random, |random| bytes(random, 0)) }
 }
 
@@ -122,7 +122,7 @@ pub fn change_page(random: &mut Random) -> ChangePage {
     made
 }
 
-fn one_of<T, const N: usize>(choices: [T; N], random: &mut Random) -> T {
+pub fn one_of<T, const N: usize>(choices: [T; N], random: &mut Random) -> T {
     choices.into_iter().nth(random.below(N as u64) as usize).expect("the index is in the range")
 }
 
@@ -171,6 +171,7 @@ pub fn instruction(random: &mut Random) -> Instruction {
                 random,
             )
         }
+        10 if flag(random) => one_of([Count, RequireRead], random)(range(random)),
         10 => one_of([CountKeys, DeleteRange(range(random)), Trim(revision(random))], random),
         _ => one_of([Refuse, Get, Length, TimeLeft, Delete], random)(key),
     }
@@ -178,7 +179,8 @@ pub fn instruction(random: &mut Random) -> Instruction {
 
 fn returned(random: &mut Random) -> InstructionResult {
     let lease = |random: &mut Random| LeaseId(number(random));
-    match random.below(8) {
+    match random.below(9) {
+        8 => InstructionResult::Access(Box::new(access_report(random))),
         0 => InstructionResult::Branch { held: flag(random), results: several(random, returned) },
         1 => InstructionResult::Page {
             page: page(random).into(),

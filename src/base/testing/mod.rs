@@ -1,12 +1,15 @@
 //! Random values of every request, reply and command, for the tests of the codecs and for `tests/fuzz`.
 
+mod access;
 mod data;
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+pub use self::access::*;
 pub use self::data::*;
+use crate::access::Caller;
 use crate::api::{
     Action, ActionResult, Comparison, Condition, Error, ErrorCode, Expected, Found, IfNotLeading, ImageChunk, KeyRange,
     Latency, Leader, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, PeerStatus, Percentiles, ReadBy,
@@ -33,6 +36,12 @@ pub fn only_frame(mut out: BytesMut) -> Bytes {
 pub fn framed(message: &[u8]) -> BytesMut {
     let length = u32::try_from(message.len()).unwrap();
     BytesMut::from(&[&length.to_be_bytes()[..], message].concat()[..])
+}
+
+/// Ignores spaces.
+pub fn from_hex(digits: &str) -> Vec<u8> {
+    let digits = digits.replace(' ', "");
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
 }
 
 /// Small numbers, and numbers at the ends of ranges. None is above the limit for counters.
@@ -128,7 +137,10 @@ fn run_result(random: &mut Random) -> Result<Outcome, Error> {
 }
 
 pub fn request(random: &mut Random) -> Request {
-    match random.below(27) {
+    match random.below(30) {
+        29 => Request::HashPassword(secret(random)),
+        28 => Request::Login(Box::new(credentials(random))),
+        27 => access_instruction(random).into(),
         26 => Request::Run(Box::new(run(random))),
         25 => instruction(random).into(),
         21 => Request::Lease(lease_command(random)),
@@ -190,7 +202,9 @@ pub fn reply(random: &mut Random) -> Reply {
 
 fn outcome(random: &mut Random) -> Outcome {
     let at = revision(random);
-    match random.below(20) {
+    match random.below(22) {
+        21 => Outcome::Hashed(secret(random)),
+        20 => Outcome::LoggedIn(identity(random).into()),
         19 => Outcome::Run(several(random, run_result)),
         18 => Outcome::Routine(Box::new(routine_result(random))),
         15 => Outcome::Lease { revision: at, result: lease_result(random) },
@@ -343,7 +357,11 @@ pub fn status(random: &mut Random) -> Status {
 }
 
 pub fn envelope(random: &mut Random) -> Envelope {
-    let commands = several(random, command);
+    let mut commands = several(random, command);
+    if random.below(4) == 0 {
+        let as_caller = |command| [CommandKind::Caller(Caller(random.next() >> random.below(64))).into(), command];
+        commands = commands.into_iter().flat_map(as_caller).collect();
+    }
     let version = commands.iter().map(Command::version).max().unwrap_or(1);
     Envelope { version, cluster_time_ms: random.next(), commands }
 }
@@ -363,6 +381,7 @@ fn command(random: &mut Random) -> Command {
             Default::default(),
         ),
         8 => return CommandKind::Routine(crate::Routine::new(instruction(random)).into()).into(),
+        9 => return CommandKind::Routine(crate::Routine::new(access_instruction(random)).into()).into(),
         7 => return CommandKind::Expire.into(),
         5 => (CommandKind::List, operations),
         _ => (CommandKind::Plain, operations),

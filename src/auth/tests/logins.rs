@@ -1,0 +1,167 @@
+//! The pace of logins, under a clock and a worker that the test drives.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use raftkv_base::Moment;
+
+use super::*;
+use crate::logins::{Attempt, JobResult, Logins, PasswordJob, Verdict};
+use crate::secrets::DECOY_HASH;
+
+const ANN: Caller = Caller(7);
+const RIGHT: &str = "right";
+const STEP: Duration = Duration::from_millis(10);
+
+/// Only the user ann exists. Its hash is its password, and the worker takes one step for a job.
+struct Node {
+    logins: Logins<usize>,
+    now: Moment,
+    attempts: usize,
+    hashes: Vec<Secret>,
+    verdicts: BTreeMap<usize, Verdict>,
+}
+
+fn address(number: u32) -> IpAddr {
+    IpAddr::from(number.to_be_bytes())
+}
+
+impl Node {
+    fn new() -> Node {
+        let logins = Logins::new(Secret::new("key"), Some(&Secret::new("rescue")));
+        Node { logins, now: Moment::ZERO, attempts: 0, hashes: Vec::new(), verdicts: BTreeMap::new() }
+    }
+
+    fn add(&mut self, address: IpAddr, user: &str, password: &str) -> usize {
+        let stored = (user == "ann").then(|| (ANN, Secret::new(RIGHT)));
+        let attempt = Attempt { address, user: user.into(), password: Secret::new(password), stored };
+        self.attempts += 1;
+        self.logins.add(self.now, attempt, self.attempts, self.now + Duration::from_secs(5));
+        self.verdicts.extend(self.logins.take_answers());
+        self.attempts
+    }
+
+    fn step(&mut self) {
+        self.now = self.now + STEP;
+        self.logins.tick(self.now);
+        if let Some(PasswordJob::Verify { password, hash }) = self.logins.take_job(self.now) {
+            self.logins.on_result(JobResult::Verified(password == hash));
+            self.hashes.push(hash);
+        }
+        self.verdicts.extend(self.logins.take_answers());
+    }
+
+    /// Returns the verdict, and the time that it took.
+    fn log_in(&mut self, address: IpAddr, user: &str, password: &str) -> (Verdict, Duration) {
+        let (began, attempt) = (self.now, self.add(address, user, password));
+        while !self.verdicts.contains_key(&attempt) {
+            self.step();
+        }
+        (self.verdicts[&attempt].clone(), self.now.since(began))
+    }
+
+    /// Sends a guess at each step for 10 s. Returns the number of guesses that the node has examined.
+    fn guess(&mut self, source: impl Fn(u32) -> (IpAddr, String)) -> usize {
+        for at in 0..1000 {
+            let (address, user) = source(at);
+            self.add(address, &user, &format!("guess {at}"));
+            self.step();
+        }
+        self.count(&Verdict::Wrong)
+    }
+
+    fn count(&self, verdict: &Verdict) -> usize {
+        self.verdicts.values().filter(|given| *given == verdict).count()
+    }
+}
+
+#[test]
+fn a_pool_with_one_right_password_needs_one_hash() {
+    for addresses in [1, 200] {
+        let mut node = Node::new();
+        for at in 0..200 {
+            node.add(address(at % addresses), "ann", RIGHT);
+        }
+        (0..3).for_each(|_| node.step());
+        assert_eq!((node.count(&Verdict::Right(ANN)), node.hashes.len()), (200, 1), "{addresses} addresses");
+        assert!(node.logins.is_idle());
+    }
+}
+
+#[test]
+fn guesses_are_slowed_by_address_and_by_user() {
+    let of_network = |at: u32| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, at as u16]);
+    assert_eq!(Node::new().guess(|at| (address(1), format!("user {at}"))), 50);
+    assert_eq!(Node::new().guess(|at| (of_network(at), format!("user {at}"))), 50);
+    assert_eq!(Node::new().guess(|at| (address(at), "ann".into())), 30);
+    assert_eq!(Node::new().guess(|at| (address(at), "unknown".into())), 30);
+}
+
+#[test]
+fn guesses_from_other_addresses_do_not_delay_a_known_address() {
+    let mut node = Node::new();
+    node.log_in(address(0), "ann", RIGHT);
+    node.guess(|at| (address(at + 1), "ann".into()));
+    assert_eq!(node.log_in(address(0), "ann", RIGHT), (Verdict::Right(ANN), Duration::ZERO));
+}
+
+#[test]
+fn one_guesser_does_not_lock_a_user_out_of_a_new_address() {
+    let mut node = Node::new();
+    node.guess(|_| (address(1), "ann".into()));
+    let attempt = node.add(address(2), "ann", RIGHT);
+    node.guess(|_| (address(1), "ann".into()));
+    assert_eq!(node.verdicts[&attempt], Verdict::Right(ANN));
+}
+
+#[test]
+fn the_remembered_password_is_no_quick_oracle() {
+    for (guesser, examined_max) in [(address(0), 210), (address(1), 30)] {
+        let mut node = Node::new();
+        node.log_in(address(0), "ann", RIGHT);
+        assert!(node.guess(|_| (guesser, "ann".into())) <= examined_max);
+        let [right, wrong] = [RIGHT, "wrong"].map(|password| node.add(guesser, "ann", password));
+        for attempt in [right, wrong] {
+            assert!(matches!(node.verdicts.get(&attempt), None | Some(Verdict::Busy)), "{guesser}");
+        }
+    }
+}
+
+#[test]
+fn an_unknown_user_costs_a_hash_like_a_wrong_password() {
+    let mut node = Node::new();
+    assert_eq!(node.log_in(address(1), "ann", "wrong"), (Verdict::Wrong, STEP));
+    assert_eq!(node.log_in(address(1), "unknown", "wrong"), (Verdict::Wrong, STEP));
+    assert_eq!(node.hashes, [RIGHT, DECOY_HASH].map(Secret::new));
+    assert_eq!(node.log_in(address(1), "unknown", DECOY_HASH).0, Verdict::Wrong);
+}
+
+#[test]
+fn the_queues_are_bounded_and_each_attempt_ends_by_its_deadline() {
+    let mut node = Node::new();
+    for at in 0..2000 {
+        node.add(address(at), &format!("user {at}"), "guess");
+    }
+    assert_eq!(node.count(&Verdict::Busy), 2000 - 1024 - 64);
+    (0..502).for_each(|_| node.step());
+    assert!(node.verdicts.len() == 2000 && node.logins.is_idle());
+}
+
+#[test]
+fn an_ended_credential_is_forgotten() {
+    let mut node = Node::new();
+    for is_live in [true, true, false, true] {
+        node.logins.retain(|_| is_live);
+        assert_eq!(node.log_in(address(1), "ann", RIGHT).0, Verdict::Right(ANN));
+    }
+    assert_eq!(node.hashes.len(), 2);
+}
+
+#[test]
+fn the_rescue_password_fits_only_root() {
+    let mut node = Node::new();
+    let verdicts = [(ROOT, "rescue"), ("ann", "rescue"), (ROOT, "")]
+        .map(|(user, password)| node.log_in(address(1), user, password).0);
+    assert_eq!(verdicts, [Verdict::Right(Caller::RESCUE), Verdict::Wrong, Verdict::Wrong]);
+}

@@ -1,0 +1,35 @@
+//! The users' limits on requests.
+
+use raftkv_base::Moment;
+use raftkv_base::access::{Home, UserId};
+
+use crate::{Rates, Rights};
+
+/// Sends a batch of `requests` each millisecond, and counts the admitted batches.
+fn admitted(rates: &mut Rates, rights: &Rights, times_ms: std::ops::Range<u64>, requests: u32) -> usize {
+    let is_admitted = |now: &Moment| {
+        rates.forget_paid(*now);
+        rates.admit(*now, rights, requests).is_ok()
+    };
+    times_ms.map(|ms| Moment(ms * 1_000_000)).filter(is_admitted).count()
+}
+
+fn user(id: u64, requests_per_second: u64) -> Rights {
+    Rights::new("ann", UserId(id), Home::default(), requests_per_second)
+}
+
+#[test]
+fn each_user_gets_its_rate_and_the_burst_of_one_second() {
+    let rates = &mut Rates::default();
+    assert_eq!(admitted(rates, &user(1, 100), 0..5000, 1), 600);
+    assert_eq!(admitted(rates, &user(2, 100), 5000..6000, 1), 200);
+    assert_eq!(admitted(rates, &user(3, 0), 6000..7000, 1000), 1000);
+    assert_eq!(admitted(rates, &user(1, 100), 60_000..61_000, 1), 200);
+}
+
+#[test]
+fn a_batch_above_the_rate_passes_and_is_paid_afterwards() {
+    let rates = &mut Rates::default();
+    assert_eq!(admitted(rates, &user(1, 10), 0..4000, 50), 1);
+    assert_eq!(admitted(rates, &user(1, 10), 4000..4002, 50), 1);
+}
