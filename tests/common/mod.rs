@@ -43,6 +43,8 @@ pub struct Processes {
     pub ports: Vec<u16>,
     /// For the clients of this cluster.
     pub certificates: Option<raftkv::tls::Certificates>,
+    /// Those of [`Processes::client`].
+    pub credentials: Option<raftkv::api::Credentials>,
     children: Vec<Option<Child>>,
     /// Additional options of each node.
     options: Vec<Vec<String>>,
@@ -89,6 +91,7 @@ impl Processes {
             directory: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory"),
             ports: free_ports(nodes),
             certificates: None,
+            credentials: None,
             children: (0..nodes).map(|_| None).collect(),
             options: vec![Vec::new(); nodes],
             before: vec![Vec::new(); nodes],
@@ -291,7 +294,10 @@ impl Processes {
 
     pub fn client_of(&self, nodes: &[usize], timeout: Duration) -> Client {
         let addresses = nodes.iter().map(|node| self.address(*node)).collect();
-        Client::with_tls(addresses, ClientSettings { timeout, ..ClientSettings::default() }, self.certificates.clone())
+        let settings = ClientSettings { timeout, ..ClientSettings::default() };
+        let mut client = Client::with_tls(addresses, settings, self.certificates.clone());
+        self.credentials.iter().for_each(|credentials| client.set_credentials(credentials.clone()));
+        client
     }
 
     /// Waits until a node leads and answers, and returns its number.

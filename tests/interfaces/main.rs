@@ -1,5 +1,6 @@
 //! Each protocol and the client library, on real nodes.
 
+mod access;
 mod client;
 #[path = "../common/mod.rs"]
 mod common;

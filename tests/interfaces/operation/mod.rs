@@ -1,6 +1,6 @@
 //! TLS, HTTP, the page and the configuration, on real nodes. curl, OpenSSL and Chromium are the other side.
 
-mod browser;
+pub mod browser;
 mod config;
 mod http;
 mod http_limits;

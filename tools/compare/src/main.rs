@@ -20,6 +20,7 @@ mod cost;
 mod foreign;
 mod grow;
 mod grpc;
+mod guesses;
 mod leader;
 mod machine;
 mod old;
@@ -81,7 +82,7 @@ enum Command {
     Leader(leader::Arguments),
     /// The delay from a write to its events, and the cost of idle watchers
     Watch(watch::Arguments),
-    /// The cost of TLS, of metrics and of open pages
+    /// The cost of TLS, of metrics, of open pages and of wrong passwords
     Operation(operation::Arguments),
     /// redis-benchmark on raftkv and on Redis; puts through the JSON gateways of raftkv and of etcd
     Foreign(foreign::Arguments),

@@ -1,4 +1,4 @@
-//! Measures the cost of TLS, and the cost of metrics and open pages. The variants take turns in each round.
+//! Measures the cost of TLS, of metrics and open pages, and of wrong passwords. The variants take turns in each round.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -31,7 +31,9 @@ const PAGES: usize = 10;
 const PAGE: [&str; 3] = ["/v1/status", "/v1/keys?values&limit=20", "/v1/watch?before=load/00000000020"];
 
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  compare operation --rounds 7 --seconds 2\n\nNames for --only: tls, http.")]
+#[command(
+    after_help = "Example:\n  compare operation --rounds 7 --seconds 2\n\nNames for --only: tls, http, passwords."
+)]
 pub struct Arguments {
     #[command(flatten)]
     common: Common,
@@ -41,7 +43,7 @@ pub struct Arguments {
 }
 
 pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
-    common.check(&["tls", "http"])?;
+    common.check(&["tls", "http", "passwords"])?;
     allow_connections(*connections, "the idle connections")?;
     let (programs, directory) = (common.place.programs()?, common.place.data_directory()?);
     let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
@@ -72,6 +74,9 @@ pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
         let p99 = || figure(load, &clusters[0], "p99_us");
         let name = format!("metrics and {PAGES} pages: {}, p99 us", load.name);
         text += &row(&name, common.rounds, |variant| if variant == 0 { p99() } else { observed(&ports, p99) })?;
+    }
+    if common.wants("passwords") {
+        text += &crate::guesses::measure(&clusters[0], common)?;
     }
     println!("{text}");
     common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("operation.md"), &text))

@@ -31,6 +31,7 @@ const WINDOW_BYTES: u32 = 1 << 30;
 const FIRST_HEADERS_END: &[u8] = b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
 /// Later calls name all headers by their index, as real clients do.
 const LATER_HEADERS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
+const LATER_HEADERS_WITH_TOKEN: &[u8] = b"\x83\x86\xc2\xc1\xc0\xbf\xbe";
 
 #[derive(Clone, Copy)]
 pub struct Method {
@@ -45,6 +46,8 @@ pub struct Method {
 pub struct GrpcTalk {
     stream: BufReader<TcpStream>,
     calls: u32,
+    /// The header with the user's token, for HPACK's table. It is empty without a user.
+    token_header: Vec<u8>,
 }
 
 struct Frame {
@@ -54,13 +57,15 @@ struct Frame {
 }
 
 impl GrpcTalk {
-    pub fn open(address: &str) -> io::Result<GrpcTalk> {
+    pub fn open(address: &str, token: Option<&str>) -> io::Result<GrpcTalk> {
         let mut socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         let window = frame(WINDOW_UPDATE, 0, 0, &WINDOW_BYTES.to_be_bytes());
         socket.write_all(&[PREFACE, &frame(SETTINGS, 0, 0, &[]), &window].concat())?;
-        let mut talk = GrpcTalk { stream: BufReader::new(socket), calls: 0 };
+        let token_header = token.map(|token| [b"\x40\x05token", &[token.len() as u8][..], token.as_bytes()].concat());
+        let mut talk =
+            GrpcTalk { stream: BufReader::new(socket), calls: 0, token_header: token_header.unwrap_or_default() };
         // A server's first frame has its settings.
         talk.read_frame()?;
         talk.stream.get_mut().write_all(&frame(SETTINGS, ACK, 0, &[]))?;
@@ -91,8 +96,10 @@ impl GrpcTalk {
 
     fn next_call(&mut self, Method { path, request, .. }: Method, number: u64) -> Vec<u8> {
         let headers = match self.calls {
-            0 => [b"\x83\x86\x44", &[path.len() as u8][..], path.as_bytes(), FIRST_HEADERS_END].concat(),
-            _ => LATER_HEADERS.to_vec(),
+            0 => [b"\x83\x86\x44", &[path.len() as u8][..], path.as_bytes(), FIRST_HEADERS_END, &self.token_header]
+                .concat(),
+            _ if self.token_header.is_empty() => LATER_HEADERS.to_vec(),
+            _ => LATER_HEADERS_WITH_TOKEN.to_vec(),
         };
         let stream = 2 * self.calls + 1;
         self.calls += 1;

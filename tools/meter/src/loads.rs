@@ -46,6 +46,8 @@ pub enum Setting {
     Single,
     /// The leader of three nodes gets the pipeline, and the meter counts at a follower.
     AtFollower,
+    /// A pipeline of a user, with authentication.
+    AsUser,
 }
 
 impl Setting {
@@ -65,7 +67,7 @@ const PUT_GRPC: Kind = Kind::Grpc(Method { path: "/etcdserverpb.KV/Put", request
 const GET_GRPC: Kind =
     Kind::Grpc(Method { path: "/etcdserverpb.KV/Range", request: range_request, response_part: VALUE });
 
-pub const ALL: [Load; 18] = [
+pub const ALL: [Load; 24] = [
     load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
     load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
     load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
@@ -84,6 +86,12 @@ pub const ALL: [Load; 18] = [
     load("single GET", Kind::Frame(get), Setting::Single, None),
     load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, None),
     load("GET in gRPC", GET_GRPC, Setting::Pipelined, None),
+    load("user's PUT in frames", Kind::Frame(put), Setting::AsUser, None),
+    load("user's GET in frames", Kind::Frame(get), Setting::AsUser, None),
+    load("user's SET", SET, Setting::AsUser, None),
+    load("user's GET in RESP", GET_RESP, Setting::AsUser, None),
+    load("user's PUT in gRPC", PUT_GRPC, Setting::AsUser, None),
+    load("user's GET in gRPC", GET_GRPC, Setting::AsUser, None),
 ];
 
 const fn load(name: &'static str, kind: Kind, setting: Setting, goal: Option<u64>) -> Load {

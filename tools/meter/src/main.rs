@@ -6,6 +6,7 @@ mod loads;
 mod nodes;
 mod record;
 mod talk;
+mod users;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -125,7 +126,7 @@ impl Meter {
     fn count(&self, load: &Load) -> io::Result<u64> {
         let profile = self.profile(load).map_err(|error| io::Error::other(format!("{}: {error}", load.name)))?;
         if let Some(folder) = &self.profiles {
-            let words: Vec<&str> = load.name.split([' ', '.']).filter(|word| !word.is_empty()).collect();
+            let words: Vec<&str> = load.name.split([' ', '.', '\'']).filter(|word| !word.is_empty()).collect();
             fs::write(folder.join(words.join("-")), &profile)?;
         }
         let total = profile.lines().find_map(|line| line.strip_prefix("summary: ")?.parse::<u64>().ok());
@@ -156,8 +157,12 @@ impl Meter {
         let all_keys = (DEPTH, KEYS.div_ceil(DEPTH));
         send(&mut Talk::open(&leader, certificates)?, Kind::Frame(loads::put), 0, all_keys)?;
         let mut talk = Talk::open(&leader, certificates)?;
+        let protect = || users::protect(&mut Talk::open(&leader, certificates)?);
+        let token = (load.setting == Setting::AsUser).then(protect).transpose()?;
         if let Some(address) = &nodes.http_address {
-            talk.open_grpc(address)?;
+            talk.open_grpc(address, token.as_deref())?;
+        } else if let Some(token) = &token {
+            talk.log_in(load.kind, token)?;
         }
         send(&mut talk, load.kind, 0, all_keys)?;
         nodes.begin_count()?;

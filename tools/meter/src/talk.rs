@@ -5,14 +5,15 @@ use std::net::TcpStream;
 use std::ops::Range;
 use std::time::Instant;
 
-use raftkv_base::SessionId;
-use raftkv_base::api::{IfNotLeading, Outcome, Request, WriteId};
+use raftkv_base::api::{Credentials, IfNotLeading, Outcome, Request, WriteId};
+use raftkv_base::{InstructionResult, SessionId};
 use raftkv_client::Pipeline;
 use raftkv_tls::{Certificates, TlsSession};
 
 use crate::grpc::GrpcTalk;
 use crate::loads::Kind;
 use crate::nodes::PATIENCE;
+use crate::users::CALLER;
 
 pub struct Talk {
     stream: BufReader<Stream>,
@@ -37,9 +38,18 @@ impl Talk {
     }
 
     /// Adds a connection to the HTTP port, for [`Kind::Grpc`].
-    pub fn open_grpc(&mut self, address: &str) -> io::Result<()> {
-        self.grpc = Some(GrpcTalk::open(address)?);
+    pub fn open_grpc(&mut self, address: &str, token: Option<&str>) -> io::Result<()> {
+        self.grpc = Some(GrpcTalk::open(address, token)?);
         Ok(())
+    }
+
+    /// Logs in, in the protocol of `kind`.
+    pub fn log_in(&mut self, kind: Kind, token: &str) -> io::Result<()> {
+        match kind {
+            Kind::Line(..) => self.texts(vec![format!("LOGIN {token}\n")], "OK"),
+            Kind::Resp(..) => self.texts(vec![resp(&["AUTH", CALLER, token].map(String::from))], "+OK"),
+            _ => self.frames([Request::Login(Box::new(Credentials::token(token)))], IfNotLeading::Refuse).map(drop),
+        }
     }
 
     /// Sends the requests with these numbers at once, and waits for all answers.
@@ -119,6 +129,9 @@ fn checked(outcome: Outcome) -> io::Result<Outcome> {
     match outcome {
         Outcome::Value { found: None, .. } => Err(io::Error::other("a key is missing")),
         Outcome::Transaction(result) if !result.is_committed() => Err(io::Error::other("a condition is unmet")),
+        Outcome::Routine(result) if result.returned != InstructionResult::Done => {
+            Err(io::Error::other(format!("{result:?}")))
+        }
         outcome => Ok(outcome),
     }
 }

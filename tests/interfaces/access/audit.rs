@@ -1,0 +1,99 @@
+//! The audit log.
+
+use raftkv::api::{Credentials, Request};
+use raftkv::base::access::{AccessChange, AccessMode};
+use serde_json::{Value, json};
+
+use super::guarded::{Guarded, PASSWORD, get, put, tenant};
+use crate::common::id;
+use crate::common::site::{Site, eventually};
+
+fn audited(nodes: usize, options: &[&str]) -> Guarded {
+    let mut site = Site::prepare(nodes);
+    for node in 1..=nodes {
+        site.cluster.add_options(node, &["--audit-log", site.path(&format!("audit{node}")).to_str().unwrap()]);
+    }
+    Guarded::over(site.start(options), AccessMode::On)
+}
+
+/// The lines that have all fields of `pattern`.
+fn lines_like(cluster: &Guarded, node: usize, pattern: &Value) -> Vec<Value> {
+    let text = std::fs::read_to_string(cluster.site.path(&format!("audit{node}"))).unwrap_or_default();
+    let lines =
+        text.split_inclusive('\n').filter(|line| line.ends_with('\n')).map(|line| line.parse::<Value>().unwrap());
+    lines.filter(|line| pattern.as_object().unwrap().iter().all(|(name, value)| line[name] == *value)).collect()
+}
+
+#[track_caller]
+fn await_line(cluster: &Guarded, node: usize, pattern: Value) {
+    eventually(&format!("node {node} writes {pattern}"), || !lines_like(cluster, node, &pattern).is_empty());
+}
+
+#[test]
+fn the_log_tells_who_did_what_and_holds_no_secret() {
+    const FORGED: &str = "k\"}\n{\"event\":\"forged\"}";
+    let mut cluster = audited(2, &["--audit-writes"]);
+    let (leader, follower) = (cluster.leader, cluster.follower());
+    cluster.root.add_user(tenant("shop"));
+    let token = cluster.root.add_token("shop", "web");
+    let mut link = cluster.link(follower, None);
+    link.ask(&get("k")).unwrap_err();
+    link.log_in(Credentials::password("shop", "a-wrong-password")).unwrap_err();
+    link.log_in(Credentials::token(&token)).unwrap();
+    link.ask(&put(FORGED, "a-secret-value")).unwrap();
+    link.ask(&Request::Scrub).unwrap_err();
+    cluster.root.ask(&Request::Image { prefix: "shop/".into() }).unwrap();
+    cluster.root.ask(&Request::Transfer { to: Some(id(leader as u32)) }).unwrap();
+
+    for (node, line) in [
+        (follower, json!({ "event": "refusal", "user": null, "code": "login_required", "address": "127.0.0.1" })),
+        (follower, json!({ "event": "login", "user": "shop", "result": "login_failed" })),
+        (follower, json!({ "event": "login", "user": "shop", "result": "ok" })),
+        (follower, json!({ "event": "refusal", "user": "shop", "code": "permission_denied" })),
+        (leader, json!({ "event": "backup", "user": "root", "prefix": "shop/" })),
+        (leader, json!({ "event": "transfer", "user": "root", "member": leader })),
+    ] {
+        await_line(&cluster, node, line);
+    }
+    for node in [leader, follower] {
+        await_line(&cluster, node, json!({ "event": "set_mode", "mode": "on", "node": node }));
+        await_line(&cluster, node, json!({ "event": "add_user", "user": "root", "name": "shop", "roles": ["home"] }));
+        await_line(&cluster, node, json!({ "event": "add_token", "name": "shop", "label": "web" }));
+        await_line(&cluster, node, json!({ "event": "write", "user": "shop", "key": format!("shop/{FORGED}") }));
+        let text = json!(lines_like(&cluster, node, &json!({}))).to_string();
+        for secret in [PASSWORD, &token, "a-wrong-password", "a-secret-value", "$2"] {
+            assert!(!text.contains(secret), "{secret} in {text}");
+        }
+    }
+}
+
+#[test]
+fn a_restart_repeats_no_line_and_a_renamed_file_gets_a_successor() {
+    let mut cluster = audited(1, &[]);
+    cluster.root.add_user(tenant("shop"));
+    cluster.root.ask(&put("k", "v")).unwrap();
+    assert_eq!(cluster.site.cluster.stop(1), Some(0));
+    cluster.site.cluster.start_all();
+    let mut root = cluster.link(1, Some("root"));
+    root.change(AccessChange::AddRole { role: "before".into() });
+    await_line(&cluster, 1, json!({ "role": "before" }));
+    assert_eq!(lines_like(&cluster, 1, &json!({ "name": "shop" })).len(), 1);
+    assert!(lines_like(&cluster, 1, &json!({ "event": "write" })).is_empty());
+
+    cluster.site.succeed("mv audit1 rotated");
+    root.change(AccessChange::AddRole { role: "after".into() });
+    await_line(&cluster, 1, json!({ "role": "after" }));
+    assert_eq!(lines_like(&cluster, 1, &json!({})).len(), 1);
+}
+
+#[test]
+fn a_full_disk_costs_lines_but_no_request() {
+    let site = Site::prepare(1).start(&["--audit-log", "/dev/full", "--audit-writes"]);
+    site.succeed("raftkv put a 1; raftkv put b 2");
+    eventually("both lines are counted", || {
+        let metrics = site.succeed("curl $HTTP/metrics");
+        let dropped = metrics.lines().find_map(|line| line.strip_prefix("raftkv_audit_dropped_total "));
+        dropped.unwrap().parse::<u64>().unwrap() >= 2
+    });
+    site.cluster.await_log(1, "its lines are dropped", 1);
+}

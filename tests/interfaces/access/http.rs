@@ -1,0 +1,91 @@
+//! Logins and homes over HTTP, and on the page.
+
+use std::io::{BufReader, read_to_string};
+
+use raftkv::base::access::AccessChange;
+
+use super::guarded::{Guarded, PASSWORD, put, tenant, user};
+use crate::common::site::connect;
+use crate::common::talk::Talk;
+use crate::common::{has, skip};
+use crate::operation::browser::Browser;
+
+#[test]
+fn curl_logs_in_by_a_password_or_a_token_and_stays_in_its_home() {
+    let mut cluster = Guarded::start(1);
+    cluster.root.add_user(tenant("shop"));
+    cluster.root.ask(&put("other", "kept")).unwrap();
+    let token = cluster.root.add_token("shop", "web");
+    let variables = format!("BASIC=-ushop:{PASSWORD}; BEARER='--oauth2-bearer {token}'");
+    for (arguments, part) in [
+        ("/v1/kv/k -i", "WWW-Authenticate: Basic realm"),
+        ("/v1/kv/k -ushop:wrong", "login_failed"),
+        ("/v1/kv/k --oauth2-bearer wrong", "login_failed"),
+        ("/v1/kv/k -H 'Authorization: Basic !'", "needs Basic with name:password"),
+        ("/v1/kv/k $BASIC -X PUT -H X-Raftkv:1 -d new", "revision"),
+        ("/v1/kv/k $BASIC --anyauth", "new"),
+        ("/v1/keys $BEARER", r#""keys":["k"]"#),
+        ("/v1/kv/../other --path-as-is $BEARER", "absent"),
+        (
+            "/metrics $BEARER",
+            r#"the user \"shop\" may not read the figures of the storage: that needs the role monitor"#,
+        ),
+        ("/ready -ushop:wrong -i", "200 OK"),
+        // The second request has the same connection.
+        ("/v1/kv/k $BASIC --next $HTTP/v1/kv/k", r#"new{"error":{"applied":"no","code":"login_required""#),
+        ("/ready --next $HTTP/v1/kv/other", "login_required"),
+    ] {
+        cluster.site.expect(&format!("{variables}; curl $HTTP{arguments}"), 0, part);
+    }
+    assert_eq!(cluster.value("shop/k").unwrap(), "new");
+}
+
+#[test]
+fn a_watch_ends_with_its_right() {
+    let mut cluster = Guarded::start(2);
+    cluster.root.add_user(tenant("shop"));
+    let token = cluster.root.add_token("shop", "web");
+    let mut talk = Talk(BufReader::new(connect(&cluster.site.http(cluster.follower()))));
+    talk.say(&format!("GET /v1/watch?from=1 HTTP/1.1\nAuthorization: Bearer {token}\n")).hear("HTTP/1.1 200 OK");
+    ["other", "shop/before"].into_iter().for_each(|key| assert!(cluster.root.ask(&put(key, "v")).is_ok()));
+    let first = std::iter::repeat_with(|| talk.line()).take(100).find(|line| line.starts_with("data:")).unwrap();
+    assert!(first.contains(r#""key":"before""#), "{first}");
+    cluster.root.change(AccessChange::RevokeRole { user: "shop".into(), role: "home".into() });
+    cluster.root.ask(&put("shop/after", "v")).unwrap();
+    let rest = read_to_string(talk.0).unwrap();
+    assert!(rest.contains("event: end\n") && rest.contains("permission_denied") && !rest.contains("after"), "{rest}");
+}
+
+#[test]
+fn the_page_asks_for_a_login_and_shows_what_its_user_may_see() {
+    if !has("chromedriver", "--version") {
+        return skip("the_page_asks_for_a_login_and_shows_what_its_user_may_see", "chromium-driver is not installed");
+    }
+    let mut cluster = Guarded::start(1);
+    cluster.root.add_user(tenant("jürgen"));
+    cluster.root.add_user(user("watchman", &["monitor"]));
+    let token = cluster.root.add_token("watchman", "page");
+    ["jürgen/first", "other"].into_iter().for_each(|key| assert!(cluster.root.ask(&put(key, "v")).is_ok()));
+    let browser = Browser::open(&format!("http://{}/", cluster.site.http(1)), &cluster.site.path("profile"));
+    let log_in = |name: &str, password: &str| {
+        browser.shows("#login", "Log in");
+        browser.evaluate("void document.querySelectorAll('#login input').forEach((input) => input.value = '')");
+        browser.type_in("#user", name);
+        browser.type_in("#password", password);
+        browser.click("#enter");
+    };
+    log_in("jürgen", "wrong");
+    browser.shows("#denial", "wrong");
+    log_in("jürgen", PASSWORD);
+    browser.shows("body", "first");
+    cluster.root.ask(&put("jürgen/second", "v")).unwrap();
+    browser.shows("body", "second");
+    assert_eq!(browser.evaluate("/other|jürgen\\//.test(document.querySelector('#keys').innerText)"), false);
+
+    cluster.root.change(AccessChange::RemoveUser { user: "jürgen".into() });
+    browser.shows("#denial", "Your login has ended");
+    log_in("", &token);
+    browser.shows("#state", "Healthy");
+    browser.shows("#note", "may not");
+    assert_eq!(browser.evaluate("document.body.innerText.includes('second')"), false);
+}

@@ -1,0 +1,9 @@
+//! Users, rights and the audit log in each protocol, on real nodes.
+
+mod audit;
+mod bounds;
+mod guarded;
+mod http;
+mod matrix;
+mod redis;
+mod turning_on;

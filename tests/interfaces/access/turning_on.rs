@@ -1,0 +1,65 @@
+//! The ways from an open cluster to a protected one, and back in after a lost password.
+
+use raftkv::api::{Credentials, ErrorCode};
+use raftkv::base::access::{AccessChange, AccessMode};
+
+use super::guarded::{Guarded, PASSWORD, get, hash_of, put, user};
+use crate::common::site::Site;
+
+#[test]
+fn a_trial_serves_and_counts_what_it_would_refuse_and_open_connections_follow_the_mode() {
+    let mut cluster = Guarded::over(Site::prepare(1).start(&[]), AccessMode::Trial);
+    cluster.root.add_user(user("ada", &[]));
+    let mut links = [cluster.link(1, None), cluster.link(1, Some("ada"))];
+    let mut answers =
+        || links.each_mut().map(|link| [get("k"), put("k", "v")].map(|it| link.ask(&it).err().map(|e| e.code)));
+    assert_eq!(answers(), [[None; 2]; 2]);
+    let metrics =
+        cluster.site.expect(&format!("curl -uroot:{PASSWORD} $HTTP/metrics"), 0, "raftkv_trial_refusals_total 4\n");
+    assert!(metrics.contains("raftkv_authentication{mode=\"trial\"} 1\n"));
+    cluster.site.cluster.await_log(1, "would be refused", 1);
+
+    cluster.root.change(AccessChange::SetMode(AccessMode::On));
+    assert_eq!(answers(), [[Some(ErrorCode::LoginRequired); 2], [Some(ErrorCode::PermissionDenied); 2]]);
+    cluster.root.change(AccessChange::SetMode(AccessMode::Off));
+    assert_eq!(answers(), [[None; 2]; 2]);
+}
+
+#[test]
+fn the_holder_of_a_node_replaces_a_lost_root_password() {
+    const RESCUE: &str = "only-for-the-rescue";
+    let mut cluster = Guarded::start(3);
+    cluster.root.change(AccessChange::SetPassword { user: "root".into(), hash: Some(hash_of("lost")) });
+    let (node, file) = (cluster.follower(), cluster.site.path("rescue.txt"));
+    std::fs::write(&file, format!("\u{feff}{RESCUE}\r\n")).unwrap();
+    cluster.site.cluster.stop(node);
+    cluster.site.cluster.add_options(node, &["--rescue-password-file", file.to_str().unwrap()]);
+    cluster.site.cluster.start_all();
+    cluster.site.cluster.converge();
+
+    let rescue = Credentials::password("root", RESCUE);
+    assert_eq!(cluster.link(cluster.leader, None).log_in(rescue.clone()).unwrap_err().code, ErrorCode::LoginFailed);
+    let mut link = cluster.link(node, None);
+    link.log_in(rescue).unwrap();
+    link.change(AccessChange::SetPassword { user: "root".into(), hash: Some(hash_of(PASSWORD)) });
+    cluster.link(cluster.leader, Some("root")).ask(&put("k", "v")).unwrap();
+    let log = cluster.site.cluster.log(node);
+    assert!(log.contains("--rescue-password-file") && !log.contains(RESCUE), "{log}");
+}
+
+#[test]
+fn a_node_refuses_a_short_rescue_password_and_an_audit_log_that_it_cannot_write() {
+    let site = Site::prepare(1);
+    for (options, part) in [
+        ("--rescue-password-file short.txt", "needs 12 to"),
+        ("--rescue-password-file missing.txt", "missing.txt"),
+        ("--audit-log missing/audit.log", "can't be opened"),
+        ("--audit-writes", "needs --audit-log"),
+    ] {
+        site.expect(
+            &format!("echo short > short.txt; raftkv node --id 1 --listen $NODE --data-dir d {options}"),
+            10,
+            part,
+        );
+    }
+}
