@@ -255,6 +255,8 @@ pub enum FromNet {
         at: LogIndex,
     },
     OtherCluster(Box<OtherCluster>),
+    /// The node at this address in `--peer` or `--join` demands a login. So it belongs to a formed cluster, which it does not name.
+    ProtectedCluster(Arc<str>),
     /// `peer` has connected to this node, so its messages arrive.
     InboundUp {
         peer: NodeId,

@@ -484,6 +484,7 @@ impl Replica {
             FromNet::HttpUrl { node, url } => self.urls.on_announced(node, url),
             FromNet::Moved { peer, address, is_announced } => self.on_moved(peer, address, is_announced),
             FromNet::Removed { at } => self.raft.step(now, Input::Removed { at }, &mut effects.raft),
+            FromNet::ProtectedCluster(address) => self.on_protected_cluster(now, &address, effects),
             FromNet::OtherCluster(other) => self.on_other_cluster(now, &other, effects),
             FromNet::Rivals { node, text } => drop(self.rivals.insert(node, (now, text))),
             FromNet::InboundUp { peer } => self.on_inbound(now, peer, true, effects),

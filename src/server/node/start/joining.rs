@@ -62,12 +62,22 @@ fn another_name(client: &mut Client, name: &str) -> Option<String> {
 }
 
 fn ask(mut client: Client, change: MemberChange, cluster_name: &str, ends: &AtomicBool) {
+    let address = change.address().map_or("HOST:PORT".to_string(), ToString::to_string);
     let request = Request::ChangeMembers { change, force: false };
     let mut said = String::new();
     while !ends.load(Ordering::Relaxed) {
         let asked = match another_name(&mut client, cluster_name) {
             Some(why) => Err(why),
-            None => client.call(&request).map_err(|error| reason(&error)),
+            None => match client.call(&request) {
+                // Further attempts would only fill the cluster's audit log. The leader dials a node that root has added.
+                Err(error) if error.is(ErrorCode::LoginRequired) || error.is(ErrorCode::PermissionDenied) => {
+                    return log::warn!(
+                        "authentication is on, so only root can add this node; unless that is done, run raftkv member add \
+                         ID={address} --user root with the id of this node, which waits"
+                    );
+                }
+                answer => answer.map_err(|error| reason(&error)),
+            },
         };
         match asked {
             Ok(_) => return log::info!("the cluster has taken this node in, and sends it the data"),

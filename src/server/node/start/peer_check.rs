@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::Status;
+use raftkv_base::api::{ErrorCode, Status};
 use raftkv_client::{Client, ClientSettings, Patience};
 use raftkv_tls::Certificates;
 
@@ -75,9 +75,15 @@ impl CheckedNode {
         let started = Instant::now();
         let mut question = Question::First;
         while !ends.load(Ordering::Relaxed) && self.roster.get().known.members.all().count() == 1 {
-            let status = client.status(address).ok();
-            if let Some(other) = status.and_then(|status| self.other_cluster(address, &status, question)) {
-                self.to_consensus.send(ConsensusEvent::FromNet(FromNet::OtherCluster(Box::new(other))));
+            let sign = match client.status(address) {
+                Ok(status) => self.other_cluster(address, &status, question).map(Box::new).map(FromNet::OtherCluster),
+                Err(error) if error.is(ErrorCode::LoginRequired) => {
+                    Some(FromNet::ProtectedCluster(Arc::clone(address)))
+                }
+                Err(_) => None,
+            };
+            if let Some(sign) = sign {
+                self.to_consensus.send(ConsensusEvent::FromNet(sign));
             }
             question = Question::Later;
             let pause = (started.elapsed() / 4).clamp(PAUSE, PAUSE_MAX);

@@ -55,6 +55,20 @@ impl Replica {
         }
     }
 
+    /// The node at `address` demands a login. If this cluster has users, that node may be this one under another name.
+    pub(crate) fn on_protected_cluster(&mut self, now: Moment, address: &str, effects: &mut Effects) {
+        let is_alone = self.wrong_cluster.is_none() && self.peers.is_empty() && !self.awaits_a_cluster();
+        if is_alone && self.has_formed_alone() && !self.access.is_in_use() {
+            self.wrong_cluster = Some(format!(
+                "node {} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name {address}, \
+                 which belongs to a cluster with users. If that cluster has the right data, start this node with an empty \
+                 directory and --join, and add it with raftkv member add. Otherwise restart it without --peer and --join",
+                self.id
+            ));
+            self.raft.step(now, Input::Withdraw, &mut effects.raft);
+        }
+    }
+
     fn has_formed_alone(&self) -> bool {
         let is_successor = self.served.store().view().revision().follows_restore();
         (self.raft.members_index() <= LogIndex(1) && !is_successor) || !holds(Guard::SuccessorKeepsServing)
