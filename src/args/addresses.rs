@@ -114,7 +114,8 @@ fn without_url(text: &str) -> Result<&str, String> {
     }
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if authority.contains('@') {
-        return Err("raftkv has no users and passwords yet; leave out everything up to the @".to_string());
+        return Err("an address takes no user and password; leave out everything up to the @, and log in with --user"
+            .to_string());
     }
     if !path.trim_matches('/').is_empty() {
         let path = raftkv_wire::sentence(path);

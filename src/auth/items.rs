@@ -17,7 +17,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_base::access::limits::{ACCESS_BYTES_MAX, ROLE_RULES_MAX, USER_ROLES_MAX, USER_TOKENS_MAX};
-use raftkv_base::access::{AccessRefusal, Caller, Home, PackAccess, Quota, Rule, Secret, UnpackAccess, UserId};
+use raftkv_base::access::{
+    AccessMode, AccessRefusal, Caller, Home, PackAccess, Quota, Rule, Secret, UnpackAccess, UserId,
+};
 use raftkv_base::packing::{Pack, Unpacker};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -146,6 +148,13 @@ impl Access {
     /// The sum of the XXH3 hashes of all items.
     pub fn digest(&self) -> u64 {
         self.items.digest
+    }
+
+    /// `None`: `item` is not the one that holds the mode.
+    pub fn mode_in(item: &[u8]) -> Option<AccessMode> {
+        let mut from = Unpacker(item);
+        from.tag().filter(|tag| *tag == HEAD)?;
+        from.mode()
     }
 
     /// Takes the next item of a snapshot or a backup. `None`: it is malformed or out of place.

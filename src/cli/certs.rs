@@ -23,7 +23,8 @@ Examples:
   raftkv certs new-cluster certs --nodes 1=db1,2=db2,3=db3
   raftkv node --id 1 --certs certs/node1 ...
   raftkv status --server db1 --certs certs/client
-  raftkv certs add certs 4=db4 billing        a further node, and a further client")]
+  raftkv certs add certs 4=db4 billing        a further node, and a further client
+  raftkv certs add-user certs root            logs in as the user root; see raftkv manual users")]
 pub struct CertsArgs {
     #[command(subcommand)]
     verb: CertsVerb,
@@ -46,6 +47,14 @@ enum CertsVerb {
         /// ID=HOST for a node, or the name of a client
         #[arg(required = true, value_name = "ID=HOST|NAME", value_delimiter = ',', value_parser = node_or_client)]
         subjects: Vec<Subject>,
+    },
+    /// Makes a folder whose certificate logs in as this user, without a password
+    AddUser {
+        #[command(flatten)]
+        issuing: IssuingArgs,
+        /// The name of the user, exactly as in raftkv user add
+        #[arg(value_name = "USER", value_parser = user)]
+        user: Subject,
     },
     /// Replaces each cert.pem with one that lasts from now on. A folder without its key.pem gets a new key
     Renew(IssuingArgs),
@@ -111,6 +120,21 @@ fn node_or_client(text: &str) -> Result<Subject, String> {
     }
 }
 
+/// The name is also that of a folder, and a word of the authority's list.
+fn user(name: &str) -> Result<Subject, String> {
+    let is_word = name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@:".contains(c));
+    let lowercase = name.to_lowercase();
+    if !is_word || name.len() > 64 || lowercase == "authority" || is_node(&lowercase) {
+        return Err(
+            "a certificate's user has a letter and up to 63 further letters, digits and - _ . @ :, and is not \
+                    authority or nodeID"
+                .to_string(),
+        );
+    }
+    Ok(Subject { name: name.to_string(), hosts: Default::default() })
+}
+
 pub fn run(args: CertsArgs) -> Exit {
     match perform(args.verb) {
         Ok(report) => emit(report.as_bytes()),
@@ -133,14 +157,20 @@ fn perform(verb: CertsVerb) -> io::Result<String> {
             ))
         }
         CertsVerb::Add { issuing, subjects } => issue(&mut Authority::open(&issuing.dir)?, subjects, &issuing),
+        CertsVerb::AddUser { issuing, user } => issue(&mut Authority::open(&issuing.dir)?, vec![user], &issuing),
         CertsVerb::Renew(issuing) => {
             let authority = &mut Authority::open(&issuing.dir)?;
             let issued = issue(authority, authority.subjects(), &issuing)?;
             Ok(format!("{issued}Copy each folder to its machine. Running nodes and clients need no restart.\n"))
         }
         CertsVerb::Revoke { dir, name } => {
-            let name = parse_id(&name).map_or(name.trim_end_matches('/').to_lowercase(), |id| format!("node{id}"));
-            Authority::open(&dir)?.revoke(&name)?;
+            let mut authority = Authority::open(&dir)?;
+            let mut name = parse_id(&name).map_or(name.trim_end_matches('/').to_string(), |id| format!("node{id}"));
+            // Only the name of a user has capitals.
+            if !authority.has_issued(&name) {
+                name = name.to_lowercase();
+            }
+            authority.revoke(&name)?;
             Ok(format!(
                 "{name} is revoked. Copy crl.pem to all nodes and clients. A running node applies it within 2 s.\n"
             ))

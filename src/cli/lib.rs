@@ -8,7 +8,7 @@
 //! | 3 | no node can be reached, or no node answered in time | |
 //! | 4 | the outcome of a write is unknown | |
 //! | 5 | with `--exit-status`: there is no such key | |
-//! | 6 | a condition did not hold, or a lock was not free in time | |
+//! | 6 | a condition did not hold, a lock was not free in time, or `auth check` says no | |
 //! | 7 | `raftkv lock` has lost its lock | |
 //! | 10, 11, 12 | | configuration, damaged data, input or output |
 //!
@@ -19,6 +19,7 @@
 //! | `coordination` | `lease`, `expiry`, `watch` and `lock` |
 //! | `prompt` | `client`: the prompt, and scripts |
 //! | `cluster` | `status`, `member`, `transfer`, `scrub`, `snapshot` and `support` |
+//! | `access` | `user`, `role`, `quota` and `auth` |
 //! | `backup` | `backup`, `verify` and `restore` |
 //! | `data_dir` | `inspect` and `recover`, on the data directory of a stopped node |
 //! | `node` | `node` and `config` |
@@ -37,6 +38,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
+mod access;
 mod arguments;
 mod backup;
 mod certs;
@@ -52,8 +54,9 @@ mod node;
 mod output;
 mod prompt;
 
+use access::{auth, quota, role, user};
 use arguments::client::{SERVERS, SERVERS_VARIABLE};
-use arguments::usage;
+use arguments::{login, usage};
 use backup::{restore, verify};
 use cluster::{member, scrub, snapshot, status, support, transfer};
 use coordination::supervision::watchdog;
@@ -114,6 +117,12 @@ enum Command {
     #[command(alias = "members")]
     Member(member::MemberArgs),
     Transfer(transfer::HandoverArgs),
+    #[command(alias = "users")]
+    User(user::UserArgs),
+    #[command(alias = "roles")]
+    Role(role::RoleArgs),
+    Quota(quota::QuotaArgs),
+    Auth(auth::AuthArgs),
     Scrub(scrub::ScrubArgs),
     Snapshot(snapshot::SnapshotArgs),
     Support(support::SupportArgs),
@@ -178,6 +187,11 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     if !matches!(parsed.command, Command::Node(_) | Command::Demo(_)) {
         input::interrupt::end_process_1_on_signals();
     }
+    let asks_no_cluster = matches!(&parsed.command, Command::Export(args) if args.reads_backup());
+    if !asks_no_cluster && let Err(why) = login::read_credentials(&matches) {
+        output::complain(&why);
+        return Exit::Usage.into();
+    }
     match parsed.command {
         Command::Node(args) => node::run_node(*args, &sources),
         Command::Config(args) => config::run(&args, &sources).into(),
@@ -200,6 +214,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
         Command::Status(args) => status::run(args).into(),
         Command::Member(args) => member::run(args).into(),
         Command::Transfer(args) => transfer::run(args).into(),
+        Command::User(args) => user::run(args).into(),
+        Command::Role(args) => role::run(args).into(),
+        Command::Quota(args) => quota::run(args).into(),
+        Command::Auth(args) => auth::run(args).into(),
         Command::Scrub(args) => scrub::run(args).into(),
         Command::Snapshot(args) => snapshot::run(args).into(),
         Command::Support(args) => support::run(args).into(),

@@ -162,6 +162,9 @@ pub fn sentence(error: &Error) -> String {
         Error::Timeout { .. } => {
             format!("{}; raftkv status shows whether the cluster has a leader", error.message())
         }
+        _ if error.is(ErrorCode::LoginRequired) => {
+            format!("{}: use --user NAME or --token-file FILE, or LOGIN at the prompt", error.message())
+        }
         _ => error.message(),
     }
 }

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `interpreter` | runs the commands |
 //! | `terminal`, `completion`, `hints` | the prompt on a terminal |
+//! | `login` | keeps passwords off the screen and out of the history |
 //! | `script`, `secrets` | input that is not a terminal; its messages |
 
 pub(crate) mod completion;
 pub(crate) mod hints;
 pub(crate) mod interpreter;
+pub(crate) mod login;
 pub(crate) mod script;
 pub(crate) mod secrets;
 pub(crate) mod terminal;
@@ -102,18 +104,20 @@ pub fn run(args: ClientArgs) -> Exit {
         list.servers.extend(further);
     }
     let on_error = if args.stop_on_error { OnError::Stop } else { OnError::GoOn };
-    converse_until(on_error, |settings| list.client(settings), &args.server.answers, args.read.read_by, args.raw)
+    let connect = |settings| (list.client(settings), list.unprotected_address());
+    converse_until(on_error, connect, &args.server.answers, args.read.read_by, args.raw)
 }
 
 /// Runs commands from standard input until it ends, and returns their highest exit status. At a terminal, the user has
 /// seen the errors, so only a failure of the session itself counts.
 pub fn converse(servers: Vec<String>, answers: &AnswerArgs, read_by: ReadBy, raw: bool) -> Exit {
-    converse_until(OnError::GoOn, |settings| Client::new(servers, settings), answers, read_by, raw)
+    converse_until(OnError::GoOn, |settings| (Client::new(servers, settings), None), answers, read_by, raw)
 }
 
+/// `connect` also returns an address that the client reaches over a network without TLS.
 fn converse_until(
     on_error: OnError,
-    connect: impl FnOnce(ClientSettings) -> Client,
+    connect: impl FnOnce(ClientSettings) -> (Client, Option<String>),
     answers: &AnswerArgs,
     read_by: ReadBy,
     raw: bool,
@@ -129,7 +133,9 @@ fn converse_until(
     if at_terminal {
         settings.interrupt = Some(interrupt.clone());
     }
-    let mut interpreter = Interpreter::new(connect(settings), format);
+    let (client, unprotected_address) = connect(settings);
+    let mut interpreter = Interpreter::new(client, format);
+    interpreter.unprotected_address = unprotected_address;
     let ended = match at_terminal {
         true => at_prompt(&mut interpreter, &interrupt),
         false => {
@@ -160,6 +166,9 @@ fn at_prompt(interpreter: &mut Interpreter, interrupt: &Arc<AtomicBool>) -> io::
                 interrupt.store(false, Ordering::Relaxed);
                 if run_lines(interpreter, &lines, interrupt)? == Flow::Leave {
                     break;
+                }
+                if lines.lines().any(login::may_hold_credentials) {
+                    terminal.complete_as(&interpreter.client);
                 }
             }
             // The transaction would lack the discarded line. It stays open, so that its later lines don't run alone.

@@ -251,7 +251,7 @@ fn servers_may_be_written_as_for_other_stores() {
     for (form, says) in [
         ("https://localhost:5001", "encryption"),
         ("rediss://localhost:5001", "encryption"),
-        ("redis://user:secret@localhost:5001", "no users and passwords"),
+        ("redis://user:secret@localhost:5001", "no user and password"),
         ("redis://localhost:5001/0", "leave out /0"),
         ("unix:///tmp/socket", "unix:// is not known"),
         ("::1:5001", "as in [::1]:5001"),

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use raftkv_args::addresses::Servers;
 use raftkv_args::tls::{CERTS_VARIABLE, ClientTlsArgs};
+use raftkv_base::address::is_loopback;
 use raftkv_base::api::ReadBy;
 use raftkv_base::{LeaseId, Random, parse_time, time_text};
 use raftkv_client::{Client, ClientSettings};
 
+use super::login::{self, LoginArgs};
 use crate::input::interrupt::Interrupt;
 
 /// The environment variable with the default for `--server`. An empty value counts as unset.
@@ -36,17 +38,32 @@ pub struct ServerList {
 
     #[command(flatten)]
     tls: ClientTlsArgs,
+
+    #[command(flatten)]
+    _login: LoginArgs,
 }
 
 impl ServerList {
     pub fn client(&self, settings: ClientSettings) -> Client {
-        Client::with_tls(Servers::addresses(&self.servers), settings, self.tls.certificates())
+        let client = Client::with_tls(Servers::addresses(&self.servers), settings, self.tls.certificates());
+        let Some(credentials) = login::credentials() else { return client };
+        if let Some(address) = self.unprotected_address() {
+            login::warn_about_plain_text(&address);
+        }
+        client.with_credentials(credentials)
+    }
+
+    /// An address that the client reaches over a network without TLS.
+    pub fn unprotected_address(&self) -> Option<String> {
+        let mut addresses = Servers::addresses(&self.servers).into_iter();
+        addresses.find(|address| !is_loopback(address)).filter(|_| self.tls.certificates().is_none())
     }
 
     /// Makes each `raftkv` within `command` ask the same cluster.
     pub fn pass_to(&self, command: &mut Command) {
         command.env(SERVERS_VARIABLE, Servers::addresses(&self.servers).join(","));
         command.env(CERTS_VARIABLE, self.tls.folder());
+        login::withhold_from(command);
     }
 }
 

@@ -14,6 +14,13 @@ use crate::Exit;
 use crate::node::config::Sources;
 use crate::output::complain;
 
+const NO_SECRET_ARGUMENTS: &str =
+    "no argument takes a password or a token, because every process can read it; --help names the files and variables";
+
+fn is_positional(argument: &str) -> bool {
+    !argument.starts_with('-')
+}
+
 /// Wrong arguments, `--help` and `--version` end the process.
 pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sources) {
     let mut rewritten = rewrite_original(arguments.clone());
@@ -30,6 +37,11 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
             true => Some(format!("this is short for: {}", joined(&rewritten))),
             false => tip(&command, &error, &rewritten),
         };
+        if tip.as_deref() == Some(NO_SECRET_ARGUMENTS)
+            && text(&error, ContextKind::InvalidArg).is_some_and(is_positional)
+        {
+            error.insert(ContextKind::InvalidArg, ContextValue::String("...".to_string()));
+        }
         if let Some(tip) = tip {
             error.remove(ContextKind::SuggestedSubcommand);
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip)]));
@@ -96,7 +108,15 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
             command.find_subcommand(&own).map(|_| format!("use 'raftkv {own}'"))
         }
         ErrorKind::UnknownArgument => {
-            let unknown = text(error, ContextKind::InvalidArg).filter(|argument| !argument.starts_with('-'))?;
+            let unknown = text(error, ContextKind::InvalidArg)?;
+            if ["--password", "--new-password", "--token"].contains(&unknown)
+                || (name == "user" && is_positional(unknown))
+            {
+                return Some(NO_SECRET_ARGUMENTS.to_string());
+            }
+            if !is_positional(unknown) {
+                return None;
+            }
             let takes_keys = ["put", "get", "delete", "list", "add"].contains(&name);
             let asks_for = arguments.get(2).and_then(|name| name.to_str());
             let takes_servers =

@@ -10,6 +10,7 @@ use raftkv_args::addresses::Servers;
 use raftkv_args::tls::CERTS_VARIABLE;
 
 use super::client::SERVERS_VARIABLE;
+use super::login::{NEW_PASSWORD_VARIABLE, PASSWORD_VARIABLE, TOKEN_VARIABLE, USER_VARIABLE};
 use super::shell_syntax::ShellSyntax;
 use crate::output::complain;
 
@@ -22,13 +23,21 @@ struct ClientVariable {
     guesses: &'static [&'static str],
 }
 
-const CLIENT_VARIABLES: [ClientVariable; 4] = [
+const CLIENT_VARIABLES: [ClientVariable; 8] = [
     ClientVariable {
         name: SERVERS_VARIABLE,
         option: "server",
         guesses: &["RAFTKV_ENDPOINTS", "RAFTKV_ADDR", "RAFTKV_ADDRESS", "RAFTKV_HOST", "RAFTKV_URL", "RAFTKV_NODES"],
     },
     ClientVariable { name: CERTS_VARIABLE, option: "certs", guesses: &["RAFTKV_CERTS_DIR", "RAFTKV_CACERT"] },
+    ClientVariable { name: USER_VARIABLE, option: "user", guesses: &["RAFTKV_USERNAME"] },
+    ClientVariable {
+        name: PASSWORD_VARIABLE,
+        option: "password-file",
+        guesses: &["RAFTKV_PASSWORD_FILE", "RAFTKV_PASS"],
+    },
+    ClientVariable { name: TOKEN_VARIABLE, option: "token-file", guesses: &["RAFTKV_TOKEN_FILE"] },
+    ClientVariable { name: NEW_PASSWORD_VARIABLE, option: "new-password-file", guesses: &[] },
     ClientVariable { name: "RAFTKV_KEY_FILE", option: "key-file", guesses: &[] },
     ClientVariable { name: "RAFTKV_PASSPHRASE_FILE", option: "passphrase-file", guesses: &["RAFTKV_PASSPHRASE"] },
 ];
@@ -81,6 +90,10 @@ fn has_option(arguments: &[OsString], option: &str) -> bool {
 
 /// Names the cause if the command can't use the value. The command itself reports the failure.
 fn warn_about_value(name: &str, value: &OsStr) {
+    // A password may look like anything, and a warning would tell something about it.
+    if [PASSWORD_VARIABLE, NEW_PASSWORD_VARIABLE].contains(&name) {
+        return;
+    }
     let text = value.to_string_lossy();
     let syntax = if name == SERVERS_VARIABLE {
         ShellSyntax::find(text.trim()).filter(|_| text.parse::<Servers>().is_err())

@@ -8,7 +8,6 @@
 //!
 //! If no option names a key, `RAFTKV_PASSPHRASE_FILE` or `RAFTKV_KEY_FILE` does.
 
-mod prompt;
 mod stream;
 
 use std::ffi::OsString;
@@ -213,7 +212,7 @@ impl KeyArgs {
 // ---- keys --------------------------------------------------------------------------------------------------
 
 fn ask(question: &str) -> Result<Password, String> {
-    let typed = prompt::ask(question).map_err(|error| {
+    let typed = crate::input::hidden::ask(question).map_err(|error| {
         format!("no terminal to ask for the passphrase ({error}); use --passphrase-file FILE in a script")
     })?;
     let typed = typed.ok_or("no passphrase was typed")?;

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use clap::Args;
 use raftkv_args::addresses::{Address, parse_id};
+use raftkv_base::access::AccessMode;
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{NodeId, counted};
 use raftkv_clock::unix_ms;
@@ -113,7 +114,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     Ok(NewCluster { name, restored, etcd })
 }
 
-/// Shows the progress. Ends with an error after Ctrl-C. The files are closed when this returns, so that they can move.
+/// Shows the progress, and tells if the new cluster demands a login. Ends with an error after Ctrl-C. The files are closed when this returns, so that they can move.
 pub fn finish(
     mut restoring: Restoring<impl Read>,
     bytes_total: u64,
@@ -126,6 +127,12 @@ pub fn finish(
         }
         progress.at(restoring.bytes_done(), bytes_total);
         if let Some(restored) = restoring.step()? {
+            if restoring.access_mode() == AccessMode::On {
+                complain(
+                    "authentication is on in the new cluster, with the users and passwords of the old one; start its nodes \
+                     with --certs unless they listen on loopback. For a lost password, see raftkv manual users",
+                );
+            }
             return Ok(restored);
         }
     }

@@ -111,6 +111,10 @@ impl Authority {
         self.issued.iter().filter(|issued| issued.is_valid).map(|issued| issued.subject.clone()).collect()
     }
 
+    pub fn has_issued(&self, name: &str) -> bool {
+        self.issued.iter().any(|issued| issued.subject.name == name)
+    }
+
     /// A subject with a valid certificate keeps its hosts, and its key if the folder still has it.
     pub fn issue(&mut self, mut subject: Subject, days: u64) -> io::Result<()> {
         let folder = self.folder.join(&subject.name);

@@ -403,7 +403,7 @@ mod tests {
             ("4=four", None, "write four:5001"),
             ("4", Some("four"), "write four:5001"),
             ("4=0.0.0.0:5001", None, "nobody can dial it"),
-            ("4=redis://user:secret@four:5001", None, "no users and passwords"),
+            ("4=redis://user:secret@four:5001", None, "no user and password"),
         ] {
             let said = said(member, address);
             assert!(said.starts_with("error: ") && said.contains(says), "{member:?} {address:?}: {said}");

@@ -67,7 +67,7 @@ Stages that --latency shows:
 COUNT is the number of requests, but of batches for append to durable and fsync, of appends for send to ack, and of \
 entries for commit to apply. Percentiles may be up to 1/16 too high, and are never too low; MAX is exact.
 
-Exit status: 0 the cluster has a leader, 1 no leader, 3 no node can be reached. A leader that only the other nodes can \
+Exit status: 0 the cluster has a leader, 1 no leader or a refused login, 3 no node can be reached. A leader that only the other nodes can \
 reach counts, because they forward requests to it.
 With --latency: 0 all nodes answered, 1 a node does not measure, 3 a node can't be reached.
 With --safe-to-stop: 0 the cluster goes on without the node, 1 it would not, or has no leader, 3 no node can be reached.")]
@@ -117,6 +117,7 @@ pub fn run(args: StatusArgs) -> Exit {
             out.extend_from_slice(stored.lines(SystemTime::now()).as_bytes());
         }
     }
+    stored.tell_denial();
     emit(&out).max(verdict(&census, leading.as_ref())).max(one_cluster(&census))
 }
 
@@ -147,11 +148,17 @@ pub fn await_leader(client: &mut Client, until: Instant, mut go_on: impl FnMut()
     loop {
         let census = client.census();
         let leading = client.leading(&census);
-        if leading.is_some() || Instant::now() >= until || !go_on() {
+        if leading.is_some() || login_refusal(&census).is_some() || Instant::now() >= until || !go_on() {
             return (census, leading);
         }
         Patience::until(until).pause(LOOK_AGAIN);
     }
+}
+
+/// The refusal of the client's login, if no node has answered otherwise.
+pub fn login_refusal(census: &Census) -> Option<&Error> {
+    let errors: Option<Vec<&Error>> = census.nodes.iter().map(|seen| seen.status.as_ref().err()).collect();
+    errors?.into_iter().find(|error| error.is_login_refusal())
 }
 
 /// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
@@ -186,6 +193,12 @@ pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
             ));
         }
         return Exit::Done;
+    }
+    let is_limited = |error: &&Error| error.is(raftkv_base::api::ErrorCode::RateLimited);
+    let limited = census.nodes.iter().filter_map(|seen| seen.status.as_ref().err()).find(is_limited);
+    if let Some(error) = login_refusal(census).or(limited) {
+        complain(&format!("{}: {}", error.code(), output::sentence(error)));
+        return Exit::Refused;
     }
     let reached = census.nodes.iter().filter(|seen| seen.status.is_ok()).count();
     if reached == 0 {
@@ -236,7 +249,8 @@ fn row(seen: &Seen, census: &Census, members: Option<&MemberList>) -> [String; 1
         ],
         Err(error) => {
             let none = || "-".to_string();
-            [id, address, "unreachable".to_string(), none(), none(), none(), none(), none(), none(), error.why()]
+            let role = if error.is_login_refusal() { "?" } else { "unreachable" };
+            [id, address, role.to_string(), none(), none(), none(), none(), none(), none(), error.why()]
         }
     }
 }

@@ -21,7 +21,7 @@ use raftkv_server::node::host::machine::Fact;
 use serde_json::{Value, json};
 
 use super::status;
-use super::status::storage::Stored;
+use super::status::storage::{Stored, mark_withheld};
 use crate::arguments::client::{ServerList, number_within};
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
@@ -122,8 +122,21 @@ fn verdict(nodes: &[NodeFacts]) -> Exit {
             complain(&format!("{name}{} did not answer: {}", seen.address, error.why()));
         }
     }
-    let is_reached = nodes.iter().any(|node| node.seen.status.is_ok());
-    if is_reached { Exit::Done } else { Exit::Unreachable }
+    if nodes.iter().any(|node| is_denied(&node.report)) {
+        complain("the archive lacks the logs and the settings of the nodes, because they need the role root");
+    }
+    if nodes.iter().any(|node| node.seen.status.is_ok()) {
+        return Exit::Done;
+    }
+    if nodes.iter().any(|node| node.seen.status.as_ref().is_err_and(Error::is_login_refusal)) {
+        complain("the nodes demand a login; use --user root");
+        return Exit::Refused;
+    }
+    Exit::Unreachable
+}
+
+fn is_denied<T>(answer: &Result<T, Error>) -> bool {
+    answer.as_ref().is_err_and(|error| error.is(raftkv_base::api::ErrorCode::PermissionDenied))
 }
 
 // ---- the questions -------------------------------------------------------------------------------------------
@@ -201,7 +214,10 @@ nodeN/unreachable.txt    why all of them are missing
 /// All files in a fixed order: first those about the cluster, then the nodes by their ids.
 fn entries(nodes: &[NodeFacts], now: SystemTime) -> Vec<Entry> {
     let census = Census { nodes: nodes.iter().map(|node| node.seen.clone()).collect() };
-    let stored = Stored { nodes: nodes.iter().map(|node| (&node.seen, node.storage.clone().ok())).collect() };
+    let stored = Stored {
+        nodes: nodes.iter().map(|node| (&node.seen, node.storage.clone().ok())).collect(),
+        is_denied: nodes.iter().any(|node| is_denied(&node.storage)),
+    };
     let folder = std::env::current_dir().ok();
     let mut client = vec![("program".to_string(), crate::VERSION.to_string())];
     client.extend(machine::facts(folder.as_deref()));
@@ -231,9 +247,13 @@ impl NodeFacts {
                 return vec![("unreachable.txt", why + "\n")];
             }
         };
+        let mut shown_status = status_json(status);
+        if is_denied(storage) {
+            mark_withheld(&mut shown_status);
+        }
         let latency_json = |latency: &Latency| json!({ "id": latency.id.get(), "stages": stages_json(latency) });
         let files = [
-            ("status.json", Ok(json_text(&status_json(status)))),
+            ("status.json", Ok(json_text(&shown_status))),
             ("latency.json", latency.as_ref().map(|latency| json_text(&latency_json(latency)))),
             ("storage.json", storage.as_ref().map(|storage| json_text(&storage_json(storage)))),
             ("report.txt", report.as_ref().map(|report| facts_text(&report.facts))),

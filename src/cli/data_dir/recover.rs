@@ -160,11 +160,11 @@ fn check_others_are_gone(survivor: &Survivor, old: &Identity) -> Result<(), Stri
             status.cluster.ends_with(&id).then(|| (status.id, format!("its log ends with entry {}", status.last)))
         }
         // This node does not name its cluster, so it counts as the member with its address.
-        Err(error) if error.is(ErrorCode::TlsRequired) => members
-            .voters
-            .iter()
-            .find(|voter| *voter.address == seen.address)
-            .map(|voter| (voter.id, "it requires TLS".to_string())),
+        Err(error) if error.is(ErrorCode::TlsRequired) || error.is(ErrorCode::LoginRequired) => {
+            let voter = members.voters.iter().find(|voter| *voter.address == seen.address)?;
+            let required = if error.is(ErrorCode::TlsRequired) { "TLS" } else { "a login" };
+            Some((voter.id, format!("it requires {required}")))
+        }
         Err(_) => None,
     };
     let alive: Vec<_> = Client::new(addresses, settings).census().nodes.into_iter().filter_map(is_there).collect();

@@ -3,7 +3,10 @@
 //! | file | content |
 //! |---|---|
 //! | `lines` | the lines of standard input or of a file |
+//! | `secrets`, `hidden` | passwords and tokens; a question at the terminal without an echo |
 //! | `interrupt` | Ctrl-C during a long command |
 
+pub(crate) mod hidden;
 pub(crate) mod interrupt;
 pub(crate) mod lines;
+pub(crate) mod secrets;

@@ -1,7 +1,7 @@
 //! `raftkv export`: writes keys and values as text, as of one moment.
 //!
 //! Each line stores one key: as a `PUT` command, which `raftkv import`, `raftkv client` and every node accept, or as an
-//! object with `--json`. The records come from an image of one node, or from a backup file.
+//! object with `--json`. The records come from an image of one node, from a scan, or from a backup file.
 //!
 //! If the export fails half-way, its last line in a stream is an error (`ERR ...`, or an object with `error`). No reader
 //! accepts this line, so `raftkv export | raftkv import` does not take a part of the data for all of it. A killed export
@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use clap::Args;
-use raftkv_base::api::ErrorCode;
+use raftkv_base::api::{ErrorCode, KeyRange, Scan};
 use raftkv_base::{RecordParts, Revision, api, counted, mebibytes};
-use raftkv_client::Error;
+use raftkv_client::{Client, Error};
 use raftkv_disk::records_of_chunk;
 use raftkv_wire::Quotes;
 use rustix::fs::{FileType, fstat};
@@ -72,6 +72,12 @@ pub struct ExportArgs {
 
     #[command(flatten)]
     keys: KeyArgs,
+}
+
+impl ExportArgs {
+    pub fn reads_backup(&self) -> bool {
+        self.from.is_some()
+    }
 }
 
 /// The file of `--from`.
@@ -253,8 +259,12 @@ impl Text<'_> {
         let is_part = !prefix.is_empty();
         let mut client = args.servers.client(interrupt);
         let waiting = Waiting::of(&client);
-        let mut image = client.image(prefix)?;
+        let begun = client.image(prefix.clone());
         drop(waiting);
+        let mut image = match begun {
+            Err(error) if error.is(ErrorCode::PermissionDenied) => return self.write_scan(&mut client, &prefix),
+            begun => begun?,
+        };
         let (mut number, mut done) = (0, 0);
         while let Some(chunk) = image.next_chunk()? {
             let read = records_of_chunk(&chunk, number, |record| self.add(record));
@@ -270,6 +280,18 @@ impl Text<'_> {
         // Lets an older node forget the image, too. It would take a confirmed image of all keys for a backup.
         if is_part {
             let _ = image.confirm();
+        }
+        Ok(revision)
+    }
+
+    /// For a user without the role backup. It fails if the history drops the revision of the first page before the last one.
+    fn write_scan(&mut self, client: &mut Client, prefix: &[u8]) -> Result<Revision, Failure> {
+        let mut revision = Revision::ZERO;
+        for page in client.scan(Scan::pairs(KeyRange::prefix(prefix)), None) {
+            let (read_at, page) = page?;
+            revision = read_at;
+            page.pairs.iter().for_each(|(key, found)| self.add_pair(key, &found.value));
+            self.flush()?;
         }
         Ok(revision)
     }
@@ -302,8 +324,12 @@ impl Text<'_> {
     }
 
     fn add(&mut self, record: RecordParts<'_>) {
+        self.add_pair(record.key, record.value);
+    }
+
+    fn add_pair(&mut self, key: &[u8], value: &[u8]) {
         self.keys += 1;
-        (self.write_line)(record.key, record.value, &mut self.lines);
+        (self.write_line)(key, value, &mut self.lines);
     }
 
     fn flush(&mut self) -> Result<(), Failure> {

@@ -3,6 +3,7 @@
 //! A separate thread asks the cluster for keys, because resolving a host name may take many seconds. Tab blocks the
 //! prompt for at most [`WAIT`]. If the answer arrives later, the next Tab uses it.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
@@ -13,15 +14,17 @@ use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_client::{Client, ClientSettings, Error};
 use raftkv_wire::Quotes;
 use rustyline::completion::{Completer, Pair};
-use rustyline::highlight::Highlighter;
+use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 
+use super::login::masked;
+
 const VERBS: &[&str] = &[
     "ABORT", "ADD", "ANY", "AT", "COMMIT", "COUNT", "DELETE", "ELSE", "EXIT", "EXPIRY", "GET", "HELP", "IF", "KEY",
-    "LEASE", "LIST", "PING", "PREFIX", "PREVIOUS", "PUT", "QUIT", "RANGE", "REVERSE", "SCAN", "SCRUB", "SESSION",
-    "SNAPSHOT", "STAT", "STATUS", "TTL", "TXN", "WATCH",
+    "LEASE", "LIST", "LOGIN", "PING", "PREFIX", "PREVIOUS", "PUT", "QUIT", "RANGE", "REVERSE", "SCAN", "SCRUB",
+    "SESSION", "SNAPSHOT", "STAT", "STATUS", "TTL", "TXN", "WATCH",
 ];
 const READS: &[&str] = &["COUNT", "GET", "LIST", "SCAN", "STAT"];
 const WRITES: &[&str] = &["ADD", "DELETE", "PUT"];
@@ -296,7 +299,17 @@ impl Completer for Completion {
 impl Hinter for Completion {
     type Hint = String;
 }
-impl Highlighter for Completion {}
+impl Highlighter for Completion {
+    fn highlight<'l>(&self, line: &'l str, _: usize) -> Cow<'l, str> {
+        masked(line).map_or(Cow::Borrowed(line), Cow::Owned)
+    }
+
+    /// Without this, the editor prints a typed character directly.
+    fn highlight_char(&self, line: &str, _: usize, _: CmdKind) -> bool {
+        masked(line).is_some()
+    }
+}
+
 impl Validator for Completion {}
 impl Helper for Completion {}
 

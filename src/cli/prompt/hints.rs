@@ -1,6 +1,8 @@
 //! Hints for likely mistakes at the prompt, for example single quotes around a key. The command still runs exactly as
 //! it was typed. Hints appear on standard error, and only at a terminal.
 
+use raftkv_auth::secrets::token_digest;
+use raftkv_base::api::Request;
 use raftkv_wire::LineCommand;
 
 /// Quotation marks that are ordinary characters in a command: a shell's single quote, and the curly quotes that word
@@ -10,6 +12,11 @@ const OTHER_QUOTES: [&str; 5] = ["'", "\u{2018}", "\u{2019}", "\u{201c}", "\u{20
 pub fn hint(line: &str) -> Option<String> {
     // A line that can't be parsed gets an error, which names the way out.
     let command = raftkv_wire::parse_line(line.as_bytes()).ok()?;
+    // No hint may show a part of a login.
+    if let LineCommand::Request { request: Request::Login(credentials), .. } = &command {
+        let lacks_password = credentials.user.is_empty() && token_digest(credentials.secret.expose()).is_none();
+        return lacks_password.then(|| "a single word after LOGIN is a token; write LOGIN name password".to_string());
+    }
     let mut rest = line.trim_start_matches(' ').as_bytes();
     let mut next_word = || raftkv_wire::take_word(&mut rest).ok().flatten();
     let verb = next_word()?;

@@ -5,13 +5,15 @@ use std::ops::ControlFlow;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{ErrorCode, Outcome, PagedScan, ReadBy, Request, Watch};
+use raftkv_base::api::{Credentials, ErrorCode, Outcome, PagedScan, ReadBy, Request, Watch};
 use raftkv_base::{NodeId, api};
 use raftkv_client::{Client, Error, Page};
 use raftkv_wire::{LineCommand, LineForm, LineReader};
 use serde_json::json;
 
 use super::secrets;
+use crate::arguments::login::warn_about_plain_text;
+use crate::cluster::status::storage;
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
 use crate::output::{Format, complain, results};
@@ -35,6 +37,7 @@ TTL 30s PUT key value, EXPIRY key      a key that disappears after this time; th
 LEASE GRANT 30s, LEASE id PUT ...      keys that disappear together; also LEASE KEEP id, LEASE END id, LEASE SHOW id
 WATCH [prefix] [FROM revision]         each change, until Ctrl-C; also KEY WATCH, RANGE WATCH, PREVIOUS WATCH
 ANY GET key, ANY LIST ...              a read, answered by the connected node even if it does not lead
+LOGIN name password, LOGIN token       the following commands are those of this user; the history omits this line
 STATUS                                 shows all nodes
 STATUS LATENCY                         how long each stage of a request takes in the connected node
 SCRUB                                  makes all nodes check their disks for damage, and waits for the results
@@ -93,6 +96,8 @@ pub struct Interpreter {
     pub printer: Printer,
     /// Holds the lines of an open transaction.
     pub reader: LineReader,
+    /// An address that the client reaches over a network without TLS.
+    pub unprotected_address: Option<String>,
     /// The leader that was reported last.
     leader: Option<NodeId>,
 }
@@ -156,6 +161,7 @@ impl Interpreter {
             client,
             printer: Printer { format, worst: Exit::Done, line: None },
             reader: LineReader::default(),
+            unprotected_address: None,
             leader: None,
         }
     }
@@ -219,6 +225,7 @@ impl Interpreter {
             LineCommand::Watch(watch) => self.watch(watch, out),
             LineCommand::Ping => self.ping(out),
             LineCommand::Request { request: Request::Status, .. } => self.status(out),
+            LineCommand::Request { request: Request::Login(credentials), .. } => self.log_in(*credentials, out),
             LineCommand::Request { request, read_by, form } => {
                 let answer = self.reading_by(read_by, |interpreter| interpreter.client.call(&request));
                 self.printer.answer_to(&request, form, answer, out)
@@ -273,6 +280,19 @@ impl Interpreter {
         answered
     }
 
+    /// After a failure, the later lines fail too. They must not run as the earlier user, who has another home.
+    fn log_in(&mut self, credentials: Credentials, out: &mut dyn Write) -> io::Result<()> {
+        if let Some(address) = &self.unprotected_address {
+            warn_about_plain_text(address);
+        }
+        self.client.set_credentials(credentials);
+        match self.client.connect() {
+            Ok(()) if self.printer.format == Format::Json => writeln!(out, "{}", json!({ "logged_in": true })),
+            Ok(()) => out.write_all(b"OK\n"),
+            Err(error) => self.printer.fail(&error, out),
+        }
+    }
+
     fn ping(&mut self, out: &mut dyn Write) -> io::Result<()> {
         match self.client.call(&Request::Status) {
             Ok(_) if self.printer.format == Format::Json => writeln!(out, "{}", json!({ "pong": true })),
@@ -286,8 +306,16 @@ impl Interpreter {
         let leading = self.client.leading(&census);
         let members = status::members(&self.client, leading.as_ref());
         self.printer.worst = self.printer.worst.max(status::verdict(&census, leading.as_ref()));
+        let mut object = output::census_json(&census, leading.as_ref(), members.as_ref());
+        // A node sends the digest 0 to a user without the role monitor.
+        if census.nodes.iter().any(|seen| seen.status.as_ref().is_ok_and(|status| status.digest == 0)) {
+            let stored = storage::ask(&self.client, &census);
+            stored.tell_denial();
+            let nodes = object["nodes"].as_array_mut().into_iter().flatten();
+            nodes.filter(|_| stored.is_denied).for_each(storage::mark_withheld);
+        }
         match self.printer.format {
-            Format::Json => writeln!(out, "{}", output::census_json(&census, leading.as_ref(), members.as_ref())),
+            Format::Json => writeln!(out, "{object}"),
             Format::Text | Format::Raw => out.write_all(status::table(&census, members.as_ref()).as_bytes()),
         }
     }

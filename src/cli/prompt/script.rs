@@ -173,7 +173,8 @@ impl Script<'_> {
                 (Some(Kind::Writes), bytes, Wanted::Request(request, form))
             }
             Command::Line(LineCommand::Request { request, read_by, form })
-                if matches!(request.describe().handling, Handling::Read | Handling::TimedRead) =>
+                if matches!(request.describe().handling, Handling::Read | Handling::TimedRead)
+                    && !matches!(request, Request::Login(_)) =>
             {
                 (Some(Kind::Reads(read_by)), request.describe().memory_bytes(), Wanted::Request(request, form))
             }

@@ -12,6 +12,7 @@ use rustyline::{CompletionType, Config, Editor};
 
 use super::completion::Completion;
 use super::hints::hint;
+use super::login::may_hold_credentials;
 use crate::output::complain;
 
 /// Lines of history that are kept.
@@ -51,6 +52,11 @@ impl Terminal {
         Ok(Terminal { editor, history })
     }
 
+    /// Tab must offer the keys of the client's present user.
+    pub fn complete_as(&mut self, client: &raftkv_client::Client) {
+        self.editor.set_helper(Some(Completion::new(client)));
+    }
+
     pub fn ask(&mut self, prompt: &str) -> io::Result<Ask> {
         match self.editor.readline(prompt) {
             Ok(line) => {
@@ -76,6 +82,9 @@ impl Terminal {
 
     /// Writes the line to the history file at once, so that it survives if the session is killed.
     fn remember(&mut self, line: &str) {
+        if line.lines().any(may_hold_credentials) {
+            return;
+        }
         let added = self.editor.add_history_entry(line).unwrap_or(false);
         let Some(path) = self.history.as_ref().filter(|_| added) else { return };
         if let Err(error) = self.editor.append_history(path) {

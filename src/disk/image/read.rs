@@ -3,7 +3,9 @@
 
 use std::io::{self, Read};
 
+use raftkv_auth::Access;
 use raftkv_base::RecordParts;
+use raftkv_base::access::AccessMode;
 use raftkv_kv::{BadRecord, Digest};
 
 use super::super::sector::BLOCK_BYTES;
@@ -35,6 +37,7 @@ pub struct ImageReader<R: Read> {
     digest: Digest,
     /// The key of the record that was read last.
     last_key: Vec<u8>,
+    access_mode: AccessMode,
 }
 
 impl<R: Read> ImageReader<R> {
@@ -47,7 +50,14 @@ impl<R: Read> ImageReader<R> {
         let ChunkContent::About(about) = chunks.next(|_| Ok(()))? else {
             return Err(ImageError::Damaged { at: BLOCK_BYTES, what: "its first chunk does not describe it".into() });
         };
-        Ok(ImageReader { head, about, chunks, digest: Digest::default(), last_key: Vec::new() })
+        Ok(ImageReader {
+            head,
+            about,
+            chunks,
+            digest: Digest::default(),
+            last_key: Vec::new(),
+            access_mode: AccessMode::Off,
+        })
     }
 
     pub fn head(&self) -> &ImageHead {
@@ -61,7 +71,7 @@ impl<R: Read> ImageReader<R> {
     /// Reads the next chunk, and calls `on_record` for each record in it. Returns false after the last chunk. By then, the
     /// whole image is checked, and nothing follows it.
     pub fn next(&mut self, mut on_record: impl FnMut(RecordParts<'_>)) -> Result<bool, ImageError> {
-        let ImageReader { about, chunks, digest, last_key, .. } = self;
+        let ImageReader { about, chunks, digest, last_key, access_mode, .. } = self;
         let at = chunks.at;
         let content = chunks.next(|record| {
             BadRecord::check(record, about.revision, Some(last_key.as_slice())).map_err(|error| error.to_string())?;
@@ -75,7 +85,10 @@ impl<R: Read> ImageReader<R> {
         match content {
             ChunkContent::Records => return Ok(true),
             ChunkContent::Annex(items) => {
-                let added = items.try_for_each(|item| digest.add_backup_item(item));
+                let added = items.try_for_each(|item| {
+                    *access_mode = Access::mode_in(item).unwrap_or(*access_mode);
+                    digest.add_backup_item(item)
+                });
                 return added.map_or_else(|error| damaged(at, &error.to_string()), |()| Ok(true));
             }
             ChunkContent::About(_) => return damaged(at, "it describes the state twice"),
@@ -95,6 +108,11 @@ impl<R: Read> ImageReader<R> {
     /// The chunk that was read last, whole.
     pub(super) fn chunk(&self) -> &[u8] {
         &self.chunks.chunk
+    }
+
+    /// Known after the last chunk.
+    pub fn access_mode(&self) -> AccessMode {
+        self.access_mode
     }
 
     /// The size of the parts that are read and checked.

@@ -12,6 +12,7 @@
 //! | revision | [`RESTORE_REVISIONS_PER_MS`] for each ms since 1970; with a wrong clock, [`RESTORE_REVISION_GAP`] above the image |
 //! | first readable revision | the new revision |
 //! | leases, lifetimes of keys | as in the image, with the time that they had left |
+//! | users, roles, quotas, the mode of authentication | as in the image |
 //! | history, sessions | none, as in the image. New session ids follow from the new cluster id |
 //!
 //! The old cluster went on after the image was taken. So it has used some revisions after that of the image for writes
@@ -22,6 +23,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_base::access::AccessMode;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
 use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
@@ -108,6 +110,11 @@ impl<R: Read> Restoring<R> {
                 Err(io::Error::other(format!("the disk has not stored what was written: {what}")).into())
             }
         }
+    }
+
+    /// Known after the last step.
+    pub fn access_mode(&self) -> AccessMode {
+        self.image.access_mode()
     }
 
     /// The bytes that are written, and those that are checked after that. Both are about the size of the image.

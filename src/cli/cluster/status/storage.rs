@@ -3,12 +3,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftkv_base::api::{StoredData, StoredSnapshot, TakenBackup};
+use raftkv_base::api::{ErrorCode, StoredData, StoredSnapshot, TakenBackup};
 use raftkv_base::{NodeId, mebibytes};
 use raftkv_client::{Census, Client, Seen};
 use raftkv_http::json::{backup_json, storage_json};
 use serde_json::{Value, json};
 
+use crate::output::complain;
 use crate::output::table::{aligned, brief_span};
 use crate::output::utc::Utc;
 
@@ -17,6 +18,8 @@ const GIB: u64 = 1024 * 1024 * 1024;
 /// The nodes of a census, and their storage.
 pub struct Stored<'a> {
     pub nodes: Vec<(&'a Seen, Option<StoredData>)>,
+    /// The user lacks the role monitor. The nodes have then left some parts of their status empty, too.
+    pub is_denied: bool,
 }
 
 /// Asks all nodes that answered the census, at the same time. Nodes of older versions don't know these figures, so they are
@@ -25,17 +28,37 @@ pub fn ask<'a>(client: &Client, census: &'a Census) -> Stored<'a> {
     std::thread::scope(|scope| {
         let ask = |seen: &'a Seen| {
             let is_reached = seen.status.is_ok();
-            is_reached.then(|| scope.spawn(move || client.storage(&seen.address).ok()))
+            is_reached.then(|| scope.spawn(move || client.storage(&seen.address)))
         };
         let asked: Vec<_> = census.nodes.iter().map(|seen| (seen, ask(seen))).collect();
         let answers = asked.into_iter().map(|(seen, thread)| {
-            (seen, thread.and_then(|thread| thread.join().expect("asking for the storage does not panic")))
+            (seen, thread.map(|thread| thread.join().expect("asking for the storage does not panic")))
         });
-        Stored { nodes: answers.collect() }
+        let answers: Vec<_> = answers.collect();
+        let is_denied = answers
+            .iter()
+            .any(|(_, answer)| matches!(answer, Some(Err(error)) if error.is(ErrorCode::PermissionDenied)));
+        let nodes = answers.into_iter().map(|(seen, answer)| (seen, answer.and_then(Result::ok))).collect();
+        Stored { nodes, is_denied }
     })
 }
 
+/// Replaces the empty parts of a status, which a reader would take for facts.
+pub fn mark_withheld(status: &mut Value) {
+    for field in ["keys", "digest", "problems", "scrub"] {
+        if let Some(value) = status.get_mut(field) {
+            *value = Value::Null;
+        }
+    }
+}
+
 impl Stored<'_> {
+    pub fn tell_denial(&self) {
+        if self.is_denied {
+            complain("the problems and the storage of the nodes are not shown, because they need the role monitor");
+        }
+    }
+
     fn known(&self) -> impl Iterator<Item = (&Seen, &StoredData)> {
         self.nodes.iter().filter_map(|(seen, storage)| Some((*seen, storage.as_ref()?)))
     }
@@ -75,6 +98,9 @@ impl Stored<'_> {
     pub fn add_to(&self, census: &mut Value) {
         let nodes = census["nodes"].as_array_mut().into_iter().flatten();
         for (node, (_, storage)) in nodes.zip(&self.nodes) {
+            if self.is_denied {
+                mark_withheld(node);
+            }
             node["storage"] = storage.as_ref().map_or(Value::Null, storage_json);
         }
         let last = self.last_backup().map(|(node, backup)| {
@@ -161,7 +187,7 @@ mod tests {
             stored
         };
         let nodes = vec![(&seen[0], Some(storage(Some(1_200_000)))), (&seen[1], Some(new)), (&seen[2], None)];
-        let stored = Stored { nodes };
+        let stored = Stored { nodes, is_denied: false };
         assert_eq!(
             stored.lines(at_ms(1_512_000)),
             "
@@ -183,7 +209,7 @@ last backup: 12s ago, revision 1500, from node 2
     #[test]
     fn without_a_backup_the_line_says_whether_all_nodes_were_asked() {
         let seen = [node(1, Role::Leader, 4), silent(2)];
-        let last = |nodes| Stored { nodes }.lines(at_ms(0)).lines().last().map(str::to_string);
+        let last = |nodes| Stored { nodes, is_denied: false }.lines(at_ms(0)).lines().last().map(str::to_string);
         assert_eq!(last(vec![(&seen[0], Some(storage(None)))]).as_deref(), Some("last backup: none"));
         let some = last(vec![(&seen[0], Some(storage(None))), (&seen[1], None)]);
         assert_eq!(some.as_deref(), Some("last backup: none that these nodes know of"));
@@ -192,7 +218,7 @@ last backup: 12s ago, revision 1500, from node 2
     #[test]
     fn a_cluster_of_older_nodes_gets_no_lines() {
         let seen = [node(1, Role::Leader, 4)];
-        let stored = Stored { nodes: vec![(&seen[0], None)] };
+        let stored = Stored { nodes: vec![(&seen[0], None)], is_denied: false };
         assert_eq!(stored.lines(at_ms(0)), "");
     }
 

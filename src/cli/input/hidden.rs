@@ -1,4 +1,4 @@
-//! Asks for a passphrase on the terminal, without showing what is typed. Standard input stays free for data.
+//! Asks for a password or a passphrase on the terminal, without showing what is typed. Standard input stays free for data.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -11,7 +11,7 @@ const CTRL_D: u8 = 4;
 const BACKSPACE: u8 = 8;
 const CTRL_U: u8 = 21;
 const DELETE: u8 = 127;
-const PASSPHRASE_BYTES_MAX: usize = 1024;
+const LINE_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Typed {
@@ -59,8 +59,8 @@ fn read_line(mut input: impl Read) -> io::Result<Typed> {
                 // Removes a whole character of UTF-8.
                 while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {}
             }
-            byte if line.len() < PASSPHRASE_BYTES_MAX => line.push(byte),
-            _ => return Err(io::Error::other("the passphrase is too long")),
+            byte if line.len() < LINE_BYTES_MAX => line.push(byte),
+            _ => return Err(io::Error::other("the line is too long")),
         }
     }
 }

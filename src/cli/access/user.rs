@@ -1,0 +1,249 @@
+//! `raftkv user`: the users, their passwords, roles, homes and tokens.
+
+use std::ffi::OsString;
+
+use bytes::Bytes;
+use clap::{ArgGroup, Args, Subcommand};
+use raftkv_auth::secrets::{new_token, token_digest};
+use raftkv_base::access::{AccessChange, AccessQuery, AccessReport, NewUser, UserInfo};
+use raftkv_client::Error;
+use raftkv_http::json::bytes_json;
+use serde_json::{Value, json};
+
+use super::key_args::bytes_of;
+use super::new_password::NewPasswordArgs;
+use super::{another_answer, change, done, fail, misused, name_of, names_text, query, random, send, show, word_text};
+use crate::Exit;
+use crate::arguments::client::{ServerArgs, number_within};
+use crate::output::table::aligned;
+use crate::output::{self, complain};
+
+/// The built-in role that a user with a home gets by default.
+const HOME_ROLE: &str = "home";
+const RATE_MAX: u64 = 1_000_000_000;
+
+/// Adds, shows, changes and removes users
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv user add root --role root            asks for the new password
+  raftkv user add shop --home shop/           sees only the keys below shop/, without this prefix
+  raftkv user add prometheus --role monitor --no-password
+  raftkv user token add prometheus scraper > prometheus.token
+
+See raftkv manual users.")]
+pub struct UserArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum UserCommand {
+    /// Adds a user
+    Add(AddArgs),
+    /// Shows all users in a table
+    List(ServerArgs),
+    /// Shows one user
+    Show(OneUserArgs),
+    /// Removes a user. Its logins, tokens and watches end, and its keys stay
+    Remove(OneUserArgs),
+    /// Sets a user's password. The logins with the old one end
+    Password {
+        #[command(flatten)]
+        user: OneUserArgs,
+        #[command(flatten)]
+        password: NewPasswordArgs,
+    },
+    /// Gives a role to a user
+    Grant(UserRoleArgs),
+    /// Takes a role from a user
+    Revoke(UserRoleArgs),
+    /// Sets a user's home or rate
+    Set(SetArgs),
+    /// Adds and removes the tokens with which programs log in
+    #[command(subcommand)]
+    Token(TokenCommand),
+}
+
+#[derive(Subcommand, Debug)]
+enum TokenCommand {
+    /// Makes a token, and prints it. Nobody can show it again
+    Add(TokenArgs),
+    /// Removes a token. Its logins end
+    Remove(TokenArgs),
+}
+
+#[derive(Args, Debug)]
+struct OneUserArgs {
+    /// The name of the user
+    #[arg(value_name = "USER", value_parser = name_of("user"))]
+    name: String,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Args, Debug)]
+struct AddArgs {
+    #[command(flatten)]
+    user: OneUserArgs,
+    /// Give the user this role. Repeat the option for further roles [default: home with --home, or else none]
+    #[arg(long = "role", value_name = "ROLE", value_parser = name_of("role"))]
+    roles: Vec<String>,
+    /// The user sees only the keys below this prefix, and sees them without it [default: no home]
+    #[arg(long, value_name = "PREFIX")]
+    home: Option<OsString>,
+    /// The most requests a second that each node takes from the user. 0 sets no limit
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = number_within(0..=RATE_MAX))]
+    rate: u64,
+    #[command(flatten)]
+    password: NewPasswordArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("setting").required(true).multiple(true).args(["home", "no_home", "rate"]))]
+struct SetArgs {
+    #[command(flatten)]
+    user: OneUserArgs,
+    /// The user's new home. No key moves, and the user's connections must log in again
+    #[arg(long, value_name = "PREFIX")]
+    home: Option<OsString>,
+    /// The user has no home any more
+    #[arg(long, conflicts_with = "home")]
+    no_home: bool,
+    /// The most requests a second that each node takes from the user. 0 sets no limit
+    #[arg(long, value_name = "N", value_parser = number_within(0..=RATE_MAX))]
+    rate: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+struct UserRoleArgs {
+    #[command(flatten)]
+    user: OneUserArgs,
+    /// The name of the role
+    #[arg(value_parser = name_of("role"))]
+    role: String,
+}
+
+#[derive(Args, Debug)]
+struct TokenArgs {
+    #[command(flatten)]
+    user: OneUserArgs,
+    /// Tells this token from the user's other tokens
+    #[arg(value_parser = name_of("token"))]
+    label: String,
+}
+
+pub fn run(args: UserArgs) -> Exit {
+    match args.command {
+        UserCommand::Add(args) => add(args).unwrap_or_else(|why| misused(&why)),
+        UserCommand::List(server) => match users(&server, AccessQuery::Users) {
+            Ok(users) => {
+                show(&server, &json!({ "users": Vec::from_iter(users.iter().map(user_json)) }), &table(&users))
+            }
+            Err(error) => fail(&server, &error),
+        },
+        UserCommand::Show(OneUserArgs { name, server }) => match describe(&server, name) {
+            Ok(user) => show(&server, &user_json(&user), &table(&[user])),
+            Err(error) => fail(&server, &error),
+        },
+        UserCommand::Remove(OneUserArgs { name, server }) => change(&server, AccessChange::RemoveUser { user: name }),
+        UserCommand::Password { user, password } => match password.hash(&user.name) {
+            Ok(hash) => change(&user.server, AccessChange::SetPassword { user: user.name, hash }),
+            Err(why) => misused(&why),
+        },
+        UserCommand::Grant(UserRoleArgs { user, role }) => {
+            change(&user.server, AccessChange::GrantRole { user: user.name, role })
+        }
+        UserCommand::Revoke(UserRoleArgs { user, role }) => {
+            change(&user.server, AccessChange::RevokeRole { user: user.name, role })
+        }
+        UserCommand::Set(args) => set(args).unwrap_or_else(|why| misused(&why)),
+        UserCommand::Token(TokenCommand::Add(args)) => add_token(args),
+        UserCommand::Token(TokenCommand::Remove(TokenArgs { user, label })) => {
+            change(&user.server, AccessChange::RemoveToken { user: user.name, label })
+        }
+    }
+}
+
+/// An empty home comes from an unset variable of a shell, and would confine nothing.
+fn home_of(home: Option<&OsString>) -> Result<Option<Bytes>, String> {
+    if home.is_some_and(|home| home.is_empty()) {
+        return Err("--home is empty; name a prefix, such as shop/".to_string());
+    }
+    Ok(home.map(bytes_of))
+}
+
+fn add(AddArgs { user, mut roles, home, rate, password }: AddArgs) -> Result<Exit, String> {
+    let home = home_of(home.as_ref())?.unwrap_or_default();
+    if roles.is_empty() && !home.is_empty() {
+        roles.push(HOME_ROLE.to_string());
+    }
+    let password = password.hash(&user.name)?;
+    let new = NewUser { name: user.name, password, home, requests_per_second: rate, roles };
+    Ok(change(&user.server, AccessChange::AddUser(new)))
+}
+
+/// The home comes first, because only it can be refused for a user who exists.
+fn set(SetArgs { user, home, no_home, rate }: SetArgs) -> Result<Exit, String> {
+    let OneUserArgs { name, server } = user;
+    let home = home_of(home.as_ref())?.or(no_home.then(Bytes::new));
+    let home = home.map(|home| AccessChange::SetHome { user: name.clone(), home });
+    let rate = rate.map(|requests_per_second| AccessChange::SetRate { user: name, requests_per_second });
+    let sent = home.into_iter().chain(rate).try_for_each(|change| send(&server, change.into()).map(drop));
+    Ok(sent.map_or_else(|error| fail(&server, &error), |()| done(&server)))
+}
+
+fn add_token(TokenArgs { user, label }: TokenArgs) -> Exit {
+    let OneUserArgs { name, server } = user;
+    if let Err(error) = output::check_stdout() {
+        return misused(&error.to_string());
+    }
+    let token = new_token(random());
+    let digest = token_digest(token.as_bytes()).expect("a new token has the form of a token");
+    let object = json!({ "user": name, "label": label, "token": token });
+    if let Err(error) = send(&server, AccessChange::AddToken { user: name, label, digest }.into()) {
+        return fail(&server, &error);
+    }
+    let exit = show(&server, &object, &format!("{token}\n"));
+    if exit != Exit::Done {
+        complain("the token is lost; remove it with raftkv user token remove, and add another one");
+    }
+    exit
+}
+
+fn users(server: &ServerArgs, question: AccessQuery) -> Result<Vec<UserInfo>, Error> {
+    match query(server, question)? {
+        AccessReport::Users(users) => Ok(users),
+        _ => Err(another_answer()),
+    }
+}
+
+pub(super) fn describe(server: &ServerArgs, name: String) -> Result<UserInfo, Error> {
+    users(server, AccessQuery::User(name))?.pop().ok_or_else(another_answer)
+}
+
+fn user_json(user: &UserInfo) -> Value {
+    json!({
+        "name": user.name,
+        "has_password": user.has_password,
+        "roles": user.roles,
+        "home": (!user.home.is_empty()).then(|| bytes_json(&user.home)),
+        "rate": (user.requests_per_second > 0).then_some(user.requests_per_second),
+        "tokens": user.tokens,
+    })
+}
+
+fn table(users: &[UserInfo]) -> String {
+    let mut rows = vec![["USER", "ROLES", "HOME", "RATE", "PASSWORD", "TOKENS"].map(String::from)];
+    rows.extend(users.iter().map(|user| {
+        [
+            word_text(user.name.as_bytes()),
+            names_text(&user.roles),
+            if user.home.is_empty() { "-".to_string() } else { word_text(&user.home) },
+            if user.requests_per_second == 0 { "-".to_string() } else { format!("{}/s", user.requests_per_second) },
+            if user.has_password { "yes" } else { "no" }.to_string(),
+            names_text(&user.tokens),
+        ]
+    }));
+    aligned(&rows)
+}
