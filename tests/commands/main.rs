@@ -8,3 +8,4 @@ mod output;
 mod prompt;
 mod support;
 mod usage;
+mod users;

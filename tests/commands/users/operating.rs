@@ -1,0 +1,94 @@
+//! Backups, new nodes and certificates in a cluster that demands a login.
+
+use std::fs;
+
+use raftkv::tls::{Certificates, TlsFiles};
+
+use super::*;
+use crate::common::RAFTKV;
+
+#[track_caller]
+fn offline(line: &str) -> String {
+    let output = Command::new(RAFTKV).args(line.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{line}: {}", said(&output));
+    said(&output)
+}
+
+#[test]
+fn a_restore_keeps_users_roles_quotas_and_the_mode() {
+    let mut cluster = Processes::start(1);
+    let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));
+    root.add_user("nightly --role backup");
+    for line in ["role add r", "role grant r read k", "quota set shop/ --keys 5", "user token add shop t"] {
+        root.succeed(line);
+    }
+    shop.succeed("put a 1");
+    let state = || ["user list", "role list", "quota list", "auth status"].map(|line| root.succeed(line));
+    let (before, backup) = (state(), path(&cluster, "backup"));
+    Shell::of(&cluster, "nightly").succeed(&format!("backup {backup}"));
+    offline(&format!("verify {backup}"));
+
+    cluster.stop(1);
+    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    let restore = format!("restore {backup} --data-dir {} --address {}", path(&cluster, "node1"), cluster.address(1));
+    assert!(offline(&restore).contains("authentication is on"));
+    cluster.spawn(1);
+    assert_eq!(state(), before);
+    assert_eq!(shop.succeed("get a"), "1\n");
+    Shell::anonymous(&cluster).fail("get a", 1, "login_required");
+}
+
+#[test]
+fn a_new_node_waits_until_root_adds_it() {
+    let mut cluster = Processes::start(1);
+    let root = protect(&cluster);
+    let new = cluster.add_joining(1);
+    cluster.spawn(new);
+    cluster.await_log(new, "raftkv member add", 1);
+    assert!(Shell::of(&cluster, "root").succeed("status").contains(&cluster.address(new)));
+    root.succeed(&format!("member add {new}={}", cluster.address(new)));
+    await_on(&cluster);
+
+    cluster.stop(1);
+    let recover = ["recover", "--new-cluster", "--yes", "--data-dir", &path(&cluster, "node1")];
+    let refused = Command::new(RAFTKV).args(recover).output().unwrap();
+    assert!(said(&refused).contains("it requires a login"), "{}", said(&refused));
+    cluster.stop(new);
+    assert!(offline(&recover.join(" ")).contains("authentication is on"));
+}
+
+#[test]
+fn a_lone_node_whose_options_name_a_protected_cluster_serves_nothing() {
+    let protected = Processes::start(1);
+    protect(&protected);
+    let mut lone = Processes::start(1);
+    lone.stop(1);
+    lone.add_options(1, &["--join", &protected.address(1)]);
+    lone.spawn(1);
+    lone.await_log(1, "a cluster with users", 1);
+}
+
+#[test]
+fn a_client_logs_in_over_tls_with_only_the_authority_or_by_its_certificate() {
+    let mut cluster = Processes::prepare(1);
+    let (certs, public) = (path(&cluster, "certs"), path(&cluster, "public"));
+    offline(&format!("certs new-cluster {certs} --nodes 1=localhost"));
+    offline(&format!("certs add-user {certs} Ada.L"));
+    fs::create_dir(&public).unwrap();
+    fs::copy(format!("{certs}/client/ca.pem"), format!("{public}/ca.pem")).unwrap();
+    cluster.certificates = Some(Certificates::load(TlsFiles::of_authority(format!("{public}/ca.pem"))).unwrap());
+    cluster.add_options(1, &["--certs", &format!("{certs}/node1"), "--tls-mode", "login"]);
+    cluster.start_all();
+
+    let root = Shell::of(&cluster, "root").with("RAFTKV_CERTS", &public);
+    root.add_user("root --role root");
+    root.succeed("user add Ada.L --home ada/ --no-password");
+    root.succeed("auth enable");
+    let with_folder = |folder: &str| Shell::anonymous(&cluster).with("RAFTKV_CERTS", folder);
+    with_folder(&format!("{certs}/Ada.L")).succeed("put a 1");
+    assert_eq!(root.succeed("get ada/a"), "1\n");
+    with_folder(&public).fail("get a", 1, "login_required");
+    with_folder(&format!("{certs}/client")).fail("get a", 1, "login_required");
+    Shell::of(&cluster, "root").fail("get a", 1, "tls_required");
+    assert!(offline(&format!("certs revoke {certs} Ada.L")).contains("Ada.L is revoked"));
+}

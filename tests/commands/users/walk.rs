@@ -1,0 +1,108 @@
+//! The steps of the manual's page `users`, and the mistakes along them.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+#[test]
+fn the_manual_takes_a_cluster_from_open_to_protected() {
+    let cluster = Processes::start(3);
+    let (stranger, root) = (Shell::anonymous(&cluster), Shell::of(&cluster, "root"));
+    let (ada, shop) = (Shell::of(&cluster, "ada"), Shell::of(&cluster, "shop"));
+    assert!(stranger.succeed("auth status").contains("is off"));
+    stranger.fail("auth enable", 1, "raftkv user add root --role root");
+    stranger.add_user("root --role root");
+    stranger.succeed("role add billing");
+    stranger.succeed("role grant billing readwrite --prefix invoices/");
+    stranger.succeed("role grant billing read --from prices/a --before prices/n");
+    stranger.add_user("ada --role billing");
+    stranger.add_user("shop --home shop/");
+    stranger.succeed("quota set shop/ --bytes 100MiB --keys 2");
+    stranger.succeed("user add prometheus --role monitor --no-password");
+    let token = stranger.succeed("user token add prometheus scraper");
+    let token_file = file(&cluster, "token", &token);
+
+    stranger.succeed("auth enable --trial");
+    stranger.succeed("put other 1");
+    root.succeed("auth enable");
+    await_on(&cluster);
+    assert_eq!(stranger.succeed("auth status --json"), "{\"mode\":\"on\"}\n");
+    stranger.fail("get other", 1, "--user NAME");
+    stranger.fail("status --wait", 1, "login_required");
+
+    ada.succeed("put invoices/7 paid");
+    ada.fail("put prices/b 1", 1, "permission_denied");
+    ada.fail("user list", 1, "role root");
+    assert!(ada.succeed("auth check ada read prices/b").contains("billing"));
+    root.fail("auth check ada write prices/b", 6, "lack the right write");
+    shop.succeed("put a 1");
+    shop.succeed("put b 2");
+    shop.fail("put c 3", 1, "quota_exceeded");
+    assert_eq!(shop.succeed("export"), "PUT a 1\nPUT b 2\n");
+    assert_eq!(root.succeed("list shop/"), "shop/a\nshop/b\n");
+    shop.fail(&format!("backup {}", path(&cluster, "refused")), 1, "role backup");
+
+    let object = |line: &str| serde_json::from_str::<Value>(&root.succeed(line)).unwrap();
+    assert_eq!(object("user show shop --json")["roles"], json!(["home"]));
+    assert_eq!(object("quota list --json")["quotas"][0]["keys"], 2);
+    assert!(root.succeed("role list").contains("the keys with the prefix \"invoices/\""));
+    assert!(root.succeed("user list").contains("scraper"));
+
+    let status = ada.run("status --json", "");
+    assert!(status.status.success() && text(&status.stderr).contains("role monitor"), "{}", said(&status));
+    assert_eq!(serde_json::from_slice::<Value>(&status.stdout).unwrap()["nodes"][0]["digest"], Value::Null);
+    assert!(stranger.succeed(&format!("status --token-file {token_file}")).contains("DISK FREE"));
+
+    root.succeed("user token remove prometheus scraper");
+    Shell::anonymous(&cluster).with("RAFTKV_TOKEN", &token).fail("get a", 1, "login_failed");
+    root.succeed("role revoke billing --prefix invoices/");
+    ada.fail("get invoices/7", 1, "permission_denied");
+    root.succeed("user set shop --home other/ --rate 1000");
+    assert_eq!(shop.succeed("list"), "(empty)\n");
+    root.succeed("user remove ada");
+    ada.fail("get prices/b", 1, "login_failed");
+    root.succeed("auth disable");
+}
+
+#[test]
+fn a_mistake_gets_its_cause_and_shows_no_secret() {
+    let cluster = Processes::start(1);
+    let (root, stranger) = (protect(&cluster), Shell::anonymous(&cluster));
+    let new_password = |content: &str| format!("user add x --new-password-file {}", file(&cluster, "new", content));
+    root.fail(&new_password("\n"), 2, "empty");
+    root.fail(&new_password(&MARK.repeat(9)), 2, "the limit is 72");
+    root.fail(&new_password(&format!("{MARK}\n{MARK}")), 2, "several lines");
+    root.fail(&format!("user add x {MARK}"), 2, "no argument takes a password");
+    root.fail("user add x --no-password --home=", 2, "--home is empty");
+    root.fail("user add x --no-password --role nothing", 1, "raftkv role list");
+    root.fail("user remove root", 1, "must keep");
+    root.fail("role add monitor", 1, "built in");
+    root.fail("role grant r read --prefix=", 2, "--all");
+    root.fail("role grant r read", 2, "required");
+    root.fail("role grant r all k", 2, "readwrite");
+    root.fail("quota set p --bytes 10MB", 2, "MiB");
+    stranger.fail(&format!("get a --user root --password={MARK}"), 2, "no argument takes a password");
+    stranger.fail(&format!("get a --user root:{MARK}"), 2, "only the name");
+    stranger.fail(&format!("get a --user root --password-file {MARK}"), 2, "can't be read");
+    Shell::anonymous(&cluster).with("RAFTKV_PASSWORD", MARK).fail("get a", 2, "--user");
+    Shell::anonymous(&cluster).with("RAFTKV_TOKEN", MARK).fail("get a", 2, "holds no token");
+    Shell::of(&cluster, "root").with("RAFTKV_PASSWORD", MARK).fail("put a 1", 1, "login_failed");
+
+    let password = password_of("root");
+    let wide: Vec<u8> = format!("\u{feff}{password}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for content in [password.clone().into_bytes(), format!("\u{feff}{password}\r\n").into_bytes(), wide] {
+        stranger.succeed(&format!("get a --user root --password-file {}", file(&cluster, "password", content)));
+    }
+}
+
+#[test]
+fn a_script_changes_its_user_and_runs_nothing_after_a_failed_login() {
+    let cluster = Processes::start(1);
+    let root = protect(&cluster);
+    let [as_shop, as_root] = ["shop", "root"].map(|user| format!("LOGIN {user} {}", password_of(user)));
+    let script = format!("{as_shop}\nPUT a 1\nGET a\n{as_root}\nGET a\nGET shop/a\nLOGIN shop {MARK}\nPUT b 2\n");
+    let output = Shell::anonymous(&cluster).run("client", &script);
+    let answers: Vec<_> = text(&output.stdout).lines().map(|line| line.split(" the ").next().unwrap()).collect();
+    assert_eq!(answers, ["OK", "OK", "1", "OK", "(nil)", "1", "ERR login_failed", "ERR login_failed"]);
+    assert_eq!(root.succeed("list"), "shop/a\n");
+}

@@ -1,0 +1,109 @@
+//! The client's credentials, against real nodes.
+
+use std::time::Instant;
+
+use raftkv::api::{ErrorCode, Request, Watch};
+use raftkv::base::Instruction;
+use raftkv::base::access::{AccessChange, AccessMode, NewUser, Secret};
+use raftkv::client::{Client, Credentials};
+use raftkv_auth::secrets::hash_password;
+
+use crate::common::{PATIENCE, Processes};
+
+fn change(client: &mut Client, change: AccessChange) {
+    client.call(&Request::from(Instruction::from(change))).unwrap();
+}
+
+fn hash(password: &str) -> Option<Secret> {
+    Some(hash_password(&Secret::new(password), 4, [7; 16]))
+}
+
+fn add_user(client: &mut Client, name: &str, role: &str, home: &'static str) {
+    let (name, roles) = (name.to_string(), vec![role.to_string()]);
+    change(
+        client,
+        AccessChange::AddUser(NewUser {
+            name,
+            password: hash("right"),
+            home: home.into(),
+            roles,
+            ..NewUser::default()
+        }),
+    );
+}
+
+fn client_of(cluster: &Processes, user: &str) -> Client {
+    cluster.client().with_credentials(Credentials::password(user, "right"))
+}
+
+/// Returns root's client.
+fn protect(cluster: &Processes) -> Client {
+    let mut root = client_of(cluster, "root");
+    add_user(&mut root, "root", "root", "");
+    add_user(&mut root, "shop", "home", "shop/");
+    // This connection is older than its user, so root's next call must log in again.
+    change(&mut root, AccessChange::SetMode(AccessMode::On));
+    (1..=cluster.len()).for_each(|node| cluster.await_log(node, "authentication is on", 1));
+    root
+}
+
+#[test]
+fn credentials_reach_each_sibling_and_outlive_the_leader() {
+    let mut cluster = Processes::start(3);
+    let mut root = protect(&cluster);
+    let mut shop = client_of(&cluster, "shop");
+    let mut watcher = shop.watch(Watch::prefix("a")).unwrap();
+    let lock = shop.lock("job", PATIENCE).unwrap();
+    shop.put("a1", "before").unwrap();
+    let leader = root.census().leader().and_then(|seen| seen.id).unwrap();
+    cluster.kill(leader.get() as usize);
+    shop.put("a2", "after").unwrap();
+    for key in ["a1", "a2"] {
+        assert_eq!(watcher.next_changes().unwrap()[0].key, key);
+    }
+    lock.unlock().unwrap();
+    assert_eq!(root.get("shop/a2").unwrap().unwrap().value, "after");
+    assert_eq!(root.image("").unwrap().keys(), 2);
+}
+
+#[test]
+fn a_refused_login_ends_the_call_at_once() {
+    let cluster = Processes::start(3);
+    protect(&cluster);
+    let began = Instant::now();
+    assert!(cluster.client().put("a", "1").unwrap_err().is(ErrorCode::LoginRequired));
+    let mut client = cluster.client().with_credentials(Credentials::password("shop", "wrong"));
+    assert!(client.put("a", "1").unwrap_err().is(ErrorCode::LoginFailed));
+    assert!(began.elapsed() < PATIENCE / 2);
+    client.set_credentials(Credentials::password("shop", "right"));
+    client.put("a", "1").unwrap();
+}
+
+#[test]
+fn a_client_logs_in_again_after_its_user_has_changed_and_waits_for_its_rate() {
+    let cluster = Processes::start(1);
+    let (mut root, mut shop) = (protect(&cluster), client_of(&cluster, "shop"));
+    let user = || "shop".to_string();
+    shop.put("a", "1").unwrap();
+    change(&mut root, AccessChange::SetHome { user: user(), home: "moved/".into() });
+    shop.put("a", "2").unwrap();
+    assert_eq!(root.get("moved/a").unwrap().unwrap().value, "2");
+
+    // The old session belongs to the removed user.
+    change(&mut root, AccessChange::RemoveUser { user: user() });
+    add_user(&mut root, "shop", "home", "new/");
+    change(&mut root, AccessChange::SetRate { user: user(), requests_per_second: 10 });
+    for count in 1..=20 {
+        assert_eq!(shop.add("count", 1).unwrap(), count);
+    }
+    change(&mut root, AccessChange::SetPassword { user: user(), hash: hash("other") });
+    assert!(shop.get("a").unwrap_err().is(ErrorCode::LoginFailed));
+}
+
+#[test]
+fn a_node_without_a_leader_shows_its_status_to_a_user_that_it_does_not_know() {
+    let mut cluster = Processes::prepare(3);
+    cluster.spawn(1);
+    cluster.await_log(1, "ready on", 1);
+    assert_eq!(client_of(&cluster, "shop").status(&cluster.address(1)).unwrap().leader, None);
+}
