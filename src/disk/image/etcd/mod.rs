@@ -5,33 +5,37 @@
 //!
 //! 1. It reads the history, and sorts the places of the newest changes by their keys.
 //! 2. It reads the current versions from these places, and writes them as chunks into a temporary file.
-//! 3. It appends the leases, and then the keys that have a lease.
+//! 3. It appends the leases, the keys that have a lease, and the users and roles.
 //!
 //! | file | content |
 //! |---|---|
 //! | `bolt` | the pages and buckets of the file |
 //! | `schema` | the meaning of etcd's buckets |
 //! | `sort` | the external sort |
+//! | `users` | users and roles |
 //!
-//! The caller checks the SHA-256 at the end of a snapshot, and provides the temporary files. The image has no history, no
-//! members and no users.
+//! The caller checks the SHA-256 at the end of a snapshot, and provides the temporary files. The image has no history and
+//! no members.
 
 mod bolt;
 mod schema;
 mod sort;
 #[cfg(test)]
 mod tests;
+mod users;
 
 use std::collections::BTreeMap;
 use std::io::{self, Chain, Cursor, Read, Seek, Write};
 
 use bolt::{Database, Extent};
-use raftkv_base::limits::{ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
+use raftkv_auth::Access;
+use raftkv_base::limits::{ACCESS_LEVEL, ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
 use raftkv_base::packing::Pack;
 use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
 use raftkv_kv::{BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM};
 use schema::{ChangeKind, KeyValue, Lease};
 use sort::{Put, Run, SORT_BYTES_MAX, Sorter};
+use users::ConvertedUsers;
 
 use super::super::snapshot::{ChunkSink, SnapshotAbout};
 use super::head::ImageHead;
@@ -41,8 +45,14 @@ use super::read::ImageError;
 const SHOWN_KEY_BYTES_MAX: usize = 200;
 
 /// The feature level of the converted state. The leader of the new cluster raises the level later, as after an upgrade.
-fn feature_level(longest_value_bytes: usize) -> u32 {
-    if longest_value_bytes > OLD_VALUE_BYTES_MAX { ETCD_LEVEL } else { NUMBERED_ROUTINES_LEVEL }
+fn feature_level(longest_value_bytes: usize, access: &Access) -> u32 {
+    if access.is_in_use() {
+        ACCESS_LEVEL
+    } else if longest_value_bytes > OLD_VALUE_BYTES_MAX {
+        ETCD_LEVEL
+    } else {
+        NUMBERED_ROUTINES_LEVEL
+    }
 }
 
 /// Whether a file with this beginning is a bbolt database. The first 20 bytes decide.
@@ -94,7 +104,7 @@ fn convert<W: Workspace>(
 ) -> Result<EtcdImage<W::File>, ImageError> {
     let least_revision = schema::least_revision(database)?;
     let leases = schema::read_leases(database)?;
-    let mut warnings = Vec::from_iter(users_warning(database)?);
+    let ConvertedUsers { access, mut warnings, .. } = ConvertedUsers::read(database)?;
     let revision = read_history(database, &mut sorter, workspace)?.max(least_revision);
     let mut newest = sorter.finish(workspace)?;
 
@@ -107,8 +117,10 @@ fn convert<W: Workspace>(
     warnings.extend(state.add_leases(&leases)?);
     newest.rewind()?;
     warnings.extend(state.attach_keys(&mut newest, &leases)?);
+    access.items().try_for_each(|item| state.add_item(item))?;
 
-    let beginning = [head.encode(), state.about().chunk()].concat();
+    let level = feature_level(state.longest_value_bytes, &access);
+    let beginning = [head.encode(), state.about(level).chunk()].concat();
     let mut chunks = state.chunks.finish()?;
     let bytes = beginning.len() as u64 + chunks.stream_position()?;
     chunks.rewind()?;
@@ -146,18 +158,6 @@ fn read_history<W: Workspace>(
         sorter.add(&version.key, put, workspace)?;
     }
     Ok(last)
-}
-
-fn users_warning(database: &mut Database<impl Read + Seek>) -> Result<Option<String>, ImageError> {
-    let (users, is_on) = (schema::count_users(database)?, schema::is_authentication_on(database)?);
-    Ok((users > 0 || is_on).then(|| {
-        format!(
-            "etcd had {}, and its authentication was {}; raftkv takes over neither users nor roles, so each client \
-             gets full access; restrict the access with certificates (raftkv manual tls)",
-            counted(users, "user", "users"),
-            if is_on { "on" } else { "off" }
-        )
-    }))
 }
 
 /// The chunks so far, and the facts about them that the first chunk states. The cluster time of the state is 0.
@@ -231,11 +231,11 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
     }
 
     /// A restore replaces the cluster id and the members.
-    fn about(&self) -> SnapshotAbout {
+    fn about(&self, level: u32) -> SnapshotAbout {
         let last = EntryId { index: LogIndex(1), term: Term(1) };
         SnapshotAbout {
             last,
-            level: feature_level(self.longest_value_bytes),
+            level,
             cluster_time_ms: 0,
             revision: self.revision,
             readable_from: self.revision,

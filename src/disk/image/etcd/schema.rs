@@ -7,7 +7,8 @@
 //! lease      | id u64 |                                                           Lease, in protobuf
 //! meta       "scheduledCompactRev", "finishedCompactRev"                          | revision u64 | "_" | 0 u64 |
 //! auth       "authEnabled"                                                        one byte, 1 for on
-//! authUsers  a name                                                               not read
+//! authUsers  a name                                                               User, in protobuf
+//! authRoles  a name                                                               Role, in protobuf
 //! ```
 
 use std::collections::BTreeMap;
@@ -139,12 +140,54 @@ pub(super) fn is_authentication_on(database: &mut Database<impl Read + Seek>) ->
     Ok(database.read(switch.value)? == [1])
 }
 
-pub(super) fn count_users(database: &mut Database<impl Read + Seek>) -> Result<u64, ImageError> {
-    let Some(bucket) = database.bucket("authUsers")? else { return Ok(0) };
+#[derive(Message)]
+pub(super) struct User {
+    #[prost(bytes = "vec", tag = "1")]
+    pub name: Vec<u8>,
+    /// A hash of bcrypt, or nothing.
+    #[prost(bytes = "vec", tag = "2")]
+    pub password: Vec<u8>,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub roles: Vec<Vec<u8>>,
+    #[prost(message, optional, tag = "4")]
+    pub options: Option<UserOptions>,
+}
+
+#[derive(Message)]
+pub(super) struct UserOptions {
+    #[prost(bool, tag = "1")]
+    pub no_password: bool,
+}
+
+#[derive(Message)]
+pub(super) struct Role {
+    #[prost(bytes = "vec", tag = "1")]
+    pub name: Vec<u8>,
+    #[prost(message, repeated, tag = "2")]
+    pub permissions: Vec<KeyPermission>,
+}
+
+#[derive(Message)]
+pub(super) struct KeyPermission {
+    #[prost(int32, tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub range_end: Vec<u8>,
+}
+
+/// Passes each value of a bucket to `take`. A missing bucket has no values.
+pub(super) fn try_each<M: Message + Default>(
+    database: &mut Database<impl Read + Seek>,
+    bucket_name: &str,
+    mut take: impl FnMut(M) -> Result<(), ImageError>,
+) -> Result<(), ImageError> {
+    let Some(bucket) = database.bucket(bucket_name)? else { return Ok(()) };
     let mut cursor = database.cursor(bucket)?;
-    let mut users = 0;
-    while cursor.next(database)?.is_some() {
-        users += 1;
+    while let Some(pair) = cursor.next(database)? {
+        let malformed = |_| damaged(pair.value.at, format!("a value in the bucket {bucket_name} is malformed"));
+        take(M::decode(database.read(pair.value)?).map_err(malformed)?)?;
     }
-    Ok(users)
+    Ok(())
 }

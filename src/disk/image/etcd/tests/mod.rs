@@ -1,5 +1,6 @@
 //! Conversions of databases from `writer`. `tests/interfaces` has those of a real etcd.
 
+mod users;
 mod writer;
 
 use raftkv_base::Random;
@@ -167,17 +168,6 @@ fn too_many_leases_are_refused() {
     let mut etcd = Etcd::new();
     (1..=LEASES_MAX as u64 + 1).for_each(|id| etcd.grant(id, 60, 0));
     assert_refused(&etcd.file(), &format!("more than {LEASES_MAX} leases"));
-}
-
-#[test]
-fn users_cause_a_warning() {
-    let mut etcd = Etcd::new();
-    etcd.set("auth", b"authEnabled", &[0]);
-    assert_eq!(restored(&etcd).1, "");
-    etcd.set("authUsers", b"root", b"");
-    assert!(restored(&etcd).1.contains("1 user, and its authentication was off"));
-    etcd.set("auth", b"authEnabled", &[1]);
-    assert!(restored(&etcd).1.contains("authentication was on"));
 }
 
 #[test]
