@@ -187,6 +187,11 @@ impl Method {
         METHODS[self.0].path
     }
 
+    /// Its path in the gateway, after `/v3/`.
+    pub fn gateway_path(self) -> Option<&'static str> {
+        METHODS[self.0].gateway.first().copied()
+    }
+
     pub fn shape(self) -> Shape {
         METHODS[self.0].shape
     }

@@ -16,6 +16,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from processes import DEADLINE_S
 
 Message = dict[str, Any]
+Metadata = list[tuple[str, str]]
 
 PROTO = Path(__file__).resolve().parents[2] / "proto"
 
@@ -80,10 +81,11 @@ class Certificates:
 class Stream:
     """A call with messages in both directions. The call ends after twice the deadline, so no wait is endless."""
 
-    def __init__(self, channel: Any, method: str) -> None:
+    def __init__(self, channel: Any, method: str, metadata: Metadata) -> None:
         self.method = method
         self.requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self.call = channel.stream_stream(path_of(method))(iter(self.requests.get, None), timeout=2 * DEADLINE_S)
+        begin = channel.stream_stream(path_of(method))
+        self.call = begin(iter(self.requests.get, None), timeout=2 * DEADLINE_S, metadata=metadata)
 
     def send(self, **request: Any) -> None:
         self.requests.put(encode(self.method, request))
@@ -123,13 +125,20 @@ class Client:
         else:
             self.channel = grpc.insecure_channel(target, options)
         self.streams: list[Stream] = []
+        self.metadata: Metadata = []
+
+    def log_in(self, name: str, password: str) -> "Client":
+        self.metadata = []
+        self.metadata = [("token", self.call("Authenticate", name=name, password=password)["token"])]
+        return self
 
     def call(self, method: str, **request: Any) -> Message:
         return decode(method, self.begin(method, **request).result())
 
     def begin(self, method: str, **request: Any) -> Any:
         """Returns the future of the encoded answer."""
-        return self.channel.unary_unary(path_of(method)).future(encode(method, request), timeout=DEADLINE_S)
+        call = self.channel.unary_unary(path_of(method))
+        return call.future(encode(method, request), timeout=DEADLINE_S, metadata=self.metadata)
 
     def attempt(self, method: str, **request: Any) -> Message:
         """Returns the answer, or the `code` and `sentence` of the error."""
@@ -139,7 +148,7 @@ class Client:
             return refusal(error)
 
     def stream(self, method: str) -> Stream:
-        self.streams.append(Stream(self.channel, method))
+        self.streams.append(Stream(self.channel, method, self.metadata))
         return self.streams[-1]
 
     def ask_stream(self, method: str, **request: Any) -> Stream:

@@ -55,7 +55,12 @@ class Store(ABC):
 
     def await_service(self, node: Node) -> None:
         client = self.client(node)
-        node.process.await_that("the node answers a read", lambda: "header" in client.attempt("Range", key=b"any"))
+
+        def answers() -> bool:
+            answer = client.attempt("Range", key=b"any")
+            return "header" in answer or answer["sentence"] == "etcdserver: user name is empty"
+
+        node.process.await_that("the node answers a read", answers)
         client.close()
 
     def restart(self, node: Node) -> None:

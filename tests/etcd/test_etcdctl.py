@@ -84,20 +84,6 @@ MAINTENANCE_COMMANDS = """
 WITHOUT_EQUIVALENT = """
     member add node4 --peer-urls http://127.0.0.1:1
     member update 1 --peer-urls http://127.0.0.1:1
-    auth enable
-    user add ada:test
-    user delete ada
-    user get ada
-    user list
-    user passwd ada --interactive=false
-    user grant-role ada reader
-    user revoke-role ada reader
-    role add reader
-    role delete reader
-    role get reader
-    role list
-    role grant-permission reader read k
-    role revoke-permission reader k
 """
 
 VARIABLE_PARTS = [
@@ -272,11 +258,6 @@ def test_a_command_without_an_equivalent_names_the_way_of_raftkv(raftkv: Raftkv)
         result = raftkv.site.attempt(command(raftkv, line), "test\n")
         assert result.returncode != 0, line
         assert re.search(r"raftkv (member|node|certs|manual)", comparable(result.stderr)), f"{line}: {result.stderr}"
-
-
-def test_auth_disable_succeeds_or_names_the_way_of_raftkv(stores: Stores) -> None:
-    output = comparable(transcript(stores.tested(), "auth disable"))
-    assert "Authentication Disabled" in output or "raftkv " in output
 
 
 def test_snapshot_save_gives_a_backup_that_raftkv_verifies_and_restores(raftkv: Raftkv, stores: Stores) -> None:

@@ -4,13 +4,14 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, getuid, kill_process};
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::common::site::{Site, eventually};
 use crate::common::{free_ports, report};
 use crate::foreign::libraries::installed;
 use crate::foreign::original::Original;
+use crate::foreign::rest::Gateway;
 
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65534;
@@ -24,7 +25,9 @@ struct Database {
 }
 
 impl Database {
-    fn start(name: &str, site: &Site) -> Database {
+    /// `etcd3` has further settings for the store.
+    fn start(name: &str, site: &Site, mut etcd3: Value) -> Database {
+        etcd3["hosts"] = json!([1, 2, 3].map(|node| site.http(node)));
         let (folder, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
         let [address, api] = [0, 1].map(|at| format!("127.0.0.1:{}", ports[at]));
         // JSON is a form of YAML.
@@ -33,7 +36,7 @@ impl Database {
             "name": name,
             "log": { "dir": folder.path() },
             "restapi": { "listen": api, "connect_address": api },
-            "etcd3": { "hosts": ([1, 2, 3].map(|node| site.http(node))) },
+            "etcd3": etcd3,
             "watchdog": { "mode": "off" },
             "bootstrap": {
                 "dcs": { "ttl": 20, "loop_wait": 2, "retry_timeout": 8, "postgresql": { "use_pg_rewind": true } },
@@ -126,7 +129,7 @@ fn replicate(rows: usize, databases: &[Database], site: &Site) -> usize {
 #[ignore = "needs tools/clients"]
 fn postgresql_survives_the_loss_of_its_primary_and_of_the_leader() {
     let mut site = Site::prepare(3).start(&[]);
-    let mut databases = ["a", "b", "c"].map(|name| Database::start(name, &site));
+    let mut databases = ["a", "b", "c"].map(|name| Database::start(name, &site, json!({})));
     let first = replicate(1, &databases, &site);
 
     // This key outlasts each lease that gets no keep-alive after the kill.
@@ -158,5 +161,29 @@ fn postgresql_survives_the_loss_of_its_primary_and_of_the_leader() {
     );
     eventually("patronictl lists two replicas", || {
         site.succeed(&format!("{patronictl} list")).matches("streaming").count() == 2
+    });
+}
+
+#[test]
+#[ignore = "needs tools/clients"]
+fn postgresql_replicates_with_a_user_that_has_only_its_prefix() {
+    let site = Site::prepare(3).start(&[]);
+    let mut gateway = Gateway::to(&site.http(1));
+    for request in [
+        r#"user/add {"name": "root", "password": "test"}"#,
+        r#"user/grant {"user": "root", "role": "root"}"#,
+        r#"user/add {"name": "patroni", "password": "test"}"#,
+        r#"role/add {"name": "patroni"}"#,
+        r#"user/grant {"user": "patroni", "role": "patroni"}"#,
+        // The prefix /service/.
+        r#"role/grant {"name": "patroni", "perm": {"permType": 2, "key": "L3NlcnZpY2Uv", "range_end": "L3NlcnZpY2Uw"}}"#,
+        "enable {}",
+    ] {
+        eventually(request, || gateway.ask(&format!("auth/{request}")).0 == 200);
+    }
+    let login = json!({ "username": "patroni", "password": "test" });
+    let databases = ["a", "b"].map(|name| Database::start(name, &site, login.clone()));
+    eventually("a replica follows the primary", || {
+        databases.iter().any(|database| database.query("select state from pg_stat_replication") == "streaming")
     });
 }

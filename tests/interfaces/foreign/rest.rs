@@ -35,6 +35,16 @@ impl Gateway {
         self.begin(request, "").0
     }
 
+    /// Returns the gRPC code of a failed call, or 0. It leaves the body of a successful call unread.
+    pub fn code_of(mut self, request: &str, headers: &str) -> u32 {
+        let (status, length) = self.begin(request, headers);
+        if status == 200 {
+            return 0;
+        }
+        let error: Value = serde_json::from_slice(&self.bytes(length.unwrap())).unwrap();
+        error["code"].as_u64().unwrap() as u32
+    }
+
     fn bytes(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         self.0.0.read_exact(&mut bytes).unwrap();
@@ -50,7 +60,12 @@ impl Gateway {
     }
 
     pub fn ask(&mut self, request: &str) -> (u16, Value) {
-        let (status, length) = self.begin(request, "");
+        self.ask_with(request, "")
+    }
+
+    /// Each of the `headers` ends with CRLF.
+    pub fn ask_with(&mut self, request: &str, headers: &str) -> (u16, Value) {
+        let (status, length) = self.begin(request, headers);
         let body = match length {
             Some(length) => self.bytes(length),
             None => std::iter::from_fn(|| self.chunk()).flatten().collect(),

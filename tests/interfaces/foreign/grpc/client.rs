@@ -48,6 +48,7 @@ pub struct GrpcClient {
     goaway: Option<(u32, u32)>,
     /// Each further call sends it.
     pub metadata: Vec<(&'static str, &'static str)>,
+    pub token: Option<String>,
 }
 
 impl GrpcClient {
@@ -72,6 +73,7 @@ impl GrpcClient {
             next_stream: 1,
             goaway: None,
             metadata: Vec::new(),
+            token: None,
         };
         client.write(&greeting(window_bytes));
         // The server's first frame has its settings.
@@ -108,7 +110,9 @@ impl GrpcClient {
         let stream = self.next_stream;
         self.next_stream += 2;
         self.streams.insert(stream, Stream::default());
-        self.write(&frames::open(stream, path, &self.metadata));
+        let token = self.token.as_deref().map(|token| ("token", token));
+        let metadata: Vec<_> = self.metadata.iter().copied().chain(token).collect();
+        self.write(&frames::open(stream, path, &metadata));
         stream
     }
 
