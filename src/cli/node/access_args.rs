@@ -11,6 +11,7 @@ use raftkv_server::node::audit::{AuditScope, AuditSink};
 use raftkv_server::node::settings::MoreSettings;
 
 use super::audit_log::AuditLog;
+use crate::input::secrets;
 
 const RESCUE_PASSWORD_BYTES_MIN: usize = 12;
 
@@ -44,9 +45,7 @@ impl AccessArgs {
 
     fn rescue_password(&self) -> Result<Option<Secret>, String> {
         let Some(path) = &self.rescue_password_file else { return Ok(None) };
-        let content = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let text = raftkv_base::text::decode_file(&content).map_err(|why| format!("{}: {why}", path.display()))?;
-        let password = Secret::new(text.lines().next().unwrap_or_default());
+        let password = secrets::from_file(path, "--rescue-password-file")?;
         if !(RESCUE_PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
             return Err(format!(
                 "the password in --rescue-password-file needs {RESCUE_PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"
