@@ -218,3 +218,13 @@ def test_an_api_server_runs_as_the_limited_user_of_its_certificate(stores: Store
     if isinstance(store, Raftkv):
         root.call("UserGrantRole", user="client", role="compact")
     check_api_server(store, root, b"")
+
+
+def test_an_api_server_runs_in_a_home(stores: Stores) -> None:
+    store = stores.tested(transport=Transport.TLS)
+    if not isinstance(store, Raftkv):
+        pytest.skip("etcd can't stand in")
+    store.ask("user", "add", "client", "--no-password", "--home=one/", "--role=home", "--role=compact")
+    root = store.client()
+    turn_on(root)
+    check_api_server(store, root, b"one/")
