@@ -1,11 +1,12 @@
 //! The client's credentials, against real nodes.
 
+use std::io;
 use std::time::Instant;
 
-use raftkv::api::{ErrorCode, Request, Watch};
+use raftkv::api::{Error, ErrorCode, IfNotLeading, Reply, Request, Watch};
 use raftkv::base::Instruction;
 use raftkv::base::access::{AccessChange, AccessMode, NewUser, Secret};
-use raftkv::client::{Client, Credentials};
+use raftkv::client::{Channel, Client, ClientSettings, Credentials, Dialer, Patience};
 use raftkv_auth::secrets::hash_password;
 
 use crate::common::{PATIENCE, Processes};
@@ -106,4 +107,44 @@ fn a_node_without_a_leader_shows_its_status_to_a_user_that_it_does_not_know() {
     cluster.spawn(1);
     cluster.await_log(1, "ready on", 1);
     assert_eq!(client_of(&cluster, "shop").status(&cluster.address(1)).unwrap().leader, None);
+}
+
+/// A node that refuses each login with this code.
+#[derive(Clone, Copy, Debug)]
+struct Refusing(ErrorCode);
+
+impl Dialer for Refusing {
+    fn dial(&self, _: &str, _: Patience<'_>) -> io::Result<Box<dyn Channel>> {
+        Ok(Box::new(*self))
+    }
+}
+
+impl Channel for Refusing {
+    fn queue(&mut self, request: &Request, _: IfNotLeading) -> u64 {
+        assert!(matches!(request, Request::Login(_)), "{request:?} has gone out without a login");
+        1
+    }
+
+    fn flush(&mut self, _: Patience<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn receive(&mut self, _: Patience<'_>) -> io::Result<(u64, Reply)> {
+        Ok((1, Reply { result: Err(Error::new(self.0, "refused")), leader: None }))
+    }
+
+    fn is_quiet(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn no_request_follows_a_refused_login() {
+    let put = |code, timeout| {
+        let settings = ClientSettings { timeout, ..ClientSettings::default() };
+        let client = Client::over(Refusing(code), vec!["one:1".into(), "two:1".into()], settings);
+        client.with_credentials(Credentials::password("shop", "right")).put("a", "1").unwrap_err()
+    };
+    assert!(put(ErrorCode::BadFrame, PATIENCE).message().contains("has no users"));
+    assert!(put(ErrorCode::NoLeader, PATIENCE / 200).is(ErrorCode::NoLeader));
 }

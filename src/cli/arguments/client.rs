@@ -209,6 +209,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_address_beyond_loopback_is_unprotected() {
+        let unprotected = |servers| {
+            let command = ServerList::augment_args(clap::Command::new("test"));
+            let matches = command.get_matches_from(["test", "--certs=", "--server", servers]);
+            <ServerList as clap::FromArgMatches>::from_arg_matches(&matches).unwrap().unprotected_address()
+        };
+        assert_eq!(unprotected("localhost,127.0.0.1,[::1]:7"), None);
+        assert_eq!(unprotected("localhost,db1").as_deref(), Some("db1:5001"));
+    }
+
+    #[test]
     fn a_number_outside_its_range_is_told_the_range() {
         assert_eq!(number_within(1..=9)("9"), Ok(9));
         assert!(number_within(1..=9)("0").unwrap_err().contains("from 1 to 9"));

@@ -62,6 +62,8 @@ fn the_manual_takes_a_cluster_from_open_to_protected() {
     root.succeed("user remove ada");
     ada.fail("get prices/b", 1, "login_failed");
     root.succeed("auth disable");
+    let status = serde_json::from_str::<Value>(&shop.succeed("status --json")).unwrap();
+    assert_ne!(status["nodes"][0]["digest"], "0000000000000000");
 }
 
 #[test]
