@@ -207,9 +207,9 @@ impl Replica {
         let store = self.served.store();
         let Some(rights) = store.view().access().rights_of(caller) else { return status };
         let keys = if rights.home.is_none() { 0 } else { store.view().count(&KeyRange::prefix(&rights.home.0)) as u64 };
-        match (rights.has(Power::Monitor), rights.home.is_none()) {
+        let may_monitor = rights.has(Power::Monitor) || self.access.mode != AccessMode::On;
+        match (may_monitor, rights.home.is_none()) {
             (true, true) => status,
-            (false, true) if self.access.mode != AccessMode::On => status,
             (true, false) => Status { keys, ..status },
             (false, _) => Status { keys, digest: 0, problems: Vec::new(), scrub: Default::default(), ..status },
         }
