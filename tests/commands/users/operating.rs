@@ -95,13 +95,14 @@ fn a_client_logs_in_over_tls_with_only_the_authority_or_by_its_certificate() {
 
 #[test]
 fn root_sets_a_lost_password_at_a_node_with_a_rescue_password() {
-    let mut cluster = Processes::start(1);
+    let mut cluster = Processes::start(3);
     protect(&cluster);
-    let rescue = file(&cluster, "rescue", "temporary\n");
+    let rescue = file(&cluster, "rescue", "a temporary password\n");
     cluster.stop(1);
     cluster.add_options(1, &["--rescue-password-file", &rescue]);
     cluster.spawn(1);
-    let operator = Shell::anonymous(&cluster).with("RAFTKV_NEW_PASSWORD", "new");
+    let operator =
+        Shell { servers: vec![cluster.address(1)], variables: Vec::new() }.with("RAFTKV_NEW_PASSWORD", "new");
     operator.succeed(&format!("user password root --user root --password-file {rescue}"));
     Shell::of(&cluster, "root").with("RAFTKV_PASSWORD", "new").succeed("user list");
 }
