@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(peer("2=http://b:2/"), "2=b:2");
         for (other, says) in [
             ("https://a:1", "encryption"),
-            ("redis://:secret@a:1", "passwords"),
+            ("redis://:secret@a:1", "no user and password"),
             ("http://a:1/v3/kv", "leave out /v3/kv"),
             ("redis://a:1?db=2", "leave out ?db=2"),
             ("file:///a", "file:// is not known"),
