@@ -2,7 +2,8 @@
 //!
 //! A login first waits like a read, so that it sees each acknowledged change of its user. A node that can't confirm a read uses its
 //! own state, because an operator needs the status most when the cluster has no leader. That state may accept an old password. Such a
-//! login gives no access to newer data: each read and write is judged again.
+//! login gives no access to newer data: each read and write is judged again. That state may also lack a new password. So its refusal is
+//! `no_leader`, and the client tries again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,6 +26,14 @@ pub(super) struct LoginWaiter {
     waiter: Waiter,
     /// The name that the client has sent, if a user has it. Any other name may be a password in the wrong field.
     user: Option<String>,
+    rules: Rules,
+}
+
+/// Whether the node has each acknowledged change of the users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rules {
+    Confirmed,
+    Unconfirmed,
 }
 
 fn wrong() -> Error {
@@ -58,7 +67,7 @@ impl Replica {
         if self.access.mode == AccessMode::Off && !self.knows_user_of(credentials) && !is_logout(credentials) {
             return reply::answer(waiter, self.no_leader(now), &mut effects.net);
         }
-        self.log_in(now, waiter, credentials, effects);
+        self.log_in_by(Rules::Unconfirmed, now, waiter, credentials, effects);
     }
 
     fn knows_user_of(&self, Credentials { user, secret, .. }: &Credentials) -> bool {
@@ -67,13 +76,24 @@ impl Replica {
     }
 
     pub(crate) fn log_in(&mut self, now: Moment, waiter: Waiter, credentials: &Credentials, effects: &mut Effects) {
+        self.log_in_by(Rules::Confirmed, now, waiter, credentials, effects);
+    }
+
+    fn log_in_by(
+        &mut self,
+        rules: Rules,
+        now: Moment,
+        waiter: Waiter,
+        credentials: &Credentials,
+        effects: &mut Effects,
+    ) {
         let Credentials { user, secret, .. } = credentials;
         if is_logout(credentials) || (self.access.mode == AccessMode::Off && !self.knows_user_of(credentials)) {
             let result = Ok(Outcome::LoggedIn(Arc::default()));
             return reply::answer(waiter, Reply { result, leader: self.leader() }, &mut effects.net);
         }
         let access = self.served.access();
-        let login = LoginWaiter { waiter, user: (access.has_user(user) || user == ROOT).then(|| user.clone()) };
+        let login = LoginWaiter { waiter, user: (access.has_user(user) || user == ROOT).then(|| user.clone()), rules };
         if user.is_empty() || secrets::token_digest(secret.expose()).is_some() {
             let fits = |identity: &Identity| ["", DEFAULT_USER, &identity.user].contains(&user.as_str());
             let identity = access.identify_token(secret.expose()).filter(fits);
@@ -88,7 +108,8 @@ impl Replica {
     }
 
     pub(crate) fn hash_password(&mut self, now: Moment, waiter: Waiter, password: Secret) {
-        self.access.logins.add_new_password(password, LoginWaiter { waiter, user: None }, now + self.request_timeout);
+        let login = LoginWaiter { waiter, user: None, rules: Rules::Confirmed };
+        self.access.logins.add_new_password(password, login, now + self.request_timeout);
     }
 
     pub fn on_password_result(&mut self, result: JobResult) {
@@ -134,7 +155,15 @@ impl Replica {
     fn answer_login(&mut self, login: LoginWaiter, result: Result<Identity, Error>, effects: &mut Effects) {
         self.served.access_counters.logins.fetch_add(result.is_ok().into(), Relaxed);
         self.access.audit_login(login.waiter, login.user.as_deref(), &result);
-        let result = result.map(|identity| Outcome::LoggedIn(Arc::new(identity)));
+        let result = match result {
+            Ok(identity) => Ok(Outcome::LoggedIn(Arc::new(identity))),
+            Err(error) if error.code == ErrorCode::LoginFailed && login.rules == Rules::Unconfirmed => {
+                let message =
+                    format!("{}, or node {} lacks the latest users, because it has no leader", error.message, self.id);
+                Err(Error::new(ErrorCode::NoLeader, message))
+            }
+            Err(error) => Err(error),
+        };
         reply::answer(login.waiter, Reply { result, leader: self.leader() }, &mut effects.net);
     }
 }
