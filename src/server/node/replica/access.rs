@@ -18,8 +18,9 @@ use raftkv_auth::logins::Logins;
 use raftkv_auth::{Access, Rates, secrets};
 use raftkv_base::access::{AccessChange, AccessMode, Caller, Needs, Power, Secret};
 use raftkv_base::address::is_loopback;
-use raftkv_base::api::{Error, ErrorCode, Handling, Request, Status};
-use raftkv_base::{CommandKind, Instruction, KeyRange, LogIndex, Moment, Routine, Term};
+use raftkv_base::api::{Answer, Error, ErrorCode, Handling, Outcome, Request, Status};
+use raftkv_base::protobuf::LoggedCommand;
+use raftkv_base::{CommandKind, Instruction, KeyRange, LogIndex, Moment, Routine, RunAdmission, Term};
 
 use super::requests::in_progress::Waiter;
 use super::{Effects, Replica};
@@ -156,7 +157,7 @@ impl Replica {
 
     /// Keeps a write without its right out of the log. A new leader may lack the latest rules, so it leaves that to `apply`.
     pub(super) fn check_write(&self, waiter: Waiter, write: &Request) -> Result<(), Error> {
-        if self.has_applied_own_entry() {
+        if self.has_applied_own_entry() && !self.allows_a_part(waiter, write) {
             self.enforce(waiter, write)?;
         }
         let Request::Routine(routine) = write else { return Ok(()) };
@@ -165,6 +166,29 @@ impl Replica {
                 self.raft.view().members.all().try_for_each(|member| self.check_peer_address(&member.address))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// The writes of a run are separate requests of their client. `apply` refuses each write that lacks its right.
+    fn allows_a_part(&self, waiter: Waiter, write: &Request) -> bool {
+        let Request::Run(run) = write else { return false };
+        let store = self.served.store();
+        let judge = store.view().judge(waiter.caller());
+        let stop_if_allowed =
+            |command: &LoggedCommand<'_>| if judge.enforce(command).is_ok() { Err(()) } else { Ok(()) };
+        run.admission == RunAdmission::EachWrite && run.try_each_command(stop_if_allowed).is_err()
+    }
+
+    /// Gives each write of a refused run the sentence about its own key.
+    pub(super) fn refusal_of(&self, waiter: Waiter, write: &Request, refusal: Error) -> Answer {
+        match write {
+            Request::Run(run)
+                if run.admission == RunAdmission::EachWrite && refusal.code == ErrorCode::PermissionDenied =>
+            {
+                let refuse = |command| Err(self.enforce(waiter, command).err().unwrap_or_else(|| refusal.clone()));
+                Ok(Outcome::Run(run.commands().iter().map(refuse).collect()))
+            }
+            _ => Err(refusal),
         }
     }
 

@@ -166,7 +166,10 @@ impl Replica {
         }
         match self.check_write(waiter, &request) {
             Ok(()) => self.admitted.writes.push((term, waiter, Writes::undivided(request))),
-            Err(refusal) => self.refuse(waiter, refusal, effects),
+            Err(refusal) => {
+                let result = self.refusal_of(waiter, &request, refusal);
+                reply::answer(waiter, Reply { result, leader: self.leader() }, &mut effects.net);
+            }
         }
     }
 
