@@ -128,6 +128,11 @@ impl Access {
         }
     }
 
+    /// Whether no later change can give `caller` a right. A number that this state has not given out may be a new credential.
+    pub fn is_stranger(&self, caller: Caller) -> bool {
+        self.rights_of(caller).is_none() && (caller.0 <= self.head.last_number || caller == Caller::FAILED)
+    }
+
     pub fn identity_of(&self, caller: Caller) -> Option<Identity> {
         self.rights_of(caller).map(|rights| Identity { caller, user: rights.user.clone(), home: rights.home.clone() })
     }

@@ -65,6 +65,15 @@ fn a_caller_ends_with_its_credential_and_never_returns() {
 }
 
 #[test]
+fn a_credential_from_a_later_state_is_no_stranger() {
+    let mut access = protected([add_user("ann", b"", &[])]);
+    let (ended, later) = (caller_of(&access, "ann"), Caller(access.head.last_number + 1));
+    apply(&mut access, [RemoveUser { user: "ann".into() }]);
+    let callers = [Caller::ANONYMOUS, Caller::FAILED, ended, later, caller_of(&access, ROOT), Caller::RESCUE];
+    assert_eq!(callers.map(|caller| access.is_stranger(caller)), [true, true, true, false, false, false]);
+}
+
+#[test]
 fn a_role_that_is_removed_and_added_again_has_no_holders() {
     let role = [AddRole { role: "r".into() }, add_rule("r", Permission::Read, KeyRange::default())];
     let mut access = protected(role.clone().into_iter().chain([add_user("ann", b"", &["r"])]));

@@ -155,9 +155,14 @@ impl Replica {
         self.access.audit_refusal("would_refuse", origin, user, &refusal);
     }
 
-    /// Keeps a write without its right out of the log. A new leader may lack the latest rules, so it leaves that to `apply`.
-    pub(super) fn check_write(&self, waiter: Waiter, write: &Request) -> Result<(), Error> {
-        if self.has_applied_own_entry() && !self.allows_a_part(waiter, write) {
+    /// A new leader may lack the latest rules, and so may a leader without a lease, because another node may lead already.
+    fn has_latest_rules(&self, now: Moment, caller: Caller) -> bool {
+        self.has_applied_own_entry() && (now < self.served.until() || self.served.access().is_stranger(caller))
+    }
+
+    /// Keeps a write without its right out of the log. A leader that may lack the right leaves the verdict to `apply`.
+    pub(super) fn check_write(&self, now: Moment, waiter: Waiter, write: &Request) -> Result<(), Error> {
+        if self.has_latest_rules(now, waiter.caller()) && !self.allows_a_part(waiter, write) {
             self.enforce(waiter, write)?;
         }
         let Request::Routine(routine) = write else { return Ok(()) };

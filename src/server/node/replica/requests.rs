@@ -137,7 +137,7 @@ impl Replica {
             Decision::Take if request.describe().is_about_members() => {
                 self.on_members_request(now, waiter, &request, effects)
             }
-            Decision::Take => self.take(view.term, waiter, request, effects),
+            Decision::Take => self.take(now, view.term, waiter, request, effects),
             Decision::ReadHere => {
                 Step::Admitted.pass(format_args!("{waiter:?}"));
                 self.admitted.reads_here.push((waiter, request));
@@ -159,12 +159,12 @@ impl Replica {
     }
 
     /// This node leads in `term`.
-    fn take(&mut self, term: Term, waiter: Waiter, request: Request, effects: &mut Effects) {
+    fn take(&mut self, now: Moment, term: Term, waiter: Waiter, request: Request, effects: &mut Effects) {
         Step::Admitted.pass(format_args!("{waiter:?}"));
         if !self.access.is_in_use() || !request.is_write() {
             return self.admitted.add(term, waiter, request);
         }
-        match self.check_write(waiter, &request) {
+        match self.check_write(now, waiter, &request) {
             Ok(()) => self.admitted.writes.push((term, waiter, Writes::undivided(request))),
             Err(refusal) => {
                 let result = self.refusal_of(waiter, &request, refusal);
@@ -227,7 +227,7 @@ impl Replica {
         } else if view.role == Role::Leader && view.term == term && request.describe().is_about_members() {
             self.on_members_request(now, waiter, &request, effects);
         } else if view.role == Role::Leader && (view.term == term || !holds(Guard::ForwardInItsTerm)) {
-            self.take(view.term, waiter, request, effects);
+            self.take(now, view.term, waiter, request, effects);
         } else {
             reply::answer(waiter, reply::forwarded_too_late(self.leader()), &mut effects.net);
         }
