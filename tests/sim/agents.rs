@@ -3,10 +3,12 @@
 //! This file has their connections, and passes their writes to the checkers. An agent speaks frames, and has one open
 //! request at most. Only the agents in `etcd` speak HTTP, and have connections of their own. The agents stop when the faults end.
 
+mod administrator;
 mod candidate;
 mod counter;
 mod etcd;
 mod tenant;
+mod user;
 mod watcher;
 
 use std::time::Duration;
@@ -15,10 +17,12 @@ use bytes::{Bytes, BytesMut};
 use raftkv_base::api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, ReadBy, Request};
 use raftkv_base::{LogIndex, Random, Revision};
 
+use self::administrator::Administrator;
 use self::candidate::LockCandidate;
 use self::counter::Counter;
 pub use self::etcd::{ETCD_PREFIX, EtcdAgent, FIRST_ETCD_AGENT};
 use self::tenant::Tenant;
+use self::user::User;
 use self::watcher::Watcher;
 use super::chance::Chance;
 use super::checkers::late::TTL_MIN_MS;
@@ -46,6 +50,23 @@ trait Behaviour {
     /// `None`: any node will do.
     fn wanted_node(&self, _world: &mut World) -> Option<usize> {
         None
+    }
+
+    fn on_connected(&mut self) {}
+
+    fn on_sent(&self, world: &mut World, request: &Request) {
+        if request.is_write() {
+            world.checks.transactions.on_sent(request);
+        }
+    }
+
+    /// The cluster has done nothing, for a reason that lies outside the store.
+    fn on_refused(&self, world: &mut World, request: &Request) -> Verdict {
+        if request.is_write() { world.checks.transactions.on_refused(request) } else { Ok(()) }
+    }
+
+    fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
+        call.check(world, answer)
     }
 }
 
@@ -102,6 +123,7 @@ impl Agent {
             self.hang_up(world);
         }
         *self.conn.get_or_insert_with(|| {
+            self.behaviour.on_connected();
             let allowed = world.reachable();
             let at = wanted.unwrap_or_else(|| allowed[world.random.index(allowed.len())]);
             world.open_connection(FIRST_AGENT + self.who, at)
@@ -113,9 +135,7 @@ impl Agent {
         let (who, node) = (self.who, world.conns[conn as usize].at + 1);
         world.trace.note(world.now, 0, Kind::Ask, who as u64, format_args!("agent {who} to n{node}: {request:?}"));
         world.asked += 1;
-        if request.is_write() {
-            world.checks.transactions.on_sent(&request);
-        }
+        self.behaviour.on_sent(world, &request);
         let mut out = BytesMut::new();
         raftkv_wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
         world.send_to_server(conn, Parcel::Bytes(out.freeze()));
@@ -156,14 +176,12 @@ impl Agent {
             Err(code) if is_about_cluster(code) => {
                 world.refused += 1;
                 world.tally.add(Fault::ExpiryAfterUpgrade, u64::from(code == ErrorCode::UpgradeNeeded));
-                if call.request.is_write() {
-                    world.checks.transactions.on_refused(&call.request)?;
-                }
+                self.behaviour.on_refused(world, &call.request)?;
                 self.retry_later(world);
             }
             _ => {
                 world.answered += 1;
-                call.check(world, answer)?;
+                self.behaviour.check(world, &call, answer)?;
                 let pause = self.behaviour.on_answer(world, &call, answer)?;
                 self.sleep(world, pause);
             }
@@ -224,12 +242,22 @@ impl World {
             Box::<LockCandidate>::default(),
             Box::<LockCandidate>::default(),
         ];
-        for (who, behaviour) in behaviours.into_iter().enumerate() {
+        self.add_agents(behaviours);
+        self.etcd_agents = (FIRST_ETCD_AGENT..FIRST_ETCD_AGENT + 2).map(|who| EtcdAgent::start(who, self)).collect();
+    }
+
+    pub fn start_users(&mut self) {
+        self.add_agents([Box::<Administrator>::default() as Box<dyn Behaviour>]);
+        self.add_agents(user::ALL.map(|(name, job)| Box::new(User::new(name, job)) as Box<dyn Behaviour>));
+    }
+
+    fn add_agents(&mut self, behaviours: impl IntoIterator<Item = Box<dyn Behaviour>>) {
+        for behaviour in behaviours {
+            let who = self.agents.len();
             let mut agent = Agent { who, behaviour, conn: None, input: BytesMut::new(), call: None, wake: 0 };
             agent.retry_later(self);
             self.agents.push(agent);
         }
-        self.etcd_agents = (FIRST_ETCD_AGENT..FIRST_ETCD_AGENT + 2).map(|who| EtcdAgent::start(who, self)).collect();
     }
 
     pub fn on_agent_wake(&mut self, who: usize, wake: u64) {

@@ -20,9 +20,11 @@ use super::checkers::members::Roster;
 use super::checkers::model::Model;
 use super::checkers::past::Past;
 use super::checkers::replies::Replies;
+use super::checkers::rights::Rights;
 use super::checkers::state::States;
 use super::checkers::transactions::{CommitPlace, Transactions};
 use super::checkers::{Verdict, Violation, ensure, levels};
+use super::plan::Plan;
 use super::world::Time;
 
 #[derive(Default)]
@@ -45,6 +47,8 @@ pub struct Checks {
     pub early: Early,
     pub late: Late,
     pub locks: Locks,
+    /// In a run with users, this checker takes the commands in place of `model`.
+    pub rights: Option<Rights>,
     /// The cluster time after each committed entry with commands.
     times_ms: BTreeMap<LogIndex, u64>,
     /// Values of puts that were certainly not applied, according to the answers.
@@ -52,8 +56,14 @@ pub struct Checks {
 }
 
 impl Checks {
-    pub fn new(nodes: usize) -> Checks {
-        Checks { shadows: vec![Shadow::default(); nodes], queued_seq: vec![None; nodes], ..Checks::default() }
+    pub fn new(plan: &Plan) -> Checks {
+        let rights = plan.has_users.then(Rights::default);
+        Checks {
+            shadows: vec![Shadow::default(); plan.nodes],
+            queued_seq: vec![None; plan.nodes],
+            rights,
+            ..Checks::default()
+        }
     }
 
     /// A node hands `entry` to its wal. `before`: the term of the entry before it.
@@ -113,6 +123,9 @@ impl Checks {
             }
             EntryKind::Commands => {
                 let envelope = raftkv_wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
+                if let Some(rights) = &mut self.rights {
+                    return rights.on_committed(index, &envelope.commands).map(|()| kind);
+                }
                 self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
                 envelope.commands.into_iter().try_for_each(|command| self.on_command(command, place))?;
             }

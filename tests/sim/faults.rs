@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::plan::Load;
+
 macro_rules! faults {
     ($($name:ident $text:literal,)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,6 +120,15 @@ faults! {
     VoterDemoted "members changed: voter became a learner",
     VoterRemoved "members changed: voter removed",
     Returned "directory of a removed node deleted, for a new node",
+    // The faults from here on need `Load::Users`.
+    RightsChanged "users or roles changed",
+    PasswordAccepted "password accepted",
+    ReadDenied "read denied",
+    WatchDenied "open watch ended by a change of rights",
+    ChangeShownToUser "change delivered to a user's watch",
+    UserWrote "write of a user applied",
+    DeniedAtApply "write admitted, and denied when it was applied",
+    QuotaReached "write refused at a quota",
 }
 
 /// How often each fault occurred.
@@ -152,10 +163,11 @@ impl Tally {
         (sum(&[Fault::LearnerAdded, Fault::LearnerRemoved]) + of_voters, of_voters)
     }
 
-    pub fn never(&self) -> Vec<Fault> {
+    pub fn never(&self, load: Load) -> Vec<Fault> {
         // `EntryNamedLost` is not a fault, and a run may be without it.
         let fired = |fault: &Fault| *fault == Fault::EntryNamedLost || self.0[*fault as usize] > 0;
-        Fault::ALL.iter().copied().filter(|fault| !fired(fault)).collect()
+        let is_expected = |fault: &Fault| (*fault >= Fault::RightsChanged) == (load == Load::Users);
+        Fault::ALL.iter().copied().filter(is_expected).filter(|fault| !fired(fault)).collect()
     }
 }
 

@@ -12,7 +12,7 @@
 //! | `world` | time, the order of events, the phases of a run |
 //! | `node` | the threads of a node, as actors around the production code |
 //! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends |
-//! | `agents` | the clients that use leases, watches, locks and etcd's interface |
+//! | `agents` | the clients that use leases, watches, locks and etcd's interface; root and the limited users |
 //! | `disk`, `clock` | the disks and clocks of the nodes, which can fail |
 //! | `operator` | changes of the members, and new nodes |
 //! | `damage` | the data that a disk may lose for good |
@@ -51,11 +51,11 @@ use plan::Load;
 use shrink::Cuts;
 
 const USAGE: &str = "\
-usage: sim [--seed S [--without FAULT,...] [--clients N] | --seeds N [--from S]] [--busy]
+usage: sim [--seed S [--without FAULT,...] [--clients N] | --seeds N [--from S]] [--busy | --users]
        sim --mutants [--guard NAME] [--starts K] [--seeds N] [--from S] [--without-assertions]";
 
 /// The options, and whether each takes a value.
-const OPTIONS: [(&str, bool); 10] = [
+const OPTIONS: [(&str, bool); 11] = [
     ("--seed", true),
     ("--without", true),
     ("--clients", true),
@@ -64,6 +64,7 @@ const OPTIONS: [(&str, bool); 10] = [
     ("--guard", true),
     ("--starts", true),
     ("--busy", false),
+    ("--users", false),
     ("--mutants", false),
     ("--without-assertions", false),
 ];
@@ -83,6 +84,7 @@ const OF_ANY_TEST: [&str; 9] = [
 
 /// Number of seeds that the test command runs. They are always the same seeds; the long runs look for new failing ones.
 const TEST_SEEDS: u64 = 200;
+const TEST_SEEDS_WITH_USERS: u64 = 24;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -90,14 +92,19 @@ fn main() -> ExitCode {
         eprintln!("the simulator has no option {unknown}\n{USAGE}");
         return ExitCode::from(2);
     }
-    let load = if arguments.iter().any(|argument| argument == "--busy") { Load::Busy } else { Load::Light };
+    let load = arguments.iter().fold(Load::Light, |load, argument| match argument.as_str() {
+        "--busy" => Load::Busy,
+        "--users" => Load::Users,
+        _ => load,
+    });
     match Wanted::read(&arguments) {
         Ok(Wanted::One(seed, cuts)) => runs::one(seed, load, &cuts),
         Ok(Wanted::Many { seeds, from, twice: false }) => runs::many(seeds, from, load, false),
-        Ok(Wanted::Many { seeds, from, twice: true }) => match runs::many(seeds, from, load, true) {
-            ExitCode::SUCCESS => mutants::sample(),
-            failed => failed,
-        },
+        Ok(Wanted::Many { seeds, from, twice: true }) => {
+            let passes = |seeds, load| runs::many(seeds, from, load, true) == ExitCode::SUCCESS;
+            let has_passed = (load == Load::Users || passes(seeds, load)) && passes(TEST_SEEDS_WITH_USERS, Load::Users);
+            if has_passed { mutants::sample() } else { ExitCode::FAILURE }
+        }
         Ok(Wanted::Mutants { seeds, from, starts }) => {
             let only = arguments.iter().position(|argument| argument == "--guard").map(|at| at + 1);
             let only = only.and_then(|at| arguments.get(at)).cloned();

@@ -42,6 +42,15 @@ const SAMPLE: [Guard; 6] = [
     Guard::ConditionAtApply,
     Guard::ResendRecognized,
 ];
+/// Only runs with users can notice these guards.
+const OF_USERS: [Guard; 6] = [
+    Guard::JudgedAtApply,
+    Guard::JudgedAtRead,
+    Guard::CallerForwarded,
+    Guard::CredentialEnds,
+    Guard::LeaseOwned,
+    Guard::SessionOwned,
+];
 const SAMPLE_SEEDS: u64 = 30;
 
 /// Removes each guard of the sample for a few seeds.
@@ -146,10 +155,11 @@ fn catch(wanted: &Wanted, guard: Guard, from: u64) -> Caught {
 /// The violation of a seed that runs without `guard`. A seed that fails with the guard, too, has noticed something
 /// else.
 fn violation_without(guard: Guard, wanted: &Wanted, seed: u64) -> Option<Violation> {
+    let load = if OF_USERS.contains(&guard) { Load::Users } else { wanted.load };
     guard::remove(Some(guard));
-    let without = runs::run(seed, wanted.load, Readers::None).verdict.err();
+    let without = runs::run(seed, load, Readers::None).verdict.err();
     guard::remove(None);
-    without.filter(|_| runs::run(seed, wanted.load, Readers::None).verdict.is_ok())
+    without.filter(|_| runs::run(seed, load, Readers::None).verdict.is_ok())
 }
 
 /// Prints one line for a guard. Returns false if more than half of the starts missed the guard, with the nodes'

@@ -1,9 +1,10 @@
 //! Random faults of the nodes, the network, the clocks and the disks, and how each fault ends.
 
+use raftkv_base::access::Caller;
 use raftkv_base::api::{IfNotLeading, Request};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{Moment, Random};
-use raftkv_server::net::{ConnectionId, FromNet, Origin};
+use raftkv_server::net::{ConnectionId, FromNet, Origin, Requester};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits as _;
 
@@ -225,7 +226,9 @@ impl World {
 
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
     fn transfer(&mut self) {
+        let caller = if self.plan.has_users { Caller::RESCUE } else { Caller::ANONYMOUS };
         let origin = Origin::single(ConnectionId { slot: u32::MAX, generation: 0 }, 0);
+        let origin = Origin { requester: Requester::local(caller), ..origin };
         for at in 0..self.plan.nodes {
             if !self.nodes[at].leads() {
                 continue;

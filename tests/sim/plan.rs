@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{
-    ETCD_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
-    TRANSACTIONS_LEVEL,
+    ACCESS_LEVEL, ETCD_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES,
+    SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
 };
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_server::node::HistoryBudget;
@@ -30,6 +30,8 @@ pub const NEVER: Time = 3600 * SECOND;
 const SAFETY_PHASE: Time = 60 * SECOND;
 /// The same if the members change. Such a run has more nodes, and each new node gets all data.
 const SAFETY_PHASE_WITH_CHANGES: Time = 36 * SECOND;
+/// The same with users. They ask twice as often as the other clients.
+const SAFETY_PHASE_WITH_USERS: Time = 20 * SECOND;
 
 /// A kind of fault that happens to the world from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,6 +168,8 @@ pub struct ChangePlan {
 pub enum Load {
     Light,
     Busy,
+    /// Only users with limited rights ask, while root changes these rights.
+    Users,
 }
 
 #[derive(Clone, Debug)]
@@ -217,6 +221,8 @@ pub struct Plan {
     pub has_transactions: bool,
     /// The same for expiry, clients' leases and watches.
     pub has_expiry: bool,
+    /// See [`Load::Users`].
+    pub has_users: bool,
     /// For each node.
     pub histories: Vec<HistoryBudget>,
     /// How long the net thread may stall between the steps of a read: it looks up the value, then checks the clock,
@@ -232,6 +238,7 @@ impl Plan {
         let plan = Plan::draw_swarm(random, load);
         let mut random = Random::new(seed ^ 0x6472_696c_6c73);
         let plan = match random.below(20) {
+            _ if load == Load::Users => return plan.with_users(&mut random),
             0..4 => plan.for_drill(Drill::ALL[random.index(Drill::ALL.len())]),
             4 => plan.for_drill(Drill::Lease),
             5 => plan.for_drill(Drill::Laggard),
@@ -248,6 +255,14 @@ impl Plan {
         let levels = draw_levels(&plan, &mut random);
         let snapshots = draw_snapshots(&plan, &mut random);
         Plan { leases, levels, snapshots, ..plan }
+    }
+
+    /// The other clients and the operator don't log in, so they stay away. A wrong value in memory needs a key of those clients.
+    fn with_users(mut self, random: &mut Random) -> Plan {
+        self.nemeses.retain(|nemesis| *nemesis != Nemesis::Memory);
+        let plan = Plan { has_users: true, clients: 0, ..self.with_transactions(random) };
+        let (leases, levels) = (draw_leases(&plan, random), draw_levels(&plan, random));
+        Plan { leases, levels, snapshots: draw_snapshots(&plan, random), ..plan }
     }
 
     /// In two of five plans, the members change. All other plans stay as they are.
@@ -293,7 +308,11 @@ impl Plan {
 
     /// When the faults end.
     pub fn faults_end(&self) -> Time {
-        if self.changes.is_some() { SAFETY_PHASE_WITH_CHANGES } else { SAFETY_PHASE }
+        match self.changes {
+            _ if self.has_users => SAFETY_PHASE_WITH_USERS,
+            Some(_) => SAFETY_PHASE_WITH_CHANGES,
+            None => SAFETY_PHASE,
+        }
     }
 
     /// The number of nodes that form the cluster.
@@ -304,6 +323,7 @@ impl Plan {
     /// The feature level of the newest program in this run.
     pub fn level(&self) -> u32 {
         match self.changes {
+            _ if self.has_users => ACCESS_LEVEL,
             _ if self.has_expiry => ETCD_LEVEL,
             _ if self.has_transactions => TRANSACTIONS_LEVEL,
             Some(_) => MEMBER_CHANGES_LEVEL,
@@ -416,6 +436,7 @@ impl Plan {
             levels: Vec::new(),
             has_transactions: false,
             has_expiry: false,
+            has_users: false,
             histories: Vec::new(),
             read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
             drill: None,
@@ -456,6 +477,7 @@ fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaderLeaseConfig
 /// members need the new program on all nodes, so fewer of those seeds begin like that.
 fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
     let seeds = match plan.changes {
+        _ if plan.has_users => 8,
         _ if plan.has_transactions => 4,
         Some(_) => 8,
         None => 2,

@@ -99,7 +99,7 @@ pub fn many(seeds: u64, from: u64, load: Load, twice: bool) -> ExitCode {
         }
     });
     let total = total.into_inner().expect("no thread has panicked");
-    report(&total, begun.elapsed(), cores, twice)
+    report(&total, begun.elapsed(), cores, load, twice)
 }
 
 fn run_seed(seed: u64, load: Load, twice: bool, total: &Mutex<Total>) {
@@ -132,8 +132,12 @@ fn run_seed(seed: u64, load: Load, twice: bool, total: &Mutex<Total>) {
 }
 
 fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
-    let busy = if load == Load::Busy { " --busy" } else { "" };
-    let mut text = format!("\nseed {seed} FAILED: {violation}\nto repeat it: tools/sim --seed {seed}{busy}\n");
+    let option = match load {
+        Load::Light => "",
+        Load::Busy => " --busy",
+        Load::Users => " --users",
+    };
+    let mut text = format!("\nseed {seed} FAILED: {violation}\nto repeat it: tools/sim --seed {seed}{option}\n");
     let mut again = run(seed, load, Readers::OfAFailure);
     let is_it = |ran: &Ran| ran.verdict.as_ref().is_err_and(|other| other.property == violation.property);
     if is_shrunk && is_it(&again) {
@@ -141,7 +145,7 @@ fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
         let cuts = shrink(&again.world.plan, fails);
         again = run_with_less(seed, load, Readers::OfAFailure, &cuts);
         let plan = &again.world.plan;
-        text += &format!("with fewer faults: tools/sim --seed {seed}{busy}{cuts}\n");
+        text += &format!("with fewer faults: tools/sim --seed {seed}{option}{cuts}\n");
         text += &format!(
             "what is left: {} nodes, {} clients, {:?}, {:?}\n",
             plan.nodes, plan.clients, plan.nemeses, plan.network
@@ -157,7 +161,7 @@ fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
     print!("{text}");
 }
 
-fn report(total: &Total, elapsed: Duration, cores: usize, twice: bool) -> ExitCode {
+fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, twice: bool) -> ExitCode {
     let runs = if twice { 2 } else { 1 };
     let simulated = total.simulated * runs;
     let ratio = simulated.as_secs_f64() / elapsed.as_secs_f64();
@@ -184,7 +188,7 @@ fn report(total: &Total, elapsed: Duration, cores: usize, twice: bool) -> ExitCo
         if twice { ", each seed twice" } else { "" },
         simulated.as_secs_f64() / spent
     );
-    let never = total.tally.never();
+    let never = total.tally.never(load);
     let complete = !twice || never.is_empty();
     if !complete {
         let names: Vec<&str> = never.iter().map(|fault| fault.name()).collect();

@@ -94,7 +94,7 @@ impl Cuts {
 
     pub fn apply(&self, plan: &mut Plan) {
         self.without.iter().for_each(|part| part.take_from(plan));
-        plan.clients = self.clients.unwrap_or(plan.clients).clamp(1, plan.clients);
+        plan.clients = self.clients.unwrap_or(plan.clients).max(1).min(plan.clients);
     }
 
     fn and(&self, part: Part) -> Cuts {

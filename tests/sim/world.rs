@@ -263,7 +263,7 @@ impl World {
             clocks: ClockBounds::default(),
             conns: Vec::new(),
             keys: (0..plan.keys).map(|key| format!("k{key}").into()).collect(),
-            checks: Checks::new(plan.nodes),
+            checks: Checks::new(&plan),
             history: History::default(),
             trace: Trace::new(readers),
             tally: Tally::default(),
@@ -320,6 +320,9 @@ impl World {
         }
         if self.plan.has_expiry {
             self.start_agents();
+        }
+        if self.plan.has_users {
+            self.start_users();
         }
         if !self.plan.nemeses.is_empty() {
             self.schedule(self.plan.nemesis_every, Event::Nemesis);
@@ -602,6 +605,9 @@ impl World {
         self.tally.add(Fault::ExpiredAfterPromise, self.checks.early.ends_checked());
         self.tally.add(Fault::StampChecked, self.checks.early.stamps_checked);
         self.tally.add(Fault::ExpiredUndisturbed, self.checks.late.ends_checked);
+        if let Some(rights) = &self.checks.rights {
+            self.tally.add(Fault::DeniedAtApply, rights.denied_at_apply);
+        }
         self.count_disk_faults();
         Ok(())
     }

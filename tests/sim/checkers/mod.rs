@@ -22,9 +22,11 @@ pub mod order;
 pub mod past;
 pub mod recovery;
 pub mod replies;
+pub mod rights;
 pub mod sessions;
 pub mod state;
 pub mod transactions;
+pub mod users;
 pub mod watches;
 
 use std::fmt;

@@ -7,7 +7,9 @@ use bytes::{Bytes, BytesMut};
 use raftkv_base::Moment;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_server::net::{Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, is_ticket};
+use raftkv_server::net::{
+    Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, Requester, is_ticket,
+};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
 use raftkv_server::reads::Unconfirmed;
@@ -98,6 +100,7 @@ impl World {
         if client.is_reading {
             return true;
         }
+        client.conversation.follow_access(&served, || None);
         let Some(batch) = client.conversation.read_batch(&served, admission, &client.asked) else { return false };
         client.is_reading = true;
         let delay = stands.draw(exits.random);
@@ -109,8 +112,9 @@ impl World {
     fn pass_on_asked(&mut self, at: usize, connection: ConnectionId) {
         let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
         let Some((client, _)) = actors.net.conversation(connection) else { return };
+        let requester = Requester::local(client.conversation.caller());
         for Asked { sequence, request, if_not_leading, requests, admitted, .. } in client.asked.drain(..) {
-            let origin = Origin { connection, sequence, requests, admitted };
+            let origin = Origin { connection, sequence, requests, admitted, requester };
             let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
             exits.to_consensus(ConsensusEvent::FromNet(request));
         }

@@ -86,7 +86,7 @@ impl World {
                 id_of(conn),
                 Circumstances { now, ..Circumstances::default() },
                 &clock,
-                raftkv::net::Remote::LOCAL,
+                raftkv_server::net::Remote::LOCAL,
             );
             let (mut output, mut is_due) = (BytesMut::new(), wake.take_if(|wake| *wake <= now).is_some());
             while std::mem::take(&mut is_due) || session.has_work() {

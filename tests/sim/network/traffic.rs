@@ -25,13 +25,13 @@ impl World {
                 let urgency = Urgency::of(&message);
                 self.queue_for(at, message.to, urgency, &PeerFrame::Raft(message));
             }
-            ToNet::Forward { to, id, term, request } => {
+            ToNet::Forward { to, id, term, caller, request } => {
                 let link = self.net(at).and_then(|net| net.links.get(&to));
                 if link.is_none_or(|link| !link.is_up) {
                     let reply = Reply::refused(ErrorCode::NoLeader, "the link to the leader is down", None);
                     return self.deliver(at, FromNet::Unsent { to, id, reply });
                 }
-                self.queue_for(at, to, Urgency::Data, &PeerFrame::Forward { id, term, request });
+                self.queue_for(at, to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request });
             }
             ToNet::ForwardReply { to, id, reply } => {
                 self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
@@ -151,7 +151,9 @@ impl World {
         let length = frame.len();
         let event = match raftkv_wire::decode_peer(frame, from_id, me, instance) {
             Ok(PeerFrame::Raft(message)) => FromNet::Raft { message },
-            Ok(PeerFrame::Forward { id, term, request }) => FromNet::Forwarded { from: from_id, id, term, request },
+            Ok(PeerFrame::Forward { id, term, caller, request }) => {
+                FromNet::Forwarded { from: from_id, id, term, caller, request }
+            }
             Ok(PeerFrame::ForwardReply { id, reply }) => FromNet::ForwardReply { from: from_id, id, reply },
             Ok(PeerFrame::Reached(peers)) => {
                 for (peer, address) in peers {

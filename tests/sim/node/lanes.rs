@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use raftkv_auth::logins::{JobResult, PasswordJob};
 use raftkv_base::Random;
 use raftkv_server::net::ToNet;
 use raftkv_server::node::background::BackgroundEvent;
@@ -11,6 +12,7 @@ use raftkv_server::node::exits::Exits;
 use raftkv_server::node::wal::WalEvent;
 
 use super::super::chance::{Chance, Delay};
+use super::super::plan::MILLI;
 use super::super::world::Time;
 use super::Actor;
 
@@ -45,7 +47,7 @@ impl<T> Lane<T> {
 }
 
 pub struct Lanes {
-    pub consensus: [Lane<ConsensusEvent>; 3],
+    pub consensus: [Lane<ConsensusEvent>; 4],
     pub wal: [Lane<WalEvent>; 2],
     pub background: [Lane<BackgroundEvent>; 2],
     pub net: [Lane<ToNet>; 2],
@@ -119,6 +121,16 @@ impl Exits for SimExits<'_> {
             _ => 2,
         };
         self.lanes.consensus[lane].push(due, event);
+    }
+
+    /// Only the decoy for an unknown user has a higher cost than 4. No password fits it, and its check would slow the run.
+    fn to_passwords(&mut self, job: PasswordJob) {
+        let result = match &job {
+            PasswordJob::Verify { hash, .. } if !hash.expose().starts_with(b"$2a$04$") => JobResult::Verified(false),
+            job => job.run([0; 16]),
+        };
+        let due = self.due() + self.random.within(MILLI, 100 * MILLI);
+        self.lanes.consensus[3].push(due, ConsensusEvent::PasswordResult(result));
     }
 
     fn to_wal(&mut self, event: WalEvent) {

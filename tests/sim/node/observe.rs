@@ -68,6 +68,9 @@ impl World {
             }
         }
         if applied != seen.applied {
+            if let Some(rights) = &self.checks.rights {
+                rights.on_applied(id, applied, replica.store().view().revision())?;
+            }
             let keys = self.keys.iter().map(|key| &key[..]);
             let digest = state::digest(replica, keys);
             if node.is_wrong || self.checks.states.wrong_snapshots.contains(&applied) {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use raftkv_base::access::Secret;
 use raftkv_base::limits::PROMISE_MAX;
 use raftkv_base::{InstanceId, LogIndex, Member, Members, NodeId};
 use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, RecoveryReport, WalSettings, Wanted};
@@ -11,7 +12,7 @@ use raftkv_server::node::background::Background;
 use raftkv_server::node::background::scrubbing::Scrubbing;
 use raftkv_server::node::background::snapshotting::Snapshotting;
 use raftkv_server::node::consensus::Consensus;
-use raftkv_server::node::replica::{Replica, ReplicaConfig};
+use raftkv_server::node::replica::{AccessSettings, Replica, ReplicaConfig};
 use raftkv_server::node::wal::WalWork;
 use raftkv_server::reads::Served;
 
@@ -116,7 +117,9 @@ impl World {
             state,
             served,
         };
-        let replica = Replica::new(config, recovered, now).keeping_history(self.plan.histories[at]);
+        let access =
+            AccessSettings { secret: Secret::new(seed.to_be_bytes()), certifies_peers: true, ..Default::default() };
+        let replica = Replica::new(config, recovered, now).keeping_history(self.plan.histories[at]).guarded(access);
         let view = replica.view();
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
         let snapshotting = Snapshotting::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
