@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
-use raftkv::api::{ErrorCode, Outcome, Request, WriteId};
+use raftkv::api::{Credentials, ErrorCode, LeaseCommand, Outcome, Request, WriteId};
 use raftkv::base::limits::RESTORE_REVISION_GAP;
 use raftkv::base::{
     Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Revision, RoutineCondition, RoutineResult,
@@ -121,10 +121,10 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.start_all();
     check_contents(&cluster, contents);
     // All members of this cluster run the new version, so its next start finds the new format.
-    cluster.await_log(1, "feature level 10", 1);
+    cluster.await_log(1, "feature level 11", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 8 ("), "{identity}");
+    assert!(identity.contains("\nformat: 9 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }
@@ -141,14 +141,19 @@ fn damage_last_snapshot(data_dir: &Path) {
 /// another node. Both took their second snapshot themselves. Node 2 does not run.
 /// `snapshots` are the last entries of the two snapshots.
 fn open_from_either_snapshot(nodes: [(usize, &str); 2], snapshots: [u64; 2], check: impl Fn(&Processes)) {
-    open_with_options(nodes, snapshots, &[], check);
+    open_prepared(nodes, snapshots, |_| {}, check);
 }
 
-/// The same, with further `options` for node 1.
-fn open_with_options(nodes: [(usize, &str); 2], snapshots: [u64; 2], options: &[&str], check: impl Fn(&Processes)) {
+/// The same, with a call of `prepare` before the nodes start.
+fn open_prepared(
+    nodes: [(usize, &str); 2],
+    snapshots: [u64; 2],
+    prepare: impl Fn(&mut Processes),
+    check: impl Fn(&Processes),
+) {
     for (is_damaged, used) in [true, false].into_iter().zip(snapshots) {
         let mut cluster = Processes::prepare(3);
-        cluster.add_options(1, options);
+        prepare(&mut cluster);
         for (node, directory) in nodes {
             expand(directory, &cluster.data_dir(node));
             if is_damaged {
@@ -282,7 +287,8 @@ fn directories_of_format_8_open_with_their_compaction_their_addresses_and_the_le
         write!(stream, "POST /v3/{method} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
         std::io::read_to_string(stream).unwrap().split_once("\r\n\r\n").unwrap().1.parse::<Value>().unwrap()
     };
-    open_with_options(nodes, [15, 23], &["--http", &http], |cluster| {
+    let with_http = |cluster: &mut Processes| cluster.add_options(1, &["--http", &http]);
+    open_prepared(nodes, [15, 23], with_http, |cluster| {
         assert_eq!(cluster.client().get("large").unwrap().unwrap().value.len(), 1_400_000);
         cluster.await_log(1, "the page is at", 1);
         let all_at =
@@ -303,9 +309,66 @@ fn directories_of_format_8_open_with_their_compaction_their_addresses_and_the_le
     });
 }
 
+fn as_user(cluster: &Processes, round: u64) -> Client {
+    cluster.client().with_credentials(Credentials::password(format!("user{round}"), format!("password{round}")))
+}
+
+/// Each of three rounds has added a user with a home, a role for the prefix `a` in that home, two tokens and a quota of 3 keys. Root
+/// has removed the second token. The user has taken the lease with the round's number, and has filled its quota.
+fn check_users(cluster: &Processes) {
+    let by_token =
+        |digits: String| cluster.client().with_credentials(Credentials::token(format!("rkv_{}", digits.repeat(32))));
+    let stranger = Client::new(cluster.addresses(), Default::default()).get("home1/a-plain");
+    assert!(stranger.unwrap_err().is(ErrorCode::LoginRequired));
+    for round in 1..=3 {
+        let mut user = as_user(cluster, round);
+        let keys = Vec::from_iter(user.list_all("a", None, None).flat_map(|page| page.unwrap().keys));
+        assert_eq!(keys, ["a-count", "a-leased", "a-plain"]);
+        assert!(user.put("b", "v").unwrap_err().is(ErrorCode::PermissionDenied));
+        assert!(user.put("a-more", "v").unwrap_err().is(ErrorCode::QuotaExceeded));
+        assert!(by_token(format!("{round}a")).get("a-plain").unwrap().is_some());
+        assert!(by_token(format!("{round}b")).get("a-plain").unwrap_err().is(ErrorCode::LoginFailed));
+        let keep = Request::Lease(LeaseCommand::Keep(LeaseId(round)));
+        assert!(user.call(&keep).is_ok());
+        let refusal = as_user(cluster, round % 3 + 1).call(&keep).unwrap_err();
+        assert!(refusal.to_string().contains("belongs to another user"), "{refusal}");
+    }
+}
+
+/// A snapshot follows each of the first two rounds. Each user has added 5 to a key in a session of its own. The log also has writes
+/// that the nodes have refused for a missing right and for a quota.
+#[test]
+fn directories_of_format_9_open_with_their_users_their_quotas_and_the_owners_of_leases_and_sessions() {
+    let nodes = [(1, include_str!("../golden/format-9/node1.txt")), (3, include_str!("../golden/format-9/node3.txt"))];
+    let as_root = |cluster: &mut Processes| cluster.credentials = Some(Credentials::password("root", "root"));
+    open_prepared(nodes, [24, 37], as_root, |cluster| {
+        check_users(cluster);
+        for (round, session) in (1..).zip([175_262_539_846_725_763, 175_262_539_846_725_765, 175_262_539_846_725_766]) {
+            let id = WriteId { session: SessionId(session), number: 1, confirmed: 0 };
+            let add = Request::from(Instruction::Add { key: "a-count".into(), amount: 5 }).numbered(Some(id));
+            let Ok(Outcome::Routine(first)) = as_user(cluster, round).call(&add) else { panic!("round {round}") };
+            assert_eq!(first.returned, InstructionResult::Number(5));
+            assert!(cluster.client().call(&add).unwrap_err().is(ErrorCode::SessionExpired));
+        }
+    });
+}
+
+/// The backup is of the cluster whose directories have format 9.
+#[test]
+fn a_backup_is_restored_with_its_users_and_stays_protected() {
+    check_users(
+        &restored_for(Some(Credentials::password("root", "root")), include_str!("../golden/backup-1-users.txt")).0,
+    );
+}
+
 /// Starts a cluster from a golden backup. Returns it with its first revision.
 fn restored(backup: &str) -> (Processes, u64) {
+    restored_for(None, backup)
+}
+
+fn restored_for(credentials: Option<Credentials>, backup: &str) -> (Processes, u64) {
     let mut cluster = Processes::prepare(1);
+    cluster.credentials = credentials;
     expand(backup, cluster.directory.path());
     let (backup, data_dir) = (cluster.directory.path().join("golden.backup"), cluster.data_dir(1));
     let mut restore = Command::new(RAFTKV);
