@@ -153,17 +153,17 @@
 //! | 0 | `manual` | the pages of the manual |
 //! | 1 | `auth` | users, roles and quotas, and the check of permissions |
 //! | 1 | `clock` | the clock of nodes and clients |
-//! | 1 | `kv` | the key-value state machine |
 //! | 1 | `raft` | consensus |
 //! | 1 | `tls` | certificates and TLS sessions |
-//! | 2 | `client` | the client library |
-//! | 2 | `disk` | the log, snapshots and backups on disk |
-//! | 2 | `wire` | the frames of peers, the line protocol and Redis's protocol |
-//! | 3 | `args` | the arguments that `raftkv` shares with the tools |
-//! | 3 | `etcd` | the meaning of etcd's services, for gRPC and the JSON gateway |
-//! | 5 | `server` | a node: its threads and its replica. Its modules have the layers 3 to 5 |
-//! | 6 | `http` | the HTTP port, which carries the calls of `etcd` too |
-//! | 7 | `cli` | the command line |
+//! | 2 | `kv` | the key-value state machine |
+//! | 3 | `client` | the client library |
+//! | 3 | `disk` | the log, snapshots and backups on disk |
+//! | 3 | `wire` | the frames of peers, the line protocol and Redis's protocol |
+//! | 4 | `args` | the arguments that `raftkv` shares with the tools |
+//! | 4 | `etcd` | the meaning of etcd's services, for gRPC and the JSON gateway |
+//! | 6 | `server` | a node: its threads and its replica. Its modules have the layers 4 to 6 |
+//! | 7 | `http` | the HTTP port, which carries the calls of `etcd` too |
+//! | 8 | `cli` | the command line |
 //!
 //! `base`, `auth`, `raft`, `kv` and `wire` are pure: they do no input or output, and their callers pass in the time and the
 //! random numbers. Some files of `server` are pure too; the test lists them.

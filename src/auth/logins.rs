@@ -16,8 +16,8 @@
 //!
 //! The pace comes before the look at the remembered password. Otherwise a quick answer would tell a guesser at any rate.
 
+use core::net::{IpAddr, Ipv6Addr};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use raftkv_base::Moment;

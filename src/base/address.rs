@@ -22,7 +22,7 @@ pub fn is_dialable(address: &str) -> bool {
 /// Whether only this machine can reach `address`. It looks up no name.
 pub fn is_loopback(address: &str) -> bool {
     let is_named = address.rsplit_once(':').is_some_and(|(host, _)| host.eq_ignore_ascii_case("localhost"));
-    is_named || address.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().to_canonical().is_loopback())
+    is_named || address.parse::<core::net::SocketAddr>().is_ok_and(|address| address.ip().to_canonical().is_loopback())
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ const CLIENT: &[&str] = &[
 
 /// Crates that only the program `raftkv` needs.
 const COMMAND_LINE: &[&str] =
-    &["clap", "env_logger", "flate2", "mimalloc", "orion", "rustyline", "serde_json", "signal-hook", "tar", "tempfile"];
+    &["clap", "env_logger", "flate2", "mimalloc", "rustyline", "serde_json", "signal-hook", "tar", "tempfile"];
 
 /// The crates that a program builds if it enables only these features of raftkv.
 fn crates(features: &str) -> BTreeSet<String> {

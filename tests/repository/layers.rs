@@ -10,34 +10,37 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates, and the modules of the crate `server`.
-const LAYERS: [(&str, u32); 21] = [
+const LAYERS: [(&str, u32); 23] = [
     ("base", 0),
     ("commit", 0),
     ("http2", 0),
     ("manual", 0),
+    ("auth", 1),
     ("clock", 1),
-    ("kv", 1),
     ("raft", 1),
     ("tls", 1),
-    ("client", 2),
-    ("disk", 2),
-    ("wire", 2),
-    ("args", 3),
-    ("etcd", 3),
-    ("metrics", 3),
-    ("reads", 3),
-    ("threads", 3),
-    ("net", 4),
-    ("node", 5),
-    ("server", 5),
-    ("http", 6),
-    ("cli", 7),
+    ("kv", 2),
+    ("client", 3),
+    ("disk", 3),
+    ("wire", 3),
+    ("args", 4),
+    ("etcd", 4),
+    ("audit", 4),
+    ("metrics", 4),
+    ("reads", 4),
+    ("threads", 4),
+    ("net", 5),
+    ("node", 6),
+    ("server", 6),
+    ("http", 7),
+    ("cli", 8),
 ];
-const SERVER_MODULES: [&str; 5] = ["metrics", "reads", "threads", "net", "node"];
+const SERVER_MODULES: [&str; 6] = ["audit", "metrics", "reads", "threads", "net", "node"];
 
 /// Folders and files that call themselves pure.
-const PURE: [&str; 13] = [
+const PURE: [&str; 14] = [
     "base",
+    "auth",
     "raft",
     "kv",
     "wire",
@@ -54,11 +57,13 @@ const PURE: [&str; 13] = [
 /// The switch of the guards reads the environment, but only with the feature `mutants`.
 const GUARD_FILE: &str = "base/guard.rs";
 /// Crates that pure code may use. `log` is allowed because a log message changes no result.
-const PURE_CRATES: [&str; 10] = [
+const PURE_CRATES: [&str; 12] = [
+    "bcrypt",
     "bytes",
     "itoa",
     "log",
     "memchr",
+    "orion",
     "prost",
     "smallvec",
     "thiserror",

@@ -1,7 +1,7 @@
 //! The pace of logins, under a clock and a worker that the test drives.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use raftkv_base::Moment;

@@ -7,7 +7,7 @@ use clap::Args;
 use raftkv_base::NodeId;
 use raftkv_base::access::Secret;
 use raftkv_base::access::limits::PASSWORD_BYTES_MAX;
-use raftkv_server::node::audit::{AuditScope, AuditSink};
+use raftkv_server::audit::{AuditScope, AuditSink};
 use raftkv_server::node::settings::MoreSettings;
 
 use super::audit_log::AuditLog;

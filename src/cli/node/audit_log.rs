@@ -16,7 +16,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use jiff::Timestamp;
 use raftkv_base::NodeId;
 use raftkv_http::json::bytes_json;
-use raftkv_server::node::audit::{AuditEvent, AuditSink, Detail};
+use raftkv_server::audit::{AuditEvent, AuditSink, Detail};
 use serde_json::{Value, json};
 
 /// The most memory for events that wait.

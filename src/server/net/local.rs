@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{NodeTls, SharedRoster};
+use crate::audit::AuditSink;
 use crate::metrics::{NetCounters, Stages};
-use crate::node::audit::AuditSink;
 use crate::reads::Served;
 
 #[derive(Clone)]

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use raftkv_auth::logins::PasswordJob;
 
-use super::audit::{AuditEvent, AuditSink};
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
 use super::passwords::PasswordWorker;
 use super::wal::WalEvent;
+use crate::audit::{AuditEvent, AuditSink};
 use crate::net::{Outbox, ToNet};
 use crate::threads::InboxSender;
 

@@ -22,7 +22,7 @@
 //! |---|---|
 //! | `start`, `core` | the start and the end of a node; its threads, and the channels between them |
 //! | `consensus`, `wal`, `background` | the three threads in the table above |
-//! | `passwords`, `audit` | the thread that hashes passwords; the events of the audit log |
+//! | `passwords` | the thread that hashes passwords |
 //! | `exits`, `end` | the ways from a thread to the others; the reason why a node ends |
 //! | `replica` | a node without threads: requests, writes, reads, watches, members and problems |
 //! | `settings` | the settings, and the rules for them |
@@ -32,7 +32,6 @@
 //! | `embedded` | a whole cluster in one process |
 
 #[doc(hidden)]
-pub mod audit;
 #[doc(hidden)]
 pub mod background;
 #[doc(hidden)]

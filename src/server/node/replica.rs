@@ -66,9 +66,9 @@ pub use writes::budget::MemoryUse;
 use writes::copies::UnappliedCopies;
 use writes::{StateSummary, UnsettledEntry};
 
-use super::audit::AuditEvent;
 use super::background::NodeRequest;
 use super::background::snapshotting::FrozenState;
+use crate::audit::AuditEvent;
 use crate::net::{FromNet, KnownMembers, ToNet};
 use crate::reads::Served;
 use requests::admit::Admitted;

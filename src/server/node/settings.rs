@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::audit::{AuditScope, AuditSink};
+use crate::audit::{AuditScope, AuditSink};
 use raftkv_base::access::Secret;
 use raftkv_base::{InstanceId, Members, NodeId, limits as bounds};
 use raftkv_tls::{TlsFiles, TlsMode};

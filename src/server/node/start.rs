@@ -32,7 +32,6 @@ use raftkv_disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again
 use raftkv_tls::Certificates;
 use warnings::about_the_options;
 
-use super::audit::AuditSink;
 use super::background::FULL_RETRY;
 use super::background::report::settings_of_network;
 use super::consensus::ConsensusEvent;
@@ -42,6 +41,7 @@ use super::host::descriptors::effective_connections;
 use super::host::memory;
 use super::replica::PEERS_AWAITED;
 use super::settings::{MoreSettings, Settings, checks};
+use crate::audit::AuditSink;
 use crate::metrics::NetCounters;
 use crate::net::event::Letter;
 use crate::net::{Deliver, FromNet, LocalAccess, Me, Net, NetConfig, NodeTls, PeerCredit};

@@ -74,6 +74,17 @@ pub struct AccessCounters {
     pub trial_refusals: AtomicU64,
 }
 
+impl AccessCounters {
+    pub fn count_login(&self) {
+        self.logins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the new count.
+    pub fn count_trial_refusal(&self) -> u64 {
+        self.trial_refusals.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct AppliedState {
     pub store: Store,

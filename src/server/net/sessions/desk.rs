@@ -10,8 +10,8 @@
 //! | a small write | joins the run of this turn, whichever connection it comes from |
 //! | any other | its own ticket |
 
+use core::net::{IpAddr, Ipv4Addr};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use raftkv_base::access::{Caller, Identity};

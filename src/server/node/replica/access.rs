@@ -11,7 +11,6 @@ mod auditing;
 mod logins;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raftkv_auth::logins::Logins;
@@ -24,8 +23,8 @@ use raftkv_base::{CommandKind, Instruction, KeyRange, LogIndex, Moment, Routine,
 
 use super::requests::in_progress::Waiter;
 use super::{Effects, Replica};
+use crate::audit::{AuditEvent, AuditScope};
 use crate::net::Origin;
-use crate::node::audit::AuditScope;
 
 /// The log gets one line about the refusals of a trial in this time.
 const TRIAL_LINE_PAUSE: Duration = Duration::from_secs(1);
@@ -55,7 +54,7 @@ pub(crate) struct AccessControl {
     /// The audit log has the entries up to this one from before the start, or other nodes' logs have.
     audited_after: LogIndex,
     /// Events of this turn that are not in the effects yet.
-    events: Vec<crate::node::audit::AuditEvent>,
+    events: Vec<AuditEvent>,
 }
 
 impl AccessControl {
@@ -146,7 +145,7 @@ impl Replica {
     }
 
     fn note_trial_refusal(&mut self, now: Moment, origin: Origin, user: Option<&str>, refusal: Error) {
-        let count = self.served.access_counters.trial_refusals.fetch_add(1, Relaxed) + 1;
+        let count = self.served.access_counters.count_trial_refusal();
         if now >= self.access.trial_line_at {
             self.access.trial_line_at = now + TRIAL_LINE_PAUSE;
             let address = origin.requester.address();

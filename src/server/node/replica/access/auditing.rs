@@ -1,4 +1,4 @@
-//! Finds the events for the audit log. `node::audit` lists them. A node without an audit log takes none of these steps.
+//! Finds the events for the audit log. `crate::audit` lists them. A node without an audit log takes none of these steps.
 
 use std::convert::Infallible;
 
@@ -13,8 +13,8 @@ use raftkv_base::{
 use raftkv_kv::{CommandResult, View};
 
 use super::AccessControl;
+use crate::audit::{AuditEvent, AuditScope, Detail};
 use crate::net::{Origin, ToNet};
-use crate::node::audit::{AuditEvent, AuditScope, Detail};
 use crate::node::replica::requests::in_progress::Waiter;
 use crate::node::replica::{Effects, Replica};
 

@@ -6,7 +6,6 @@
 //! `no_leader`, and the client tries again.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_auth::logins::{Attempt, JobResult, Verdict};
 use raftkv_auth::{ROOT, secrets};
@@ -153,7 +152,9 @@ impl Replica {
     }
 
     fn answer_login(&mut self, login: LoginWaiter, result: Result<Identity, Error>, effects: &mut Effects) {
-        self.served.access_counters.logins.fetch_add(result.is_ok().into(), Relaxed);
+        if result.is_ok() {
+            self.served.access_counters.count_login();
+        }
         self.access.audit_login(login.waiter, login.user.as_deref(), &result);
         let result = match result {
             Ok(identity) => Ok(Outcome::LoggedIn(Arc::new(identity))),
