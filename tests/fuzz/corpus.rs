@@ -208,6 +208,9 @@ pub fn etcd_snapshot(random: &mut Random) -> Vec<u8> {
             _ => etcd.put(&key, &vec![7; random.below(150) as usize], random.below(3)),
         }
     }
+    // In protobuf: the user root with the role root, and a role that reads the key `a`.
+    etcd.set("authUsers", b"root", b"\x0a\x04root\x1a\x04root");
+    etcd.set("authRoles", b"r", b"\x0a\x01r\x12\x03\x12\x01a");
     etcd.set("auth", b"authEnabled", &[random.below(2) as u8]);
     etcd.file()
 }
