@@ -1,14 +1,11 @@
 //! The one check of permissions.
 
-use std::cell::Cell;
-
 use raftkv_base::access::{AccessMode, Caller, LeaseUse, Need, Needs, Permission, Power, Right, UserId};
 use raftkv_base::api::Error;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{KeyRange, LeaseId};
 
 use crate::denial;
-use crate::key_set::{Span, head_of};
 use crate::rights::{KeyUse, Rights};
 use crate::state::Access;
 
@@ -40,15 +37,28 @@ pub struct Judge<'a> {
     /// `None`: the caller is anonymous, or its credential has ended.
     rights: Option<&'a Rights>,
     leases: &'a dyn LeaseFacts,
-    /// For each [`KeyUse`]: the span of the last key. The next key is probably in it, too.
-    last_spans: [Cell<Option<&'a Span>>; 2],
+    unseen: Unseen,
+}
+
+/// The requests that another thread than consensus may answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unseen {
+    Nothing,
+    Allowed,
+    All,
 }
 
 impl Access {
     #[inline]
     pub fn judge<'a>(&'a self, caller: Caller, leases: &'a dyn LeaseFacts) -> Judge<'a> {
         let rights = self.rights_of(caller);
-        Judge { mode: self.mode(), caller, rights, leases, last_spans: Default::default() }
+        let is_unlimited = rights.map_or(caller.is_anonymous(), |rights| rights.requests_per_second == 0);
+        let unseen = match self.mode() {
+            AccessMode::Off if is_unlimited => Unseen::All,
+            _ if is_unlimited && rights.is_some() => Unseen::Allowed,
+            _ => Unseen::Nothing,
+        };
+        Judge { mode: self.mode(), caller, rights, leases, unseen }
     }
 
     /// A judge for rights that no user has.
@@ -80,10 +90,17 @@ impl<'a> Judge<'a> {
     #[inline]
     pub fn passes_unseen(&self, request: &(impl Needs + ?Sized)) -> bool {
         let meets_all = || request.try_each_need(&mut |need| self.meets(need.right).then_some(()).ok_or(())).is_ok();
-        match self.rights {
-            Some(rights) => rights.requests_per_second == 0 && (self.mode == AccessMode::Off || meets_all()),
-            None => self.mode == AccessMode::Off && self.caller.is_anonymous(),
+        match self.unseen {
+            Unseen::Allowed => meets_all(),
+            Unseen::All => true,
+            Unseen::Nothing => false,
         }
+    }
+
+    /// Whether each request [passes unseen](Judge::passes_unseen).
+    #[inline]
+    pub fn passes_all_unseen(&self) -> bool {
+        self.unseen == Unseen::All
     }
 
     pub fn rights(&self) -> Option<&'a Rights> {
@@ -119,20 +136,9 @@ impl<'a> Judge<'a> {
 
     #[inline(always)]
     fn has_key(&self, rights: &'a Rights, permission: Permission, key: &[u8]) -> bool {
-        let head = head_of(key);
         (rights.home.is_none() || key.starts_with(&rights.home.0))
-            && (!permission.reads() || self.has_use(rights, KeyUse::Read, key, head))
-            && (!permission.writes() || self.has_use(rights, KeyUse::Write, key, head))
-    }
-
-    #[inline(always)]
-    fn has_use(&self, rights: &'a Rights, key_use: KeyUse, key: &[u8], head: u128) -> bool {
-        let last = &self.last_spans[key_use as usize];
-        if last.get().is_some_and(|span| span.contains(key, head)) {
-            return true;
-        }
-        last.set(rights.span_of(key_use, key, head));
-        last.get().is_some()
+            && (!permission.reads() || rights.has_key(KeyUse::Read, key))
+            && (!permission.writes() || rights.has_key(KeyUse::Write, key))
     }
 
     fn has_range(&self, rights: &'a Rights, permission: Permission, range: &KeyRange) -> bool {
@@ -162,9 +168,9 @@ impl<'a> Judge<'a> {
         let end_of_home = KeyRange::prefix(&rights.home.0).end;
         let mut start = &[][..];
         while let Some(key) = self.leases.first_key_from(lease, start) {
-            let span = rights.span_of(key_use, key, head_of(key)).filter(|_| key.starts_with(&rights.home.0));
+            let span = rights.span_of(key_use, key).filter(|_| key.starts_with(&rights.home.0));
             let Some(span) = span else { return false };
-            let Some(end) = span.end().into_iter().chain(&end_of_home).min() else { return true };
+            let Some(end) = span.end.iter().chain(&end_of_home).min() else { return true };
             start = end;
         }
         true

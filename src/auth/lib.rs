@@ -16,7 +16,7 @@
 //! | `state` | the replicated users and roles |
 //! | `changes`, `reports` | the commands that change them; the answers that describe them |
 //! | `items` | their form in snapshots and backups |
-//! | `rights`, `key_set` | what one user may do, in a form that is quick to ask |
+//! | `rights`, `key_set`, `key_index` | what one user may do, in a form that is quick to ask |
 //! | `judge`, `denial` | the decision; the sentences of refusals |
 //! | `quotas` | the bounds and the use of prefixes |
 //! | `secrets` | hashes of passwords, and tokens |
@@ -27,6 +27,7 @@ mod changes;
 mod denial;
 mod items;
 mod judge;
+mod key_index;
 mod key_set;
 pub mod logins;
 mod quotas;

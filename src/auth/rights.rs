@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock};
 use raftkv_base::KeyRange;
 use raftkv_base::access::{Home, Permission, Power, Rule, UserId};
 
-use crate::key_set::{KeySet, Span, head_of};
+use crate::key_index::Head;
+use crate::key_set::KeySet;
 
 /// The name of a user, and of a role.
 pub const ROOT: &str = "root";
@@ -37,8 +38,8 @@ static ALL_KEYS: LazyLock<Arc<RoleKeys>> =
 /// One half of a [`Permission`].
 #[derive(Clone, Copy)]
 pub(crate) enum KeyUse {
-    Read = 0,
-    Write = 1,
+    Read,
+    Write,
 }
 
 impl RoleKeys {
@@ -47,6 +48,14 @@ impl RoleKeys {
             KeySet::of(rules.iter().filter(|rule| has(rule.permission)).map(|rule| rule.range.clone()).collect())
         };
         RoleKeys { read: set(Permission::reads), write: set(Permission::writes) }
+    }
+
+    #[inline(always)]
+    fn set(&self, key_use: KeyUse) -> &KeySet {
+        match key_use {
+            KeyUse::Read => &self.read,
+            KeyUse::Write => &self.write,
+        }
     }
 }
 
@@ -96,13 +105,22 @@ impl Rights {
         self.powers.contains(&power)
     }
 
+    /// Whether a role has `key`. It may lie outside the home.
+    #[inline(always)]
+    pub(crate) fn has_key(&self, key_use: KeyUse, key: &[u8]) -> bool {
+        let head = Head::of(key);
+        for keys in &self.keys {
+            if keys.set(key_use).index.surely_contains(head) {
+                return true;
+            }
+        }
+        self.span_of(key_use, key).is_some()
+    }
+
     /// A span of one role that contains `key`. It may reach beyond the home.
-    #[inline]
-    pub(crate) fn span_of(&self, key_use: KeyUse, key: &[u8], head: u128) -> Option<&Span> {
-        self.keys.iter().find_map(|keys| match key_use {
-            KeyUse::Read => keys.read.span_of(key, head),
-            KeyUse::Write => keys.write.span_of(key, head),
-        })
+    #[inline(never)]
+    pub(crate) fn span_of(&self, key_use: KeyUse, key: &[u8]) -> Option<&KeyRange> {
+        self.keys.iter().find_map(|keys| keys.set(key_use).span_of(key))
     }
 
     /// Whether the roles together cover `range`, and the home does. An empty range needs the right on its start, as in etcd.
@@ -112,8 +130,8 @@ impl Rights {
             return false;
         }
         let mut next = &range.start;
-        while let Some(span) = self.span_of(key_use, next, head_of(next)) {
-            match span.end() {
+        while let Some(span) = self.span_of(key_use, next) {
+            match &span.end {
                 Some(end) if !reaches_end(Some(end)) => next = end,
                 _ => return true,
             }

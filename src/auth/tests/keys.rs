@@ -4,7 +4,6 @@ use raftkv_base::access::{Need, Right};
 use raftkv_base::testing::one_of;
 
 use super::*;
-use crate::key_set::head_of;
 
 /// The stems end before, at and after the bytes that a head holds.
 fn key(random: &mut Random, stem_bytes: usize) -> Bytes {
@@ -75,13 +74,4 @@ fn the_verdicts_on_keys_and_ranges_equal_those_of_a_naive_model() {
         }
     }
     assert!(refused > 1000 && by_several_rules > 100, "{refused}, {by_several_rules}");
-}
-
-#[test]
-fn a_head_is_the_first_bytes_of_its_key_padded_with_zeros() {
-    for length in 0..20 {
-        let key: Vec<u8> = (0..length).map(|at| 0xff - at).collect();
-        let padded = std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
-        assert_eq!(head_of(&key), u128::from_be_bytes(padded), "{length} bytes");
-    }
 }

@@ -45,7 +45,7 @@ impl<'a, R: Needs + ?Sized> Permit<'a, R> {
 /// [`Judge::passes_unseen`].
 pub struct CallerView<'a> {
     view: View<'a>,
-    /// `None`: the cluster has never had a user.
+    /// `None`: each read passes.
     judge: Option<Judge<'a>>,
     /// This node. Answers name it as the leader, because only a leader holds a lease.
     pub leader: Option<&'a Leader>,
@@ -54,7 +54,14 @@ pub struct CallerView<'a> {
 impl<'a> CallerView<'a> {
     #[inline]
     pub(super) fn new(view: View<'a>, caller: Caller, leader: Option<&'a Leader>) -> CallerView<'a> {
-        CallerView { view, judge: view.access().is_in_use().then(|| view.judge(caller)), leader }
+        let judge = view.access().is_in_use().then(|| view.judge(caller));
+        CallerView { view, judge: judge.filter(|judge| !judge.passes_all_unseen()), leader }
+    }
+
+    /// The whole state, if each read of the caller passes.
+    #[inline]
+    pub fn unguarded(&self) -> Option<View<'a>> {
+        self.judge.is_none().then_some(self.view)
     }
 
     #[inline]

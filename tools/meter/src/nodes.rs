@@ -102,7 +102,7 @@ impl Nodes {
     }
 
     pub fn leader_address(&self) -> io::Result<String> {
-        let settings = ClientSettings { timeout: PATIENCE, ..ClientSettings::default() };
+        let settings = ClientSettings { timeout: PATIENCE, dial_timeout: PATIENCE, ..ClientSettings::default() };
         let census = Client::with_tls(self.addresses.clone(), settings, self.certificates.clone()).census();
         census.leader().map(|leader| leader.address.clone()).ok_or_else(|| io::Error::other("no node leads"))
     }

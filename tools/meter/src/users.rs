@@ -5,9 +5,9 @@ use std::io;
 use raftkv_auth::secrets::{new_token, token_digest};
 use raftkv_base::access::{AccessChange, AccessMode, NewUser, Permission, Rule};
 use raftkv_base::api::{IfNotLeading, Request};
-use raftkv_base::{Instruction, KeyRange};
+use raftkv_base::{Instruction, KeyRange, LogIndex};
 
-use crate::loads::KEYS;
+use crate::loads::{KEYS, Kind};
 use crate::talk::Talk;
 
 pub const CALLER: &str = "user500";
@@ -16,15 +16,18 @@ const RULES: u64 = 100;
 
 /// Turns authentication on, and returns the token of [`CALLER`].
 pub fn protect(talk: &mut Talk) -> io::Result<String> {
-    let token = new_token([1; 32]);
-    let digest = token_digest(token.as_bytes()).expect("it is a token");
+    let [token, token_of_root] = [[1; 32], [2; 32]].map(new_token);
+    let add_token = |user: &str, token: &str| {
+        let digest = token_digest(token.as_bytes()).expect("it is a token");
+        AccessChange::AddToken { user: user.into(), label: "meter".into(), digest }
+    };
     let user = |name: String, role: &str| {
         AccessChange::AddUser(NewUser { name, roles: vec![role.to_string()], ..NewUser::default() })
     };
     let mut changes = vec![user("root".into(), "root"), AccessChange::AddRole { role: "load".into() }];
     changes.extend((0..RULES).map(|number| AccessChange::AddRule { role: "load".into(), rule: rule(number) }));
     changes.extend((1..USERS).map(|number| user(format!("user{number}"), "load")));
-    changes.push(AccessChange::AddToken { user: CALLER.into(), label: "meter".into(), digest });
+    changes.extend([add_token(CALLER, &token), add_token("root", &token_of_root)]);
     changes.push(AccessChange::SetMode(AccessMode::On));
     for changes in changes.chunks(100) {
         talk.frames(
@@ -32,6 +35,9 @@ pub fn protect(talk: &mut Talk) -> io::Result<String> {
             IfNotLeading::Refuse,
         )?;
     }
+    // A node takes a snapshot when authentication is turned on. It must end before the count.
+    talk.log_in(Kind::Frame(crate::loads::get), &token_of_root)?;
+    talk.frames([Request::Snapshot { at_least: LogIndex(0) }], IfNotLeading::Refuse)?;
     Ok(token)
 }
 

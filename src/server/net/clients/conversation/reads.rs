@@ -12,11 +12,12 @@
 //! | is a simple get that is still in the input | the simple gets at the front of the input | go straight into the output |
 //! | is a short read that has a slot | the short reads at the front of `asked` | become replies in their slots |
 
-use bytes::Buf;
+use bytes::{Buf, BytesMut};
 use raftkv_base::api::{Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX};
-use raftkv_base::{Moment, SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest};
+use raftkv_base::{Moment, Record, SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest};
+use raftkv_wire::protocol::Protocol;
 
 use super::Conversation;
 use crate::net::clients::admission::Admission;
@@ -105,28 +106,56 @@ impl Conversation {
         let Conversation { protocol, input, requests, limits, whole_key, .. } = self;
         let first = protocol.simple(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
         let (out, user) = requests.output_and_user();
-        let (output_start, home) = (out.len(), user.home());
+        let (home, bytes_target) = (user.home(), limits.encoded_bytes_target);
         served.read(user.caller(), |view| {
-            let (mut next, mut batch) = (Some(first), ReadBatch::default());
-            while let Some(SimpleRequest { action: SimpleAction::Get(key), id, input_bytes, .. }) = next
-                && batch.gets < BATCH_KEYS_MAX
-                && out.len() < limits.encoded_bytes_target
-                && let Some(record) = view.get(if home.is_none() { key } else { home.whole_key(key, whole_key) })
-                && record.is_none_or(|record| record.value().len() <= SIMPLE_BYTES_MAX)
-            {
-                protocol.answer_simple(id, &SimpleRead { record, revision: view.revision(), leader: view.leader }, out);
-                batch.gets += 1;
-                batch.input_bytes += input_bytes;
-                if batch.gets == 1 {
-                    // The next requests and answers are probably like the first. The output would otherwise move many times.
-                    let gets_ahead = (input.len() - input_bytes) / input_bytes;
-                    let room_bytes = limits.encoded_bytes_target.saturating_sub(out.len());
-                    out.reserve(room_bytes.min(gets_ahead * (out.len() - output_start)));
-                }
-                next = protocol.simple(&input[batch.input_bytes..]);
+            let gets = Gets { protocol: &mut **protocol, input, first, out, bytes_target, view };
+            match view.unguarded().filter(|_| home.is_none()) {
+                Some(whole) => gets.answer(|key| Some(whole.get(key))),
+                None if home.is_none() => gets.answer(
+                    #[inline(always)]
+                    |key| view.get(key),
+                ),
+                None => gets.answer(|key| view.get(home.whole_key(key, whole_key))),
             }
-            (batch.gets > 0).then_some(batch)
         })
+    }
+}
+
+/// The simple reads at the front of the input.
+struct Gets<'a> {
+    protocol: &'a mut dyn Protocol,
+    input: &'a [u8],
+    first: SimpleRequest<'a>,
+    out: &'a mut BytesMut,
+    bytes_target: usize,
+    view: &'a CallerView<'a>,
+}
+
+impl Gets<'_> {
+    /// `find` is like [`CallerView::get`]. Each one gets its own loop, so a cluster without users pays for no check.
+    #[inline(always)]
+    fn answer<'r>(self, mut find: impl FnMut(&[u8]) -> Option<Option<&'r Record>>) -> Option<ReadBatch> {
+        let Gets { protocol, input, first, out, bytes_target, view } = self;
+        let (output_start, revision, leader) = (out.len(), view.revision(), view.leader);
+        let (mut next, mut batch) = (Some(first), ReadBatch::default());
+        while let Some(SimpleRequest { action: SimpleAction::Get(key), id, input_bytes, .. }) = next
+            && batch.gets < BATCH_KEYS_MAX
+            && out.len() < bytes_target
+            && let Some(record) = find(key)
+            && record.is_none_or(|record| record.value().len() <= SIMPLE_BYTES_MAX)
+        {
+            protocol.answer_simple(id, &SimpleRead { record, revision, leader }, out);
+            batch.gets += 1;
+            batch.input_bytes += input_bytes;
+            if batch.gets == 1 {
+                // The next requests and answers are probably like the first. The output would otherwise move many times.
+                let gets_ahead = (input.len() - input_bytes) / input_bytes;
+                let room_bytes = bytes_target.saturating_sub(out.len());
+                out.reserve(room_bytes.min(gets_ahead * (out.len() - output_start)));
+            }
+            next = protocol.simple(&input[batch.input_bytes..]);
+        }
+        (batch.gets > 0).then_some(batch)
     }
 }
 
