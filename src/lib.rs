@@ -83,7 +83,8 @@
 //!
 //! # For maintainers: the path of one PUT
 //!
-//! A node consists of four threads around a pure core. `--http` and `--certs` add one thread each.
+//! A node consists of four threads around a pure core. `--http`, `--certs` and `--audit-log` add one thread each, and
+//! the first check of a password adds another.
 //! To follow one PUT from its first byte to its answer, read these
 //! functions in this order. Between two threads, the request passes through the inbox of the second thread
 //! (`threads/inbox.rs`). `RUST_LOG=raftkv::steps=trace` logs the steps of each request (`base::Step`), and a test
@@ -175,6 +176,8 @@
 //! - Describe a request once, in `base/api/description.rs`. Other code asks the description, and does not classify
 //!   requests itself.
 //! - Make a new command a routine (`base/routine.rs`). It then needs no new kind of request or entry.
+//! - List the rights of a new request in `base/access/needs.rs`, its keys in `base/access/home.rs`, and a case in
+//!   `tests/interfaces/access/matrix`.
 //! - Put a new limit beside the code that enforces it. A change of `base/limits.rs` rebuilds every crate.
 //!
 //! This page shows only the modules that programs use. The others are public for tests and tools, and may change at any
