@@ -1,6 +1,6 @@
 //! The ways from an open cluster to a protected one, and back in after a lost password.
 
-use raftkv::api::{Credentials, ErrorCode};
+use raftkv::api::{Credentials, ErrorCode, Outcome, Request};
 use raftkv::base::access::{AccessChange, AccessMode};
 
 use super::guarded::{Guarded, PASSWORD, get, hash_of, put, user};
@@ -43,8 +43,9 @@ fn the_holder_of_a_node_replaces_a_lost_root_password() {
     link.log_in(rescue).unwrap();
     link.change(AccessChange::SetPassword { user: "root".into(), hash: Some(hash_of(PASSWORD)) });
     cluster.link(cluster.leader, Some("root")).ask(&put("k", "v")).unwrap();
-    let log = cluster.site.cluster.log(node);
-    assert!(log.contains("--rescue-password-file") && !log.contains(RESCUE), "{log}");
+    let Ok(Outcome::Status(status)) = link.ask(&Request::Status) else { panic!("the node gives no status") };
+    assert!(status.problems.iter().any(|problem| problem.contains("--rescue-password-file")), "{status:?}");
+    assert!(!cluster.site.cluster.log(node).contains(RESCUE));
 }
 
 #[test]
@@ -52,7 +53,7 @@ fn a_node_refuses_a_short_rescue_password_and_an_audit_log_that_it_cannot_write(
     let site = Site::prepare(1);
     for (options, part) in [
         ("--rescue-password-file short.txt", "needs 12 to"),
-        ("--rescue-password-file missing.txt", "missing.txt"),
+        ("--rescue-password-file missing.txt", "the file of --rescue-password-file can't be read"),
         ("--audit-log missing/audit.log", "can't be opened"),
         ("--audit-writes", "needs --audit-log"),
     ] {
