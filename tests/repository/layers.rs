@@ -56,6 +56,8 @@ const PURE: [&str; 14] = [
 ];
 /// The switch of the guards reads the environment, but only with the feature `mutants`.
 const GUARD_FILE: &str = "base/guard.rs";
+/// Their statics are constants that need an allocation.
+const CONSTANT_FILES: [&str; 2] = ["auth/rights.rs", "auth/state.rs"];
 /// Crates that pure code may use. `log` is allowed because a log message changes no result.
 const PURE_CRATES: [&str; 12] = [
     "bcrypt",
@@ -410,6 +412,9 @@ fn what_calls_itself_pure_touches_nothing_outside_itself() {
         for file in files.into_iter().filter(|file| file.name != GUARD_FILE) {
             let impurities = impurities(&file.source, &crates).into_iter();
             let told = impurities.filter(|what| file.name != UNSAFE_FILES[0] || !what.ends_with(": unsafe"));
+            // `core::net` has addresses, but no socket.
+            let told = told.filter(|what| !what.contains(": core::net::"));
+            let told = told.filter(|what| !CONSTANT_FILES.contains(&&file.name[..]) || !what.ends_with(": static"));
             wrong.extend(told.map(|what| format!("{}:{what}", file.name)));
         }
     }
