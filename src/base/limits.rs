@@ -283,6 +283,8 @@ pub const STRANGER_BYTES_MAX: usize = 32 * 1024;
 pub const STRANGER_SHARES: usize = 8;
 /// Most steps of handshakes, and most checks of open connections, in one turn. Each takes about 0.1 ms.
 pub const TURN_HANDSHAKES_MAX: usize = 4;
+/// Most loops for the clients of one port.
+pub const NET_THREADS_MAX: usize = 64;
 /// How often a process looks for changes in the files of its certificates.
 pub const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a change of the files, a node checks open connections this often for expired certificates.

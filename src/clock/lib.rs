@@ -24,6 +24,11 @@ pub fn thread_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
+/// The processor time of all threads of this process.
+pub fn process_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
 /// The date of an event in ms since 1970, for people and files. The system's time may go back, so no node decides anything by
 /// it. A time before 1970 counts as 0.
 pub fn unix_ms(time: SystemTime) -> u64 {

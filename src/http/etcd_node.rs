@@ -75,10 +75,9 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn header(&self) -> ResponseHeader {
-        let roster = self.site.roster.get();
         ResponseHeader {
-            cluster_id: roster.known.members.cluster.0 as u64,
-            member_id: roster.own.map_or(0, NodeId::get).into(),
+            cluster_id: self.site.roster.short_cluster_id(),
+            member_id: self.site.roster.own().map_or(0, NodeId::get).into(),
             revision: 0,
             raft_term: self.visit.served().term().0,
         }
@@ -105,7 +104,10 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn note_revision(&self, revision: Revision) {
-        self.site.known_revision.fetch_max(revision.0, Relaxed);
+        // Most reads bring no news, and so write no memory that the loops share.
+        if revision > self.known_revision() {
+            self.site.known_revision.fetch_max(revision.0, Relaxed);
+        }
     }
 
     fn has_memory(&self) -> bool {

@@ -35,7 +35,7 @@ pub struct Site {
     /// The host names of this node, with or without a port.
     pub names: Vec<String>,
     pub certificates: Option<Certificates>,
-    /// Those of the node's first loop, and those of this port.
+    /// Those of the first loop of the node's own port, and of this port.
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
     pub roster: SharedRoster,
@@ -52,9 +52,9 @@ pub struct Site {
 }
 
 impl Site {
-    /// The sum of a counter over both loops.
+    /// The sum of a counter over all loops.
     pub fn total(&self, count: impl Fn(&NetCounters) -> u64) -> u64 {
-        self.counters.iter().map(|counters| count(counters)).sum()
+        self.counters.iter().map(|counters| counters.total(&count)).sum()
     }
 }
 
@@ -90,6 +90,6 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         write_deadline: HTTP_IDLE_DEADLINE,
         ..NetLimits::default()
     };
-    let open = Box::new(move |now| open_session(&site, now));
+    let open = Arc::new(move |now| open_session(&site, now));
     node.serve_sessions(SessionSettings { listener, limits, counters: own_counters, open })
 }

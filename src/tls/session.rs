@@ -8,16 +8,23 @@
 //!    bytes. So a caller without output of its own has no output here either.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
-use rustls::pki_types::CertificateDer;
+use rustls::HandshakeKind;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 
 use super::reasons::refusal;
+use super::verifier::Verifier;
 
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct TlsSession {
     connection: rustls::Connection,
+    /// For the check after the handshake, with the name of the dialed server. It stays if the check fails.
+    unchecked: Option<(Arc<Verifier>, Option<ServerName<'static>>)>,
     /// Decrypted input that the caller had no room for.
     input: BytesMut,
     /// Bytes of the caller's output that are encrypted, but not counted yet.
@@ -29,9 +36,14 @@ pub struct TlsSession {
 }
 
 impl TlsSession {
-    pub(super) fn new(connection: rustls::Connection) -> TlsSession {
+    pub(super) fn new(
+        connection: rustls::Connection,
+        verifier: Arc<Verifier>,
+        server: Option<ServerName<'static>>,
+    ) -> TlsSession {
         TlsSession {
             connection,
+            unchecked: Some((verifier, server)),
             input: BytesMut::new(),
             uncounted_bytes: 0,
             socket_has_more: false,
@@ -41,7 +53,25 @@ impl TlsSession {
     }
 
     pub fn is_handshaking(&self) -> bool {
-        self.connection.is_handshaking()
+        self.unchecked.is_some()
+    }
+
+    pub fn is_resumed(&self) -> bool {
+        self.connection.handshake_kind() == Some(HandshakeKind::Resumed)
+    }
+
+    /// Ends the handshake. The certificate in a ticket may have expired since its full handshake.
+    fn check_if_resumed(&mut self) -> Result<(), rustls::Error> {
+        if let Some((verifier, server)) = self.unchecked.as_ref().filter(|_| self.is_resumed())
+            && let Some((first, rest)) = self.chain().split_first()
+        {
+            match server {
+                Some(name) => _ = verifier.verify_server_cert(first, rest, name, &[], UnixTime::now())?,
+                None => _ = verifier.verify_client_cert(first, rest, UnixTime::now())?,
+            }
+        }
+        self.unchecked = None;
+        Ok(())
     }
 
     /// Whether the other side has proved that it owns a trusted certificate.
@@ -88,6 +118,17 @@ impl TlsSession {
     /// Reads the socket once at most. An end without `close_notify` counts as an end, because all protocols of raftkv notice
     /// an incomplete request.
     pub fn read(&mut self, socket: &mut (impl Read + Write), into: &mut [u8]) -> io::Result<usize> {
+        self.receive(socket, into)?;
+        let length = self.input.len().min(into.len());
+        self.input.copy_to_slice(&mut into[..length]);
+        if self.input.is_empty() {
+            self.input = BytesMut::new();
+        }
+        if length > 0 || self.has_ended { Ok(length) } else { Err(ErrorKind::WouldBlock.into()) }
+    }
+
+    /// The first half of [`TlsSession::read`]: the decrypted input stays in the session. `into` is only scratch space.
+    pub fn receive(&mut self, socket: &mut (impl Read + Write), into: &mut [u8]) -> io::Result<()> {
         if !self.holds_input() {
             self.socket_has_more = false;
             let received = socket.read(into).and_then(|length| {
@@ -105,18 +146,16 @@ impl TlsSession {
                 "it has ended the TLS handshake; does it run without certificates?",
             ));
         }
-        let length = self.input.len().min(into.len());
-        self.input.copy_to_slice(&mut into[..length]);
-        if self.input.is_empty() {
-            self.input = BytesMut::new();
-        }
-        if length > 0 || self.has_ended { Ok(length) } else { Err(ErrorKind::WouldBlock.into()) }
+        Ok(())
     }
 
     fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
         while !received.is_empty() && !self.has_ended {
             self.connection.read_tls(&mut received)?;
             let state = self.connection.process_new_packets().map_err(|error| refusal(&error))?;
+            if self.unchecked.is_some() && !self.connection.is_handshaking() {
+                self.check_if_resumed().map_err(|error| refusal(&error))?;
+            }
             let start = self.input.len();
             self.input.resize(start + state.plaintext_bytes_to_read(), 0);
             self.connection.reader().read_exact(&mut self.input[start..])?;

@@ -6,7 +6,9 @@
 //! | a node, to a client | the dialed host | from the nodes' authority, with this host name |
 //! | a node, to a peer | node 7 | from the nodes' authority, with the name `node7.raftkv.internal`, over TLS 1.3 |
 //!
-//! Sessions are never resumed, because a resumed session would skip the revocation lists.
+//! A client can resume a session; the links between nodes never do. A resumed handshake shows no certificate, so the session checks
+//! the remembered chain again, with the current date and revocation lists. Each reading of the files and each port has its own
+//! keys for tickets. So a reload ends all tickets, and a ticket of the HTTP port is useless on the node's own port.
 
 use std::io;
 use std::sync::Arc;
@@ -60,6 +62,7 @@ pub struct Trust {
     own: Option<Arc<CertifiedKey>>,
     verifier: Arc<Verifier>,
     dialing: Arc<ClientConfig>,
+    dialing_peers: Arc<ClientConfig>,
     /// In the order of [`Anonymous`].
     accepting: Option<[Arc<ServerConfig>; 2]>,
     /// The first expiry in the own chain, including its authority.
@@ -102,7 +105,8 @@ impl Trust {
                 && own.as_ref().is_some_and(|own| is_from_own_authority(&own.cert[0])),
             is_revoked: false,
             expired: None,
-            dialing: dialing(&provider, own.as_ref(), verifier.clone()),
+            dialing: dialing(&provider, own.as_ref(), verifier.clone(), Resumption::default()),
+            dialing_peers: dialing(&provider, own.as_ref(), verifier.clone(), Resumption::disabled()),
             accepting: own.as_ref().map(|own| {
                 [accepting(&provider, own, verifier.clone(), &[]), accepting(&provider, own, lenient, &HTTP_PROTOCOLS)]
             }),
@@ -135,13 +139,23 @@ impl Trust {
     pub fn accept(&self, anonymous: Anonymous) -> io::Result<TlsSession> {
         let accepting = self.accepting.as_ref().ok_or_else(|| io::Error::other("a server needs a certificate"))?;
         let connection = ServerConnection::new(accepting[anonymous as usize].clone());
-        Ok(TlsSession::new(connection.map_err(|error| refusal(&error))?.into()))
+        Ok(TlsSession::new(connection.map_err(|error| refusal(&error))?.into(), self.verifier.clone(), None))
     }
 
     /// Begins a session with the server `host`: a name, or an IP address with or without brackets.
     pub fn dial(&self, host: &str) -> io::Result<TlsSession> {
-        let connection = server_name(host).and_then(|name| ClientConnection::new(self.dialing.clone(), name));
-        Ok(TlsSession::new(connection.map_err(|error| refusal(&error))?.into()))
+        self.dial_with(&self.dialing, host)
+    }
+
+    /// Begins a node's session with the node `peer`.
+    pub fn dial_peer(&self, peer: NodeId) -> io::Result<TlsSession> {
+        self.dial_with(&self.dialing_peers, &node_name(peer))
+    }
+
+    fn dial_with(&self, config: &Arc<ClientConfig>, host: &str) -> io::Result<TlsSession> {
+        let name = server_name(host).map_err(|error| refusal(&error))?;
+        let connection = ClientConnection::new(config.clone(), name.clone()).map_err(|error| refusal(&error))?;
+        Ok(TlsSession::new(connection.into(), self.verifier.clone(), Some(name)))
     }
 
     /// Begins a client's session with the node at `HOST:PORT`.
@@ -213,7 +227,12 @@ fn own_key(chain: &[Item], key: &Item, provider: &CryptoProvider) -> Result<Cert
     })
 }
 
-fn dialing(provider: &Arc<CryptoProvider>, own: Option<&Arc<CertifiedKey>>, nodes: Arc<Verifier>) -> Arc<ClientConfig> {
+fn dialing(
+    provider: &Arc<CryptoProvider>,
+    own: Option<&Arc<CertifiedKey>>,
+    nodes: Arc<Verifier>,
+    resumption: Resumption,
+) -> Arc<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
         .expect("the provider has ciphers for TLS 1.3");
@@ -222,7 +241,7 @@ fn dialing(provider: &Arc<CryptoProvider>, own: Option<&Arc<CertifiedKey>>, node
         Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone()))),
         None => builder.with_no_client_auth(),
     };
-    config.resumption = Resumption::disabled();
+    config.resumption = resumption;
     Arc::new(config)
 }
 
@@ -240,7 +259,9 @@ fn accepting(
         .expect("the provider has ciphers for both versions");
     let mut config =
         builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
-    (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+    // The client keeps the ticket, so a session costs the node no memory.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.ticketer = aws_lc_rs::Ticketer::new().expect("the system has random bytes");
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Arc::new(config)
 }

@@ -123,6 +123,21 @@ fn nothing_acknowledged_is_lost_when_each_node_is_killed_in_turn_thirty_times() 
 }
 
 #[test]
+fn nothing_acknowledged_is_lost_when_nodes_with_several_loops_are_killed_or_stopped() {
+    under_load(Processes::start_with(3, &["--net-threads", "3"]), |cluster, acknowledged| {
+        for node in (1..=3).cycle().take(6) {
+            await_acknowledged(acknowledged, 500);
+            if cluster.leader() == node {
+                cluster.kill(node);
+            } else {
+                assert_eq!(cluster.stop(node), Some(0));
+            }
+            cluster.spawn(node);
+        }
+    });
+}
+
+#[test]
 fn a_cluster_of_five_survives_the_loss_of_two() {
     under_load(Processes::start(5), |cluster, acknowledged| {
         for (first, second) in [(1, 2), (3, 4), (5, 1)] {

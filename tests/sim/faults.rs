@@ -44,6 +44,7 @@ faults! {
     Suspended "machine suspended, its clock went on",
     LeaseRead "read answered by lease",
     ReadByFollower "read answered by a node that does not lead",
+    ReadByLoop "confirmed read answered by a loop of clients",
     LeaseRanOut "lease ran out between a read and its confirmation",
     ClockDrifted "clock drifts",
     ClockJumped "clock jumped",

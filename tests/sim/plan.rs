@@ -228,6 +228,8 @@ pub struct Plan {
     /// How long the net thread may stall between the steps of a read: it looks up the value, then checks the clock,
     /// then answers.
     pub read_stands: Delay,
+    /// The number of loops for the clients of each node. With several, the loops answer confirmed reads.
+    pub net_threads: u32,
     /// A known sequence of faults that replaces the random ones.
     pub drill: Option<Drill>,
 }
@@ -254,7 +256,8 @@ impl Plan {
         let leases = draw_leases(&plan, &mut random);
         let levels = draw_levels(&plan, &mut random);
         let snapshots = draw_snapshots(&plan, &mut random);
-        Plan { leases, levels, snapshots, ..plan }
+        let net_threads = [1, 1, 2, 4][Random::new(seed ^ 0x6c_6f6f_7073).below(4) as usize];
+        Plan { leases, levels, snapshots, net_threads, ..plan }
     }
 
     /// The other clients and the operator don't log in, so they stay away. A wrong value in memory needs a key of those clients.
@@ -438,6 +441,7 @@ impl Plan {
             has_users: false,
             histories: Vec::new(),
             read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
+            net_threads: 1,
             drill: None,
             nemeses,
         }

@@ -152,6 +152,11 @@ pub struct NodeArgs {
     #[arg(long, value_name = "US", value_parser = number::<u64>(SPIN_US))]
     pub spin_us: Option<u64>,
 
+    /// Number of threads that serve the clients of each port: 1 to 64. auto: two fewer than the cores. With several, one more
+    /// thread accepts the connections and talks to the other nodes
+    #[arg(long, value_name = "N|auto", value_parser = net_threads, default_value = "1")]
+    pub net_threads: usize,
+
     /// Size of a new log segment, in MiB: 4 to 1024
     #[arg(long, value_name = "MIB", value_parser = number::<u64>(SEGMENT_MIB))]
     #[arg(default_value_t = limits::SEGMENT_BYTES / MIB)]
@@ -231,6 +236,16 @@ pub(super) fn on_or_off(text: &str) -> Result<bool, String> {
         "off" | "false" => Ok(false),
         _ => Err("use on or off".to_string()),
     }
+}
+
+/// `auto` leaves one core to consensus, and one to the first loop and the wal.
+fn net_threads(text: &str) -> Result<usize, String> {
+    if text.eq_ignore_ascii_case("auto") {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        return Ok(cores.saturating_sub(2).clamp(1, limits::NET_THREADS_MAX));
+    }
+    let number = text.parse().ok().filter(|threads| (1..=limits::NET_THREADS_MAX).contains(threads));
+    number.ok_or_else(|| format!("use a whole number from 1 to {}, or auto", limits::NET_THREADS_MAX))
 }
 
 fn milliseconds(duration: Duration) -> u64 {
@@ -373,6 +388,7 @@ impl NodeArgs {
         more.history.bytes_max = bytes(self.history_mib);
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.slow_threshold = self.slow_ms.map(Duration::from_millis);
+        more.net_threads = self.net_threads;
         more.join = self.join.iter().map(Address::to_string).collect();
         self.access.fill(&mut more)?;
         Ok(more)

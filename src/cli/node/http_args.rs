@@ -51,9 +51,9 @@ impl HttpArgs {
     }
 
     /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
-    pub fn bind(&self, settings: &mut Settings) -> Result<Option<HttpSettings>, NodeError> {
+    pub fn bind(&self, settings: &mut Settings, net_threads: usize) -> Result<Option<HttpSettings>, NodeError> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
-        let descriptors = effective_connections(usize::MAX, &mut Vec::new())?;
+        let descriptors = effective_connections(usize::MAX, net_threads, &mut Vec::new())?;
         let connections_max = (descriptors / PARTS_OF_DESCRIPTORS).clamp(1, HTTP_CONNECTIONS_MAX);
         let left = descriptors.saturating_sub(connections_max);
         if left < settings.net.connections_max {

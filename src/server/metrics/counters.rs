@@ -1,7 +1,8 @@
-//! The counters of the net thread. Only this thread writes them. Any thread may read them without a lock, but the
+//! The counters of one event loop. Only that loop writes them, except for `open`. Any thread may read them without a lock, but the
 //! values of different counters may be from different moments.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use raftkv_base::CloseReason;
 use raftkv_base::api::{Error, ErrorCode, Handling, Outcome, Reply, Request};
@@ -10,6 +11,7 @@ use super::histogram::add;
 
 /// All counters start at 0 with the node.
 #[derive(Debug, Default)]
+#[repr(align(128))]
 pub struct NetCounters {
     /// Number of accepted connections.
     pub accepted: AtomicU64,
@@ -30,9 +32,16 @@ pub struct NetCounters {
     pub watchers: AtomicUsize,
     errors: [AtomicU64; ErrorCode::ALL.len()],
     closed: [AtomicU64; CloseReason::ALL.len()],
+    /// In the first loop of a port: the counters of the port's other loops.
+    pub(crate) further: OnceLock<Vec<Arc<NetCounters>>>,
 }
 
 impl NetCounters {
+    /// The sum of a counter over all loops of the port. Call it on the counters of the first loop.
+    pub fn total(&self, count: impl Fn(&NetCounters) -> u64) -> u64 {
+        count(self) + self.further.get().into_iter().flatten().map(|further| count(further)).sum::<u64>()
+    }
+
     pub(crate) fn count_request(&self, request: &Request) {
         let description = request.describe();
         if description.is_write() {

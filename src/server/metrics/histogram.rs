@@ -20,6 +20,7 @@
 //! The crate `hdrhistogram`, which the tools use, does not fit here. Its histogram belongs to one thread, or collects
 //! values through a channel that a reader empties under a lock. It also has no recent periods.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -102,18 +103,18 @@ impl Histogram {
         fine.chain(&self.buckets).chain([&self.sum_ns]).for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
 
-    pub fn summed_with<'a>(&'a self, other: Option<&'a Histogram>) -> Summed<'a> {
-        Summed(self, other)
+    pub fn alone(&self) -> Summed<'_> {
+        Summed(self, &[])
     }
 }
 
 /// Histograms of the same stage that different threads write. A reader sees their sum.
 #[derive(Clone, Copy)]
-pub struct Summed<'a>(&'a Histogram, Option<&'a Histogram>);
+pub struct Summed<'a>(pub &'a Histogram, pub &'a [Arc<Histogram>]);
 
 impl<'a> Summed<'a> {
     fn parts(self) -> impl Iterator<Item = &'a Histogram> {
-        [self.0].into_iter().chain(self.1)
+        [self.0].into_iter().chain(self.1.iter().map(|further| &**further))
     }
 
     pub fn buckets(self) -> Buckets {
@@ -240,7 +241,7 @@ mod tests {
             histogram.record(START, Duration::from_micros(micros), 1);
         }
         histogram.record(START, Duration::from_secs(100), 1);
-        let Percentiles { count, p50, p90, p99, p999, max } = histogram.summed_with(None).total();
+        let Percentiles { count, p50, p90, p99, p999, max } = histogram.alone().total();
         assert_eq!((count, max), (1001, Duration::from_secs(100)));
         for (said, micros) in [(p50, 501), (p90, 901), (p99, 991), (p999, 1000)] {
             let exact = Duration::from_micros(micros);
@@ -251,11 +252,11 @@ mod tests {
     #[test]
     fn nothing_is_said_beyond_what_the_longest_was() {
         let histogram = Histogram::default();
-        assert_eq!(histogram.summed_with(None).total(), Percentiles::default());
+        assert_eq!(histogram.alone().total(), Percentiles::default());
         histogram.record(START, Duration::from_nanos(1_000_001), 5);
         let exact = Duration::from_nanos(1_000_001);
         assert_eq!(
-            histogram.summed_with(None).total(),
+            histogram.alone().total(),
             Percentiles { count: 5, p50: exact, p90: exact, p99: exact, p999: exact, max: exact }
         );
     }
@@ -268,26 +269,23 @@ mod tests {
         record(0, 900);
         record(1, 5);
         assert_eq!(
-            (histogram.summed_with(None).lately(at(1)).count, histogram.summed_with(None).lately(at(1)).max),
+            (histogram.alone().lately(at(1)).count, histogram.alone().lately(at(1)).max),
             (2, Duration::from_millis(900))
         );
         record(2, 6);
         assert_eq!(
-            (histogram.summed_with(None).lately(at(2)).count, histogram.summed_with(None).lately(at(2)).max),
+            (histogram.alone().lately(at(2)).count, histogram.alone().lately(at(2)).max),
             (2, Duration::from_millis(6))
         );
         // From here on, nothing is recorded.
-        assert_eq!(histogram.summed_with(None).lately(at(3)).count, 1);
-        assert_eq!(histogram.summed_with(None).lately(at(4)), Percentiles::default());
+        assert_eq!(histogram.alone().lately(at(3)).count, 1);
+        assert_eq!(histogram.alone().lately(at(4)), Percentiles::default());
         // Period 40 uses the counters of period 2. The older counts move to the total.
         record(40, 7);
         assert_eq!(
-            (histogram.summed_with(None).lately(at(40)).count, histogram.summed_with(None).lately(at(40)).max),
+            (histogram.alone().lately(at(40)).count, histogram.alone().lately(at(40)).max),
             (1, Duration::from_millis(7))
         );
-        assert_eq!(
-            (histogram.summed_with(None).total().count, histogram.summed_with(None).total().max),
-            (4, Duration::from_millis(900))
-        );
+        assert_eq!((histogram.alone().total().count, histogram.alone().total().max), (4, Duration::from_millis(900)));
     }
 }

@@ -23,4 +23,4 @@ pub use consensus::ConsensusMeter;
 pub use counters::NetCounters;
 pub use histogram::{BUCKET_BOUNDS_US, Buckets};
 pub use net::{NetMeter, Unwritten};
-pub use stages::{MeasuringLoop, Stages};
+pub use stages::Stages;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use raftkv_base::api::{Latency, Outcome, Reply};
-use raftkv_base::{Members, Moment, NodeId, Stage};
+use raftkv_base::{Members, Moment, NodeId};
 
-use super::stages::is_current;
-use super::{MeasuringLoop, Stages};
+use super::Stages;
+use super::stages::{LoopHistograms, is_current};
 
 /// Number of connections that share one reading of the clock. So the measured time of the later ones is some
 /// microseconds too short.
@@ -18,8 +18,7 @@ const CONNECTIONS_A_LOOK: usize = 8;
 
 #[derive(Debug, Default)]
 pub struct NetMeter {
-    stages: Option<Arc<Stages>>,
-    pub measuring: MeasuringLoop,
+    stages: Option<(Arc<Stages>, LoopHistograms)>,
     /// The start of this turn.
     began: Moment,
     /// The last reading of the clock.
@@ -51,7 +50,12 @@ impl Unwritten {
 
 impl NetMeter {
     pub fn new(stages: Option<Arc<Stages>>) -> NetMeter {
-        NetMeter { stages, ..NetMeter::default() }
+        let histograms = stages.as_ref().map(|stages| stages.add_loop());
+        NetMeter { stages: stages.zip(histograms), ..NetMeter::default() }
+    }
+
+    pub fn stages(&self) -> Option<Arc<Stages>> {
+        self.stages.as_ref().map(|(stages, _)| Arc::clone(stages))
     }
 
     pub fn begin_turn(&mut self) {
@@ -65,7 +69,7 @@ impl NetMeter {
     /// The connection delivers `requests` to consensus. `turn`: the start of this turn. Returns the time of the
     /// delivery, or zero in a node that does not measure.
     pub fn hand_on(&mut self, turn: Instant, requests: u32) -> Moment {
-        let Some(stages) = &self.stages else { return Moment::ZERO };
+        let Some((stages, [decode, _])) = &self.stages else { return Moment::ZERO };
         if std::mem::take(&mut self.is_new) {
             if self.connections.is_multiple_of(CONNECTIONS_A_LOOK) {
                 self.looked = stages.now();
@@ -75,7 +79,7 @@ impl NetMeter {
             }
             self.connections += 1;
         }
-        stages.record_in(self.measuring, Stage::Decode, self.looked, self.looked.since(self.began), requests.into());
+        decode.record(self.looked, self.looked.since(self.began), requests.into());
         self.looked
     }
 
@@ -95,17 +99,19 @@ impl NetMeter {
     }
 
     pub fn end_turn(&mut self) {
-        let Some(stages) = self.stages.as_ref().filter(|_| !self.written.is_empty()) else { return };
+        let Some((stages, [_, apply_to_reply])) = self.stages.as_ref().filter(|_| !self.written.is_empty()) else {
+            return;
+        };
         let now = stages.now();
         self.looked = now;
         for (ready, count) in self.written.drain(..) {
-            stages.record_in(self.measuring, Stage::ApplyToReply, now, now.since(ready), count.into());
+            apply_to_reply.record(now, now.since(ready), count.into());
         }
     }
 
     /// The answer to a client that asks for the latencies. `id`: this node.
     pub fn answer(&mut self, id: NodeId, members: &Members) -> Reply {
-        let look = || self.stages.as_ref().map_or(Latency { id, stages: Vec::new() }, |stages| stages.latency(id));
+        let look = || self.stages.as_ref().map_or(Latency { id, stages: Vec::new() }, |(stages, _)| stages.latency(id));
         let mut latency = self.told.get_or_insert_with(look).clone();
         latency.stages.retain(|stage| is_current(stage.peer, members));
         Reply { result: Ok(Outcome::Latency(Box::new(latency))), leader: None }

@@ -14,7 +14,7 @@
 //! | commit to apply | consensus | after each turn that has applied entries |
 //! | apply to reply | net | after each turn that has written answers |
 //!
-//! The loop of the HTTP port has histograms of its own for the two stages of "net". A reader sees the sums.
+//! Each event loop has histograms of its own for the two stages of "net". A reader sees the sums.
 //!
 //! While the leader holds a lease, its net thread answers reads itself. These reads pass through none of the stages and
 //! are not counted.
@@ -25,10 +25,12 @@
 //!
 //! With 64 clients, the rate is the same with and without these measurements.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raftkv_base::api::{Latency, StageLatency};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, LATENCY_PERIOD};
 use raftkv_base::{Members, Moment, NodeId, Stage};
@@ -36,24 +38,19 @@ use raftkv_base::{Members, Moment, NodeId, Stage};
 use super::histogram::{Buckets, Histogram, Summed};
 use super::slow::Recorder;
 
-/// The event loop that has measured a stage.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MeasuringLoop {
-    #[default]
-    Net,
-    Sessions,
-}
-
 /// The stages that each event loop measures.
 const OF_LOOPS: [Stage; 2] = [Stage::Decode, Stage::ApplyToReply];
+
+/// The histograms of one event loop, in the order of [`OF_LOOPS`].
+pub type LoopHistograms = [Arc<Histogram>; OF_LOOPS.len()];
 
 #[derive(Debug)]
 pub struct Stages {
     clock: fn() -> Moment,
     /// One histogram for each stage. The one of [`Stage::SendToAck`] stays empty.
     own: [Histogram; Stage::ALL.len()],
-    /// The histograms of [`MeasuringLoop::Sessions`], in the order of [`OF_LOOPS`].
-    of_sessions: [Histogram; OF_LOOPS.len()],
+    /// For each stage, the histograms of the event loops.
+    of_loops: Mutex<[Vec<Arc<Histogram>>; Stage::ALL.len()]>,
     /// One histogram for each follower that has acknowledged an append since the start.
     acks: [PeerAcks; CLUSTER_MEMBERS_MAX],
     pub recorder: Recorder,
@@ -74,7 +71,7 @@ impl Stages {
         Stages {
             clock,
             own: Default::default(),
-            of_sessions: Default::default(),
+            of_loops: Mutex::default(),
             acks: Default::default(),
             recorder: Recorder::default(),
         }
@@ -95,17 +92,13 @@ impl Stages {
         self.own[place(stage)].record(now, took, times);
     }
 
-    /// Like [`Stages::record`], for a stage that each event loop measures.
-    pub fn record_in(&self, measuring: MeasuringLoop, stage: Stage, now: Moment, took: Duration, times: u64) {
-        let histogram = match measuring {
-            MeasuringLoop::Net => &self.own[place(stage)],
-            MeasuringLoop::Sessions => self.of_sessions(stage).expect("a loop measures only its stages"),
-        };
-        histogram.record(now, took, times);
-    }
-
-    fn of_sessions(&self, stage: Stage) -> Option<&Histogram> {
-        OF_LOOPS.iter().position(|of_loops| *of_loops == stage).map(|at| &self.of_sessions[at])
+    /// The histograms for one more event loop, which alone writes them.
+    pub fn add_loop(&self) -> LoopHistograms {
+        OF_LOOPS.map(|stage| {
+            let histogram = Arc::<Histogram>::default();
+            self.of_loops.lock()[place(stage)].push(Arc::clone(&histogram));
+            histogram
+        })
     }
 
     /// Records how long `peer` took to acknowledge an append. Only the consensus thread may call this. It measures
@@ -138,24 +131,28 @@ impl Stages {
             lately: histogram.lately(now),
             total: histogram.total(),
         };
-        Latency { id, stages: self.histograms().map(said).collect() }
+        let of_loops = self.of_loops.lock().clone();
+        Latency { id, stages: self.histograms(&of_loops).map(said).collect() }
     }
 
     /// Leaves out the followers that are no `members` any more.
     pub fn buckets(&self, members: &Members) -> impl Iterator<Item = (Stage, Option<NodeId>, Buckets)> {
-        self.histograms()
-            .filter(|(_, peer, _)| is_current(*peer, members))
-            .map(|(stage, peer, histogram)| (stage, peer, histogram.buckets()))
+        let of_loops = self.of_loops.lock().clone();
+        let current = self.histograms(&of_loops).filter(|(_, peer, _)| is_current(*peer, members));
+        current.map(|(stage, peer, histogram)| (stage, peer, histogram.buckets())).collect::<Vec<_>>().into_iter()
     }
 
     /// In the order of the stages, and then of the followers.
-    fn histograms(&self) -> impl Iterator<Item = (Stage, Option<NodeId>, Summed<'_>)> {
+    fn histograms<'a>(
+        &'a self,
+        of_loops: &'a [Vec<Arc<Histogram>>],
+    ) -> impl Iterator<Item = (Stage, Option<NodeId>, Summed<'a>)> {
         let own = Stage::ALL
             .into_iter()
             .filter(|stage| *stage != Stage::SendToAck)
-            .map(|stage| (stage, None, self.own[place(stage)].summed_with(self.of_sessions(stage))));
+            .map(|stage| (stage, None, Summed(&self.own[place(stage)], &of_loops[place(stage)])));
         let acks = self.acks.iter().filter_map(|acks| {
-            Some((Stage::SendToAck, Some(NodeId::new(acks.peer.load(Relaxed))?), acks.histogram.summed_with(None)))
+            Some((Stage::SendToAck, Some(NodeId::new(acks.peer.load(Relaxed))?), acks.histogram.alone()))
         });
         let mut all: Vec<_> = own.chain(acks).collect();
         all.sort_by_key(|(stage, peer, _)| (*stage, *peer));

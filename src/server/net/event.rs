@@ -14,6 +14,7 @@ use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term
 use raftkv_raft::Message;
 use raftkv_wire::protocol::Notice;
 
+use super::loop_group::GroupLetter;
 use super::peers::dial::Resolved;
 use crate::threads::InboxSender;
 
@@ -23,6 +24,34 @@ use crate::threads::InboxSender;
 pub struct ConnectionId {
     pub slot: u32,
     pub generation: u32,
+}
+
+/// Names one event loop of a node. The slot of each connection contains it, so that each answer finds its loop.
+///
+/// ```text
+/// slot:  | 1 bit: it is a ticket | 8 bits: the loop | 23 bits: the place in the loop's table |
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LoopId(pub u8);
+
+impl LoopId {
+    /// The first loop of the node's own port. The other loops of a port follow its first one.
+    pub const FIRST: LoopId = LoopId(0);
+    /// The first loop of the HTTP port.
+    pub const FIRST_OF_SESSIONS: LoopId = LoopId(128);
+    const SHIFT: u32 = 23;
+    pub(in crate::net) const PLACE_MASK: u32 = (1 << LoopId::SHIFT) - 1;
+
+    pub fn first_slot(self) -> u32 {
+        u32::from(self.0) << LoopId::SHIFT
+    }
+}
+
+impl ConnectionId {
+    #[inline]
+    pub fn owner(self) -> LoopId {
+        LoopId((self.slot >> LoopId::SHIFT) as u8)
+    }
 }
 
 /// The connection of a request, and the request's place among the requests of that connection. The answer goes there.
@@ -205,6 +234,8 @@ pub enum Letter {
     Resolved(Resolved),
     /// The node is about to stop. The module `sessions` describes the steps.
     Drain,
+    /// From another loop of the same port.
+    FromGroup(GroupLetter),
 }
 
 /// The sending end of the net thread's inbox. Its waker ends the thread's poll.

@@ -17,7 +17,7 @@ use raftkv_base::{Moment, NodeId};
 
 use super::event::reply_cost_bytes;
 use super::event_loop::connection::{ConnectionRole, OpenConnection};
-use super::{FlightId, Origin};
+use super::{FlightId, LoopId, Origin};
 use crate::metrics::Stages;
 use crate::metrics::slow::{RequestSummary, Sighting};
 
@@ -28,6 +28,8 @@ const FLIGHTS_MAX: usize = 8192;
 pub struct Flights {
     /// `None`: the node does not measure.
     stages: Option<Arc<Stages>>,
+    /// The places of two loops differ, because consensus files a timeline under its place.
+    first_place: u32,
     table: Vec<Flight>,
     free: Vec<u32>,
     /// The flights whose answers have arrived in this turn.
@@ -73,8 +75,8 @@ pub fn is_large(reply: &Reply) -> bool {
 }
 
 impl Flights {
-    pub fn new(stages: Option<Arc<Stages>>) -> Flights {
-        Flights { stages, ..Flights::default() }
+    pub fn new(owner: LoopId, stages: Option<Arc<Stages>>) -> Flights {
+        Flights { stages, first_place: u32::from(owner.0) * FLIGHTS_MAX as u32, ..Flights::default() }
     }
 
     #[inline]
@@ -88,21 +90,21 @@ impl Flights {
         let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
         let flight = Flight { sighting: Sighting { handed_on, requests, ..arrived }, may_be_slow: summary.is_some() };
         if let Some(place) = self.free.pop() {
-            self.table[place as usize] = flight;
+            self.table[place as usize % FLIGHTS_MAX] = flight;
             return FlightId::new(place, is_traced);
         }
         if self.table.len() == FLIGHTS_MAX {
             return FlightId::NONE;
         }
         self.table.push(flight);
-        FlightId::new(self.table.len() as u32 - 1, is_traced)
+        FlightId::new(self.first_place + self.table.len() as u32 - 1, is_traced)
     }
 
     /// The answer has arrived. Returns the read, if its answer is large.
     #[inline]
     pub fn land(&mut self, id: FlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
         let place = id.place()?;
-        let Flight { sighting, may_be_slow } = &mut self.table[place as usize];
+        let Flight { sighting, may_be_slow } = &mut self.table[place as usize % FLIGHTS_MAX];
         sighting.ready = ready.max(sighting.handed_on);
         sighting.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
         self.landed.push(place);
@@ -116,7 +118,7 @@ impl Flights {
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {
         while let Some(place) = self.landed.pop() {
-            let Flight { sighting, may_be_slow } = &mut self.table[place as usize];
+            let Flight { sighting, may_be_slow } = &mut self.table[place as usize % FLIGHTS_MAX];
             sighting.ended = written.max(sighting.ready);
             if *may_be_slow && let Some(stages) = &self.stages {
                 stages.recorder.on_ended(sighting);
@@ -159,7 +161,7 @@ impl Flights {
     #[cold]
     pub fn timeline(&self, id: FlightId, node: NodeId) -> Option<Timeline> {
         let (stages, place) = (self.stages.as_ref()?, id.place()?);
-        let Sighting { began, handed_on, ready, .. } = self.table[place as usize].sighting;
+        let Sighting { began, handed_on, ready, .. } = self.table[place as usize % FLIGHTS_MAX].sighting;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
         let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(place).unwrap_or_default());
         timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));

@@ -17,6 +17,7 @@
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
 //! | `sessions` | the same loop for the HTTP port, on a thread of its own |
+//! | `loop_group` | several loops for one port, if the operator asks for them |
 //! | `flights` | notices slow requests, and builds the timelines of traced ones |
 //! | `local`, `roster` | what other threads may know; the members for them |
 //! | `limits` | the limits of this thread, so that tests can lower them |
@@ -42,6 +43,7 @@ mod event_loop;
 mod flights;
 mod limits;
 mod local;
+mod loop_group;
 mod peers;
 mod roster;
 mod sessions;
@@ -53,12 +55,13 @@ use std::sync::Arc;
 
 pub use clients::admission::Admission;
 pub use clients::conversation::{ConfirmedReads, Conversation, OtherSide, ReadBatch};
+pub use clients::read_rounds::{Confirmation, ReadRounds, is_confirmation};
 pub use clients::request_queue::{Asked, RequestQueue};
 pub use clients::resp_host::{HostParts, resp_host};
 /// The name of [`Conversation`] in the released versions.
 pub type Session = Conversation;
 pub use event::{
-    ClusterSign, ConnectionId, Deliver, FlightId, FromNet, KnownMembers, Mailbox, Origin, OtherCluster, Outbox,
+    ClusterSign, ConnectionId, Deliver, FlightId, FromNet, KnownMembers, LoopId, Mailbox, Origin, OtherCluster, Outbox,
     PeerCredit, Requester, ToNet, no_link_to_leader, result_cost_bytes,
 };
 pub use event_loop::Net;
@@ -68,6 +71,7 @@ use event_loop::slots::Slots;
 use event_loop::socket::Socket;
 pub use limits::NetLimits;
 pub use local::LocalAccess;
+pub use loop_group::LoopRole;
 pub use peers::addresses::PeerAddresses;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
@@ -88,8 +92,8 @@ pub struct NetConfig {
     pub me: Me,
     /// The addresses of peers in the options. They count more than the addresses in the log, so that a peer can move.
     pub optional_addresses: Vec<(NodeId, Arc<str>)>,
-    /// The socket is bound already, so that a port in use keeps the node from starting.
-    pub listener: TcpListener,
+    /// The socket is bound already, so that a port in use keeps the node from starting. `None`: another loop accepts.
+    pub listener: Option<TcpListener>,
     pub tls: Option<NodeTls>,
     pub limits: NetLimits,
     /// How long the thread polls for the next event before it sleeps.

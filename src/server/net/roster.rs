@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
@@ -23,20 +24,38 @@ pub struct Roster {
 
 /// A reader holds the lock only to clone the pointer.
 #[derive(Clone, Debug, Default)]
-pub struct SharedRoster(Arc<Mutex<Arc<Roster>>>);
+pub struct SharedRoster {
+    roster: Arc<Mutex<Arc<Roster>>>,
+    own: Option<NodeId>,
+    /// See [`SharedRoster::short_cluster_id`].
+    cluster: Arc<AtomicU64>,
+}
 
 impl SharedRoster {
     pub(super) fn of(me: &Me) -> SharedRoster {
         let http_urls = [(me.id, me.http_url.clone())].into();
         let roster = Roster { own: Some(me.id), known: me.known.clone(), http_urls, plain_links: BTreeSet::new() };
-        SharedRoster(Arc::new(Mutex::new(Arc::new(roster))))
+        let shared = SharedRoster { own: roster.own, ..SharedRoster::default() };
+        shared.change(|empty| *empty = roster);
+        shared
     }
 
     pub fn get(&self) -> Arc<Roster> {
-        self.0.lock().clone()
+        self.roster.lock().clone()
+    }
+
+    pub fn own(&self) -> Option<NodeId> {
+        self.own
+    }
+
+    /// The low 64 bits of the cluster's id. Each answer in etcd's protocols has them, so they need no lock.
+    pub fn short_cluster_id(&self) -> u64 {
+        self.cluster.load(Ordering::Relaxed)
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut Roster)) {
-        change(Arc::make_mut(&mut self.0.lock()));
+        let mut roster = self.roster.lock();
+        change(Arc::make_mut(&mut roster));
+        self.cluster.store(roster.known.members.cluster.0 as u64, Ordering::Relaxed);
     }
 }

@@ -9,11 +9,8 @@ use raftkv_auth::logins::{JobResult, PasswordJob};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, Ender, spawn};
-use crate::threads::InboxSender;
+use crate::threads::{InboxSender, yield_to_others};
 
-/// Busy threads of the usual priority leave it a tenth of a core each, so logins still succeed under load.
-#[cfg(target_os = "linux")]
-const NICENESS: i32 = 10;
 /// The time of a hash depends on the load, so an older measurement is repeated.
 const HASH_TIME_KEPT: Duration = Duration::from_secs(30);
 
@@ -66,10 +63,4 @@ fn work_on(job: &PasswordJob, last_hash: &mut Option<(Instant, Duration)>) -> Jo
     let result = job.run(random_bytes());
     *last_hash = Some((began, began.elapsed()));
     result
-}
-
-/// Only Linux has a priority for each thread. After an error, the thread keeps its priority.
-fn yield_to_others() {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::nice(NICENESS);
 }

@@ -98,6 +98,9 @@ pub struct MoreSettings {
     /// The node lists a request as slow from this duration on. `None`: the duration follows that of the usual write. Has no
     /// effect in an embedded cluster.
     pub slow_threshold: Option<Duration>,
+    /// The number of event loops that serve the clients of each port, from 1 to [`bounds::NET_THREADS_MAX`]. With several, one
+    /// more loop accepts the connections and keeps the links of peers. Has no effect in an embedded cluster.
+    pub net_threads: usize,
     /// The node's certificates. `None`: it has no TLS. Has no effect in an embedded cluster.
     pub tls: Option<TlsFiles>,
     pub tls_mode: TlsMode,
@@ -141,6 +144,7 @@ impl Default for MoreSettings {
             join: Vec::new(),
             history: HistoryBudget::default(),
             slow_threshold: None,
+            net_threads: 1,
             tls: None,
             http_url: String::new(),
             rescue_password: None,

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use certificate_reload::Reloading;
 use joining::Joining;
-use loops::{Mailboxes, spawn_loop};
+use loops::{Mailboxes, PortLoops};
 use peer_check::{CheckedNode, PeerCheck};
 use raftkv_base::api::MemberChange;
 use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
@@ -41,7 +41,6 @@ use super::host::descriptors::effective_connections;
 use super::host::memory;
 use super::replica::PEERS_AWAITED;
 use super::settings::{MoreSettings, Settings, checks};
-use crate::audit::AuditSink;
 use crate::metrics::NetCounters;
 use crate::net::event::Letter;
 use crate::net::{Deliver, FromNet, KnownMembers, LocalAccess, Me, Net, NetConfig, NodeTls, PeerCredit};
@@ -70,6 +69,8 @@ pub struct Node {
     served: Arc<Served>,
     mailboxes: Arc<Mailboxes>,
     loops: Vec<JoinHandle<std::io::Result<()>>>,
+    /// See [`MoreSettings::net_threads`].
+    net_threads: usize,
     address: SocketAddr,
     /// `None`: the node needs no cluster to take it in.
     joining: Option<Joining>,
@@ -91,6 +92,12 @@ struct ToConsensus {
     delivered: bool,
 }
 
+impl ToConsensus {
+    fn boxed(entrance: &InboxSender<ConsensusEvent>) -> Box<dyn Deliver> {
+        Box::new(ToConsensus { entrance: entrance.clone(), delivered: false })
+    }
+}
+
 impl Deliver for ToConsensus {
     /// Consensus ends before the net thread. Events after that need no answer.
     fn deliver(&mut self, event: FromNet) {
@@ -108,9 +115,9 @@ impl Deliver for ToConsensus {
 impl Stopper {
     pub fn stop(&self) {
         match self.mailboxes.sessions.get() {
-            Some(sessions) => sessions.send(Letter::Drain),
-            None => self.entrance.send(ConsensusEvent::Stop),
-        };
+            Some(sessions) => sessions.iter().for_each(|mailbox| _ = mailbox.send(Letter::Drain)),
+            None => _ = self.entrance.send(ConsensusEvent::Stop),
+        }
     }
 }
 
@@ -146,7 +153,7 @@ impl Node {
     pub fn start_with(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
         checks::settings(settings).and(checks::more(more)).map_err(NodeError::Configuration)?;
         let (mut limits, mut warnings) = (settings.net.clone(), settings.warnings.clone());
-        limits.connections_max = effective_connections(limits.connections_max, &mut warnings)?;
+        limits.connections_max = effective_connections(limits.connections_max, more.net_threads, &mut warnings)?;
         let tls = load_tls(settings, more, &mut warnings)?;
         let listener = listen::bind("--listen", &settings.listen)?;
         let address = listener.local_addr().map_err(|source| io("the listening address can't be read", source))?;
@@ -182,11 +189,14 @@ impl Node {
             warnings.extend(about_the_options(settings, &opened, cluster, &flags, &more.join));
         }
         log_start(&opened, &warnings, &memory::describe(&more), tls.as_ref());
+        if more.net_threads > 1 {
+            log::info!("{} threads serve the clients of each port", more.net_threads);
+        }
         let is_alone = known.members.all().all(|member| member.id == settings.id) && !joins;
         let config = NetConfig {
             me: me(settings, &more, instance, cluster, known),
             optional_addresses: flags.clone(),
-            listener,
+            listener: Some(listener),
             tls,
             limits,
             spin: opened.wakes.spin(),
@@ -195,7 +205,7 @@ impl Node {
             clock: raftkv_clock::now,
             stages: opened.stages.clone(),
         };
-        let mut node = Node::start_threads(opened, config, address, more.audit_sink)?;
+        let mut node = Node::start_threads(opened, config, address, &more)?;
         if is_alone {
             let named = flags
                 .into_iter()
@@ -224,28 +234,30 @@ impl Node {
         opened: OpenedCore,
         config: NetConfig,
         address: SocketAddr,
-        audit: Option<Arc<dyn AuditSink>>,
+        more: &MoreSettings,
     ) -> Result<Node, NodeError> {
         let (me, peer_credit) = (config.me.clone(), PeerCredit::default());
         let tls = config.tls.clone();
         let reloading = tls.as_ref().map(|tls| Reloading::begin(tls.certificates.clone())).transpose();
         let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
-        let inbox = Box::new(ToConsensus { entrance: opened.inbox.clone(), delivered: false });
-        let (net, mailbox) = Net::new(config, inbox, peer_credit.clone())
-            .map_err(|source| io("the network loop can't be set up", source))?;
-        let (counters, roster, served) = (net.counters(), net.roster(), opened.served.clone());
-        let mailboxes = Arc::new(Mailboxes { first: mailbox, sessions: Default::default() });
+        let unprepared = |source| io("the network loop can't be set up", source);
+        let first = Net::new(config, ToConsensus::boxed(&opened.inbox), peer_credit.clone()).map_err(unprepared)?;
+        let (counters, roster, served) = (first.0.counters(), first.0.roster(), opened.served.clone());
+        let (net_threads, audit) = (more.net_threads, more.audit_sink.clone());
+        let loops = PortLoops::new(first, net_threads, &opened.inbox).map_err(unprepared)?;
+        let mailboxes = Arc::new(Mailboxes { own: loops.mailboxes.clone(), sessions: Default::default() });
         let core =
             opened.start(mailboxes.clone(), peer_credit).map_err(|source| io("a thread can't be started", source))?;
         if !me.http_url.is_empty() {
             core.inbox.send(ConsensusEvent::FromNet(FromNet::HttpUrl { node: me.id, url: me.http_url.clone() }));
         }
-        let net = spawn_loop(format!("net-{}", me.id), net, &core.ender)
+        let loops = loops
+            .spawn(&format!("net-{}", me.id), &core.ender)
             .map_err(|source| io("the network thread can't be started", source))?;
         let access =
             LocalAccess { counters, stages: core.stages.clone(), tls, roster, served: Arc::clone(&served), audit };
-        let (loops, joining, peer_check) = (vec![net], None, None);
-        Ok(Node { core, access, me, served, mailboxes, loops, address, joining, peer_check, _reloading })
+        let (joining, peer_check) = (None, None);
+        Ok(Node { core, access, me, served, mailboxes, loops, net_threads, address, joining, peer_check, _reloading })
     }
 
     fn check_peers(&mut self, cluster_name: &str, addresses: Vec<Arc<str>>) -> Result<(), NodeError> {
@@ -270,6 +282,7 @@ impl Node {
         self.address
     }
 
+    /// With several loops, `total` gives the sum of a counter.
     pub fn counters(&self) -> &NetCounters {
         &self.access.counters
     }

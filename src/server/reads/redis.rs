@@ -1,6 +1,6 @@
 //! What the threads of a node share for Redis's clients.
 //!
-//! Only the net thread changes the subscriptions. Consensus reads their summary without a lock, and sends only the notices that somebody
+//! Only the loops of clients change the subscriptions. Consensus reads their summary without a lock, and sends only the notices that somebody
 //! wants. The worker of scripts counts the receivers of a message.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

@@ -36,7 +36,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{MappedRwLockReadGuard, Mutex};
 use raftkv_auth::Access;
 use raftkv_base::access::{AccessMode, Caller, Needs};
 use raftkv_base::api::{Error, Leader, Reply, Request};
@@ -46,11 +46,12 @@ use raftkv_kv::{Store, View};
 
 use super::redis::SharedRedis;
 use super::{CallerView, Permit};
+use crate::threads::{ShardKey, ShardedLock, WriteGuard};
 
 /// The state and the published end of the lease. Consensus and all readers share it.
 #[derive(Debug, Default)]
 pub struct Served {
-    state: RwLock<AppliedState>,
+    state: ShardedLock<AppliedState>,
     /// The end of the lease in nanoseconds, or 0 if only consensus may answer reads.
     until: AtomicU64,
     /// The node's current term. Each answer of etcd's gateway names it.
@@ -123,14 +124,9 @@ impl Served {
     // ---- consensus -------------------------------------------------------------------------------------------
 
     /// Locks the state for changes. Only consensus may call this. Readers wait until it drops the guard or calls
-    /// [`Served::let_readers_in`].
-    pub fn write(&self) -> RwLockWriteGuard<'_, AppliedState> {
+    /// [`WriteGuard::let_readers_in`].
+    pub fn write(&self) -> WriteGuard<'_, AppliedState> {
         self.state.write()
-    }
-
-    /// Lets waiting readers read, then locks the state again. Consensus calls this between two slices of a long turn.
-    pub(crate) fn let_readers_in(guard: &mut RwLockWriteGuard<'_, AppliedState>) {
-        RwLockWriteGuard::bump(guard);
     }
 
     /// Publishes the end of the lease. `None` withdraws it, so that only consensus may answer reads.
@@ -181,6 +177,11 @@ impl Served {
 
     // ---- readers ---------------------------------------------------------------------------------------------
 
+    /// A lock of its own for one more thread that reads much.
+    pub fn add_reader(&self) -> ShardKey {
+        self.state.add_shard()
+    }
+
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
     }
@@ -221,6 +222,11 @@ impl Served {
         self.store().view().judge(caller).passes_unseen(needs)
     }
 
+    /// Like [`Served::passes_unseen`]. It takes no lock while the cluster has never had a user.
+    pub fn may_read_unseen(&self, caller: Caller, request: &Request) -> bool {
+        self.access_changes() == 0 || self.passes_unseen(caller, request)
+    }
+
     /// The revision of the state in [`Served::read_sound`].
     pub fn sound_revision(&self) -> Option<Revision> {
         self.sound_store().map(|store| store.view().revision())
@@ -228,7 +234,7 @@ impl Served {
 
     /// The applied users and roles, for finding the user of a certificate or a token. They may lag.
     pub fn access(&self) -> MappedRwLockReadGuard<'_, Access> {
-        RwLockReadGuard::map(self.state.read(), |state| state.store.view().access())
+        MappedRwLockReadGuard::map(self.state.read(), |state| state.store.view().access())
     }
 
     /// 0: the cluster has never had a user, as far as this node knows.
@@ -257,7 +263,7 @@ impl Served {
     }
 
     pub(crate) fn store(&self) -> MappedRwLockReadGuard<'_, Store> {
-        RwLockReadGuard::map(self.state.read(), |state| &state.store)
+        MappedRwLockReadGuard::map(self.state.read(), |state| &state.store)
     }
 
     /// The published end of the lease, or zero.
@@ -270,6 +276,18 @@ impl Served {
         let until = self.published()?;
         let state = Some(self.state.read()).filter(|state| state.store.is_settled())?;
         Some(Unconfirmed { read: read(&CallerView::new(state.store.view(), caller, state.me.as_ref()))?, until })
+    }
+
+    /// Runs `read` under the lock, for reads that consensus has confirmed at `revision`. `None`: the state has since become
+    /// incomplete, wrong or unsettled.
+    pub fn read_confirmed<T>(
+        &self,
+        caller: Caller,
+        revision: Revision,
+        read: impl FnOnce(&CallerView<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let store = self.sound_store().filter(|store| store.view().revision() >= revision)?;
+        read(&CallerView::new(store.view(), caller, None))
     }
 
     /// The published end of the lease, if there is one.

@@ -3,11 +3,13 @@
 //! | file | content |
 //! |---|---|
 //! | `inbox` | the way into a thread |
+//! | `sharded_lock` | the lock of the state, whose readers share no written memory |
 //! | `sleeper` | the flag that saves the wake of a thread that is awake |
 //! | `spin` | polling for a short time before a thread sleeps |
 //! | `wake_cost` | measures a wake on this machine, and chooses the time for polling |
 
 mod inbox;
+mod sharded_lock;
 mod sleeper;
 mod spin;
 pub mod wake_cost;
@@ -19,5 +21,13 @@ use std::sync::atomic;
 pub use inbox::{Gone, Inbox, InboxSender, Parked, Wake, WokenBy, inbox, inbox_with};
 use raftkv_base::guard;
 pub use raftkv_clock as clock;
+pub use sharded_lock::{ShardKey, ShardedLock, WriteGuard};
 pub use sleeper::Sleeper;
 pub use spin::{Spin, SpinBackoff};
+
+/// Gives the calling thread a low priority. Each busy thread of the usual priority leaves it a tenth of a core, so its work
+/// still ends under load. Only Linux has a priority for each thread. After an error, the thread keeps its priority.
+pub fn yield_to_others() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(10);
+}

@@ -8,7 +8,7 @@ use raftkv_base::Moment;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_server::net::{
-    Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, Requester, is_ticket,
+    Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, Requester, is_confirmation, is_ticket,
 };
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
@@ -81,6 +81,9 @@ impl World {
         if is_ticket(&origin) {
             return net.http.on_reply(origin, reply);
         }
+        if is_confirmation(&origin) {
+            return self.on_confirmation(at, origin, reply);
+        }
         net.admission.give_back(origin.admitted as usize);
         if let Some((conversation, admission)) = net.conversation(origin.connection) {
             conversation.conversation.on_reply(origin.sequence, reply, admission);
@@ -112,16 +115,42 @@ impl World {
         true
     }
 
-    /// Passes the requests that the lease has not answered to consensus.
+    /// Passes on the requests that the lease has not answered: into a round of their loop, or to consensus.
     fn pass_on_asked(&mut self, at: usize, connection: ConnectionId) {
         let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
+        let (served, loops) = (Arc::clone(&actors.net.served), actors.net.rounds.len());
         let Some((client, _)) = actors.net.conversation(connection) else { return };
-        let requester = Requester::local(client.conversation.caller());
-        for Asked { sequence, request, if_not_leading, requests, admitted, .. } in client.asked.drain(..) {
-            let origin = Origin { requests, admitted, requester, ..Origin::single(connection, sequence) };
-            let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
-            exits.to_consensus(ConsensusEvent::FromNet(request));
+        if loops > 0
+            && let Some(held) = client.conversation.hold_reads(&served, &mut client.asked)
+        {
+            let rounds = &mut actors.net.rounds[connection.slot as usize % loops];
+            rounds.add((connection, held));
+            return exits.to_consensus(ConsensusEvent::FromNet(rounds.close_round().expect("it has reads")));
         }
+        ask_consensus(connection, &client.conversation, &mut client.asked, &mut exits);
+    }
+
+    /// A loop answers the reads of its rounds, from the state that it finds now.
+    fn on_confirmation(&mut self, at: usize, origin: Origin, reply: Reply) {
+        let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
+        let (net, place, mut answered) = (&mut actors.net, usize::from(origin.connection.owner().0), 0);
+        let served = Arc::clone(&net.served);
+        net.rounds[place].on_reply(&origin, reply);
+        while let Some((round, confirmation)) = net.rounds[place].take_answered() {
+            for (connection, mut held) in round {
+                let Some((ClientConversation { conversation, .. }, admission)) = net.conversation(connection) else {
+                    net.admission.give_back(held.iter().map(|asked| asked.admitted as usize).sum());
+                    continue;
+                };
+                let count = |_: &_, reply: &Reply| answered += u64::from(reply.result.is_ok());
+                conversation.answer_held(&mut held, &confirmation, &served, admission, count);
+                ask_consensus(connection, conversation, &mut held, &mut exits);
+                if !net.touched.contains(&connection) {
+                    net.touched.push(connection);
+                }
+            }
+        }
+        self.tally.add(Fault::ReadByLoop, answered);
     }
 
     fn decode_and_answer(&mut self, at: usize, connection: ConnectionId) -> Verdict {
@@ -203,6 +232,20 @@ impl World {
         let held = std::mem::take(&mut client.held);
         client.conversation.on_bytes(&held);
         true
+    }
+}
+
+fn ask_consensus(
+    connection: ConnectionId,
+    conversation: &Conversation,
+    asked: &mut Vec<Asked>,
+    exits: &mut impl Exits,
+) {
+    let requester = Requester::local(conversation.caller());
+    for Asked { sequence, request, if_not_leading, requests, admitted, .. } in asked.drain(..) {
+        let origin = Origin { requests, admitted, requester, ..Origin::single(connection, sequence) };
+        let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
+        exits.to_consensus(ConsensusEvent::FromNet(request));
     }
 }
 

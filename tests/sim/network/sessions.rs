@@ -30,6 +30,10 @@ impl HttpPort {
         HttpPort { site, desk: Desk::new(served, Arc::default(), REQUESTS_MAX), sessions: BTreeMap::new() }
     }
 
+    pub fn with_rounds(self) -> HttpPort {
+        HttpPort { desk: self.desk.with_rounds(), ..self }
+    }
+
     pub fn on_reply(&mut self, origin: Origin, reply: Reply) {
         self.desk.on_reply(origin, reply, |id, tag, answer| {
             if let Some((session, _)) = self.sessions.get_mut(&id.slot) {

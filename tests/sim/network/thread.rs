@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
 use raftkv_server::net::{
-    Admission, Asked, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, Me, NetLimits, PeerAddresses,
-    PeerCredit,
+    Admission, Asked, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, LoopId, Me, NetLimits,
+    PeerAddresses, PeerCredit, ReadRounds,
 };
 use raftkv_server::reads::Served;
 
@@ -30,6 +30,8 @@ pub struct NodeNet {
     pub touched: Vec<ConnectionId>,
     pub served: Arc<Served>,
     pub http: HttpPort,
+    /// Those of each loop of clients. Empty: the node has one loop.
+    pub rounds: Vec<ReadRounds<(ConnectionId, Vec<Asked>)>>,
 }
 
 pub struct ClientConversation {
@@ -88,8 +90,17 @@ impl NodeNet {
             credit: PeerCredit::default(),
             random,
             touched: Vec::new(),
+            rounds: Vec::new(),
             http: HttpPort::new(Arc::clone(&served)),
             served,
+        }
+    }
+
+    /// The steps of two connections interleave freely in any case, as those of two loops do. So only the rounds are new.
+    pub fn use_loops(&mut self, loops: u32) {
+        if loops > 1 {
+            self.rounds = (0..loops as u8).map(|id| ReadRounds::new(LoopId(id).first_slot())).collect();
+            self.http = HttpPort::new(Arc::clone(&self.served)).with_rounds();
         }
     }
 

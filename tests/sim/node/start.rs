@@ -108,6 +108,7 @@ impl World {
             self.random.split(),
             served.clone(),
         );
+        net.use_loops(self.plan.net_threads);
         net.me.advertise = self.nodes[at].address();
         let scripts = ScriptWork::new(Arc::clone(&served), Box::new(NoLua));
         let config = ReplicaConfig {

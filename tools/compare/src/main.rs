@@ -34,6 +34,7 @@ mod scripts;
 mod soak;
 mod systems;
 mod table;
+mod threads;
 mod watch;
 mod workload;
 
@@ -88,6 +89,8 @@ enum Command {
     Watch(watch::Arguments),
     /// The cost of TLS, of metrics, of open pages, of a continuous backup and of wrong passwords
     Operation(operation::Arguments),
+    /// The rate and the processor time with --net-threads; other clients beside a storm of TLS handshakes
+    Threads(threads::Arguments),
     /// redis-benchmark on raftkv and on Redis; puts through the JSON gateways of raftkv and of etcd
     Foreign(foreign::Arguments),
     /// etcd's gRPC on raftkv and on etcd, with the same client: puts, updates, gets, a paged list, etcdctl's check
@@ -199,6 +202,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Leader(leader)) => leader::run(leader),
         Some(Command::Watch(watch)) => watch::run(watch),
         Some(Command::Operation(operation)) => operation::run(operation),
+        Some(Command::Threads(threads)) => threads::run(threads),
         Some(Command::Foreign(foreign)) => foreign::run(foreign),
         Some(Command::Grpc(grpc)) => grpc::run(grpc),
         Some(Command::Scripts(scripts)) => scripts::run(scripts),

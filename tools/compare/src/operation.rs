@@ -52,7 +52,7 @@ pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
     let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
     let clusters = [
         Running::cluster_of(&programs, &directory.path().join("plain"), &options, None)?,
-        with_tls(&programs, directory.path())?,
+        with_tls(&programs, directory.path(), &[])?,
     ];
     let mut text = crate::heading(common, &[&programs.raftkv], directory.path(), "3 nodes; loopback; 128-byte values");
     text += "\n| figure | without | with | ratio in the same round |\n|---|---|---|---|\n";
@@ -68,7 +68,7 @@ pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
                 figure(load, &clusters[variant], "per_second")
             })?;
         }
-        text += &row("TLS: new connections per second, 1 client", common.rounds, |variant| {
+        text += &row("TLS: resumed connections per second, 1 client", common.rounds, |variant| {
             connection_rate(&clusters[variant])
         })?;
     }
@@ -87,7 +87,8 @@ pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
     common.place.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("operation.md"), &text))
 }
 
-fn with_tls(programs: &Programs, directory: &Path) -> io::Result<Running> {
+/// Three nodes with the certificates in `directory`/certs, and with `further` options.
+pub fn with_tls(programs: &Programs, directory: &Path, further: &[String]) -> io::Result<Running> {
     let folder = directory.join("certs");
     Process::output(
         Command::new(&programs.raftkv)
@@ -95,7 +96,7 @@ fn with_tls(programs: &Programs, directory: &Path) -> io::Result<Running> {
             .arg(&folder),
     )?;
     let certificates = Certificates::load(TlsFiles::in_directory(folder.join("client"))).map_err(io::Error::other)?;
-    let options = [1, 2, 3].map(|id| vec![format!("--certs={}/node{id}", folder.display())]);
+    let options = [1, 2, 3].map(|id| [&[format!("--certs={}/node{id}", folder.display())], further].concat());
     Running::cluster_of(programs, &directory.join("tls"), &options, Some(certificates))
 }
 

@@ -13,6 +13,8 @@ const MONITORING_RESERVE: usize = 1024;
 pub struct Admission {
     requests: usize,
     requests_max: usize,
+    /// The part of `requests_max` that the other loops of the port leave to this one.
+    own_max: usize,
     memory: Memory,
     /// The requests that are waiting polls. Each connection has one at most, so they need no place in the budget.
     pub waiting_polls: usize,
@@ -20,7 +22,7 @@ pub struct Admission {
 
 impl Admission {
     pub fn new(requests_max: usize) -> Admission {
-        Admission { requests: 0, requests_max, memory: Memory::Free, waiting_polls: 0 }
+        Admission { requests: 0, requests_max, own_max: requests_max, memory: Memory::Free, waiting_polls: 0 }
     }
 
     pub fn requests(&self) -> usize {
@@ -29,6 +31,16 @@ impl Admission {
 
     pub fn requests_max(&self) -> usize {
         self.requests_max
+    }
+
+    /// The requests that count against the limit.
+    pub fn limited_requests(&self) -> usize {
+        self.requests.saturating_sub(self.waiting_polls)
+    }
+
+    /// The other loops of the port have claimed this many requests.
+    pub fn set_others(&mut self, requests: usize) {
+        self.own_max = self.requests_max.saturating_sub(requests);
     }
 
     pub fn memory(&self) -> Memory {
@@ -43,14 +55,14 @@ impl Admission {
     /// Whether the node can admit one more request.
     #[inline]
     pub fn has_room(&self) -> bool {
-        self.requests < self.requests_max.saturating_add(self.waiting_polls)
+        self.requests < self.own_max.saturating_add(self.waiting_polls)
     }
 
     /// Counts one more request. Returns false if the limit is reached.
     #[must_use]
     pub fn try_take(&mut self, request: &Request) -> bool {
         let reserve = if matches!(request, Request::Status | Request::Storage) { MONITORING_RESERVE } else { 0 };
-        let free = self.requests < self.requests_max.saturating_add(self.waiting_polls + reserve);
+        let free = self.requests < self.own_max.saturating_add(self.waiting_polls + reserve);
         self.requests += usize::from(free);
         free
     }

@@ -4,8 +4,10 @@
 //! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`], which
 //! keeps the order. While all slots are taken, the input stays undecoded, and the caller stops reading
 //! ([`Conversation::wants_input`]). `decoding` fills the slots, and `reads` answers reads by lease.
+//! `held_reads` answers reads after a confirmation.
 
 mod decoding;
+mod held_reads;
 mod reads;
 
 use std::sync::Arc;
@@ -50,6 +52,7 @@ pub struct Conversation {
     joins_writes: bool,
     /// A batch of reads is open, and the output from this place on must not leave yet.
     unconfirmed_from: Option<usize>,
+    held: held_reads::HeldReads,
     /// A key with the user's home before it.
     whole_key: Vec<u8>,
 }
@@ -70,6 +73,7 @@ impl Conversation {
             ending: None,
             joins_writes: false,
             unconfirmed_from: None,
+            held: held_reads::HeldReads::default(),
             requests: RequestQueue::new(Arc::clone(&limits)),
             whole_key: Vec::new(),
             limits,

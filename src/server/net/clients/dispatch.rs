@@ -1,4 +1,6 @@
 //! Where a client's request goes: the net thread answers a read by lease, and consensus gets all other requests. Net thread.
+//!
+//! A loop of a group also answers the short reads that any node may answer, after a confirmation (`read_rounds`).
 
 use raftkv_base::api::{Outcome, Reply, Request, TraceCommand};
 use raftkv_base::guard::{Guard, holds};
@@ -7,9 +9,9 @@ use super::request_queue::Asked;
 use super::user::has_secret;
 use crate::net::event::reply_cost_bytes;
 use crate::net::event_loop::Net;
-use crate::net::event_loop::connection::ConnectionRole;
-use crate::net::flights::{Departure, UnreadAnswer, add_timeline, lease_timeline};
-use crate::net::{ConnectionId, FlightId, FromNet, Origin, Requester};
+use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
+use crate::net::flights::{Departure, UnreadAnswer, add_timeline, is_large, lease_timeline};
+use crate::net::{Confirmation, ConnectionId, FlightId, FromNet, Origin, Requester};
 
 impl Net {
     /// Answers the oldest open reads by lease, in batches. Returns whether a slot got its reply.
@@ -54,8 +56,59 @@ impl Net {
         replies > 0
     }
 
-    /// Passes the remaining requests to consensus. Returns whether a request got its answer here.
+    /// Passes the remaining requests on. Returns whether a request got its answer here.
+    #[inline]
     pub(super) fn deliver(&mut self, id: ConnectionId) -> bool {
+        if self.group.is_some() {
+            self.maybe_hold_reads(id);
+        }
+        self.deliver_to_consensus(id)
+    }
+
+    /// A traced request needs its way through consensus.
+    fn maybe_hold_reads(&mut self, id: ConnectionId) {
+        if let Some(OpenConnection { role: ConnectionRole::Client(conversation), trace, .. }) =
+            self.connections.get_mut(id)
+            && (trace.is_none() || conversation.has_held_reads())
+            && let Some(held) = conversation.hold_reads(&self.served, &mut self.asked)
+        {
+            self.rounds.add((id, held));
+        }
+    }
+
+    pub(super) fn on_confirmation(&mut self, origin: Origin, reply: Reply) {
+        self.rounds.on_reply(&origin, reply);
+        while let Some((round, confirmation)) = self.rounds.take_answered() {
+            round.into_iter().for_each(|(id, held)| self.answer_held(id, held, &confirmation));
+        }
+    }
+
+    fn answer_held(&mut self, id: ConnectionId, mut held: Vec<Asked>, confirmation: &Confirmation) {
+        let Some(OpenConnection { role: ConnectionRole::Client(conversation), unread, .. }) =
+            self.connections.get_mut(id)
+        else {
+            return self.admission.give_back(held.iter().map(|asked| asked.admitted as usize).sum());
+        };
+        if matches!(confirmation, Confirmation::Failed(_)) && self.served.is_stopping() {
+            conversation.on_node_stopping();
+        }
+        let caller = conversation.caller();
+        conversation.answer_held(&mut held, confirmation, &self.served, &mut self.admission, |request, reply| {
+            if unread.is_none() && is_large(reply) {
+                *unread = UnreadAnswer::of(request, caller);
+            }
+            self.counters.count_request(request);
+            self.served.read_samples.on_request(request);
+            self.counters.count_reply(reply, 1);
+        });
+        self.asked.append(&mut held);
+        self.deliver_to_consensus(id);
+        self.maybe_end_wait(id);
+        self.account(id);
+        self.touch(id);
+    }
+
+    fn deliver_to_consensus(&mut self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get_mut(id) else { return false };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
         let mut answered = false;
@@ -75,7 +128,7 @@ impl Net {
                         std::mem::replace(&mut connection.trace, (command == TraceCommand::Begin).then(Vec::new));
                     Reply { result: Ok(Outcome::Trace(timelines.unwrap_or_default())), leader: None }
                 } else {
-                    self.stopwatch.answer(self.me.id, &self.me.known.members)
+                    self.stopwatch.answer(self.me.id, &self.roster.get().known.members)
                 };
                 self.admission.give_back(1);
                 self.spent_bytes += reply_cost_bytes(&reply);

@@ -1,21 +1,22 @@
-//! The event loop's work for clients: accepting connections, reading requests, writing answers. Net thread.
+//! The event loop's work for clients: reading requests, and writing answers. `accepting` lets the clients in. Net thread.
 //!
 //! This file moves bytes between sockets and conversations, within the bounds that all connections share.
 //! `conversation` finds the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
-//! `dispatch` answers reads by lease, and passes the other requests to consensus.
+//! `dispatch` answers reads by lease, and passes the other requests to consensus. `read_rounds` gets reads confirmed without a lease.
 //! `notices` serves subscribers, `resp_host` has the state that the connections in Redis's protocol share, and `user` the user of one connection.
 
+mod accepting;
 pub(in crate::net) mod admission;
 pub(in crate::net) mod conversation;
 mod dispatch;
 mod kept;
 pub(in crate::net) mod notices;
 pub(in crate::net) mod postponed_pages;
+pub(in crate::net) mod read_rounds;
 pub(in crate::net) mod request_queue;
 pub(in crate::net) mod resp_host;
 pub(in crate::net) mod user;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
@@ -24,99 +25,13 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, TURN_HANDSHAKES_MAX};
 use raftkv_base::{CloseReason, Moment, Step};
 
-use crate::net::clients::conversation::{Conversation, OtherSide};
+use crate::net::clients::conversation::OtherSide;
 use crate::net::event::reply_cost_bytes;
+use crate::net::event_loop::Net;
 use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
-use crate::net::event_loop::listener::Accepted;
-use crate::net::event_loop::transport::Transport;
-use crate::net::event_loop::{Net, token_of};
-use crate::net::{ConnectionId, FromNet, Origin};
+use crate::net::{ConnectionId, FromNet, Origin, is_confirmation};
 
 impl Net {
-    // ---- accepting -----------------------------------------------------------------------------------------
-
-    /// Whether another connection may be accepted. The connections above the limit for clients are a reserve for peers,
-    /// so that clients never keep a cluster from forming. The node answers `busy` to a client in the reserve. Each peer
-    /// may need two connections: one that it has abandoned, and a newer one. A node without peers keeps a reserve too,
-    /// because only an accepted client can get this answer.
-    ///
-    /// A port of sessions has no reserve. There, the longest idle connection gives way.
-    fn may_take_another(&self) -> bool {
-        if self.sessions.is_some() {
-            return self.clients_open < self.limits.connections_max || self.has_idle_session();
-        }
-        let reserve = 2 * self.links.len().max(1);
-        self.clients_open < self.limits.connections_max + reserve
-    }
-
-    pub(in crate::net) fn may_accept(&self) -> bool {
-        self.listener.may_accept(self.now) && self.may_take_another()
-    }
-
-    pub(in crate::net) fn maybe_accept(&mut self) {
-        for _ in 0..self.limits.turn_accepts_max {
-            if !self.may_accept() {
-                break;
-            }
-            match self.listener.accept(self.now, self.limits.accept_retry) {
-                Accepted::Connection(stream, remote) => {
-                    if let Err(error) =
-                        self.gate.admit(stream, remote).and_then(|transport| self.on_accepted(transport, remote))
-                    {
-                        log::debug!("net: {remote} was accepted and lost: {error}");
-                    }
-                }
-                Accepted::Nothing => return,
-                Accepted::OutOfDescriptors => {
-                    self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
-                    return;
-                }
-            }
-        }
-    }
-
-    fn on_accepted(&mut self, transport: Transport, remote: std::net::SocketAddr) -> std::io::Result<()> {
-        let is_full = self.sessions.is_some() && self.clients_open >= self.limits.connections_max;
-        if let Some(idle) = is_full.then(|| self.longest_idle_session()).flatten() {
-            self.close(idle, CloseReason::TooManyConnections);
-        }
-        let token = token_of(self.connections.next_id());
-        transport.socket.register(self.poll.registry(), token)?;
-        let role = match &mut self.sessions {
-            Some(port) => port.open(),
-            None => {
-                let conversation =
-                    Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone(), token.0 as u64);
-                ConnectionRole::Client(Box::new(conversation))
-            }
-        };
-        let mut connection = OpenConnection::new(transport, remote, role);
-        self.clients_open += 1;
-        if self.clients_open > self.limits.connections_max {
-            connection.must_be_peer_by = Some(self.now + self.limits.reserve_hello_deadline);
-            self.report_full();
-        }
-        let id = self.connections.insert(connection);
-        self.counters.accepted.fetch_add(1, Ordering::Relaxed);
-        self.counters.open.fetch_add(1, Ordering::Relaxed);
-        if !self.may_take_another() {
-            self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
-        }
-        // The poll would report the first bytes only in the next turn. So this saves a turn.
-        self.make_ready(id);
-        Ok(())
-    }
-
-    fn report_full(&mut self) {
-        if self.full_warnings.allows(self.now) {
-            log::warn!(
-                "net: all {} connections for clients are taken, and further clients are refused; raise \
-                 --connections-max, or find the clients that hold the connections",
-                self.limits.connections_max
-            );
-        }
-    }
-
     // ---- reading -------------------------------------------------------------------------------------------
 
     pub(in crate::net) fn serve_client(&mut self, id: ConnectionId) {
@@ -187,7 +102,7 @@ impl Net {
             return false;
         }
         if connection.must_be_peer_by.is_some() && conversation.is_client() {
-            if self.clients_open > self.limits.connections_max {
+            if self.counts.clients.load(Ordering::Relaxed) > self.limits.connections_max {
                 let connections = self.limits.connections_max;
                 let message =
                     format!("all {connections} connections for clients are taken; try again later, or elsewhere");
@@ -201,7 +116,7 @@ impl Net {
         self.maybe_end_wait(id);
         match turn {
             Ok(OtherSide::Client) => return answered,
-            Ok(OtherSide::Peer(hello)) => self.on_hello(id, &hello),
+            Ok(OtherSide::Peer(hello)) => self.pass_on_hello(id, hello),
             Err(reason) => self.close(id, reason),
         }
         false
@@ -257,6 +172,9 @@ impl Net {
         }
         if self.sessions.is_some() {
             return self.on_ticket_reply(origin, reply, ready);
+        }
+        if is_confirmation(&origin) {
+            return self.on_confirmation(origin, reply);
         }
         if origin.flight.is_traced() {
             self.on_traced_reply(&origin);
@@ -333,7 +251,7 @@ impl Net {
         // netcat may end its output and go on reading. Until the next write, that looks like a watcher that has left.
         if conversation.input_ended()
             && conversation.is_watching()
-            && self.clients_open > self.limits.connections_max / 2
+            && self.counts.clients.load(Ordering::Relaxed) > self.limits.connections_max / 2
         {
             return self.close(id, CloseReason::Finished);
         }

@@ -1,4 +1,5 @@
-//! Delivers messages and the changes of keys to the subscribers of Redis's channels. Net thread.
+//! Delivers messages and the changes of keys to the subscribers of Redis's channels. Each loop of clients gets all notices, and serves
+//! its own subscribers.
 //!
 //! No subscriber misses a notice in silence. If it reads too slowly, loses its right, or if the node has missed notices, its connection
 //! ends. Redis's clients then connect and subscribe again.
@@ -72,13 +73,14 @@ impl Net {
                 work_bytes += TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name);
             }
             channels.deliver(&notice, &mut |number, delivery| {
-                work_bytes += TURN_READ_COST_BYTES + delivery.message.len();
                 let id = connection_of(number);
-                lost.extend(self.push(id, &notice, delivery).err().map(|reason| (id, reason)));
+                if id.owner() == self.id {
+                    work_bytes += TURN_READ_COST_BYTES + delivery.message.len();
+                    lost.extend(self.push(id, &notice, delivery).err().map(|reason| (id, reason)));
+                }
             });
-            lost.extend(
-                channels.lost_by(&notice).into_iter().map(|number| (connection_of(number), CloseReason::MessagesLost)),
-            );
+            let missing = channels.lost_by(&notice).into_iter().map(connection_of).filter(|id| id.owner() == self.id);
+            lost.extend(missing.map(|id| (id, CloseReason::MessagesLost)));
             // A closed connection ends its subscriptions, which needs the lock.
             drop(channels);
             lost.into_iter().for_each(|(id, reason)| self.close(id, reason));

@@ -34,7 +34,7 @@ impl PostponedPages {
 
 impl Net {
     fn room_for_pages_bytes(&mut self) -> usize {
-        let buffered_bytes = self.memory.buffered_bytes();
+        let buffered_bytes = self.memory.total_bytes();
         let room = (self.limits.buffered_bytes_max / PARTS_OF_BUFFERS).saturating_sub(buffered_bytes);
         self.postponed.full_since = (room == 0).then(|| self.postponed.full_since.unwrap_or(self.now));
         match self.postponed.full_since {

@@ -45,7 +45,7 @@ pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
 struct NetHost {
     parts: HostParts,
     unix_ms: fn() -> u64,
-    /// Only the net thread takes this lock.
+    /// Only the loops of clients take this lock, and not for a plain read.
     state: Mutex<HostState>,
 }
 
@@ -136,7 +136,7 @@ impl RespHost for NetHost {
             history_bytes: store.view().history().map_or(0, |history| history.bytes()),
             clients: state.clients,
             clients_total: state.last_client.cast_unsigned(),
-            requests_total: counters.reads.load(Relaxed) + counters.writes.load(Relaxed),
+            requests_total: counters.total(|of_loop| of_loop.reads.load(Relaxed) + of_loop.writes.load(Relaxed)),
         })
     }
 

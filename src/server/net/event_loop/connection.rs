@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BytesMut};
 use raftkv_base::api::Timeline;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{CloseReason, ClusterId, NodeId, Step};
+use raftkv_base::{CloseReason, ClusterId, Moment, NodeId, Step};
 
 use crate::metrics::Unwritten;
 use crate::net::NetLimits;
@@ -61,6 +61,8 @@ pub struct OpenConnection {
 
 #[derive(Debug)]
 pub enum ConnectionRole {
+    /// A connection on its way to a loop of clients, accepted at the time `since`. Only its handshake may run.
+    Arriving { since: Moment },
     /// A client. Every accepted connection starts with this role, since its first frame shows whether it is a peer.
     Client(Box<Conversation>),
     /// A client of a port of sessions.
@@ -154,6 +156,7 @@ impl OpenConnection {
                 ConnectionRole::Client(conversation) => conversation.buffered_bytes(),
                 ConnectionRole::Session(open) => open.buffered_bytes(),
                 ConnectionRole::Peer(peer) => peer.input.capacity() + peer.output.capacity(),
+                ConnectionRole::Arriving { .. } => 0,
                 ConnectionRole::Dialed { input, .. } => input.capacity(),
                 ConnectionRole::Lingering { output, .. } => output.capacity(),
             }
@@ -169,7 +172,7 @@ impl OpenConnection {
             ConnectionRole::Client(conversation) => conversation.has_output(),
             ConnectionRole::Session(open) => !open.output.is_empty(),
             ConnectionRole::Peer(peer) => !peer.output.is_empty(),
-            ConnectionRole::Dialed { .. } => false,
+            ConnectionRole::Arriving { .. } | ConnectionRole::Dialed { .. } => false,
             ConnectionRole::Lingering { output, .. } => !output.is_empty(),
         }
     }
@@ -208,7 +211,7 @@ impl OpenConnection {
             ConnectionRole::Session(open) => &mut open.output,
             ConnectionRole::Peer(peer) => &mut peer.output,
             ConnectionRole::Lingering { output, .. } => output,
-            ConnectionRole::Dialed { .. } => return Ok(0),
+            ConnectionRole::Arriving { .. } | ConnectionRole::Dialed { .. } => return Ok(0),
         };
         let mut total = 0;
         while self.writable && !output.is_empty() && total < bytes_max {
@@ -238,7 +241,7 @@ impl OpenConnection {
             ConnectionRole::Session(open) => (None, open.output.len()),
             ConnectionRole::Peer(peer) => (None, peer.output.len()),
             ConnectionRole::Lingering { output, .. } => (None, output.len()),
-            ConnectionRole::Dialed { .. } => (None, 0),
+            ConnectionRole::Arriving { .. } | ConnectionRole::Dialed { .. } => (None, 0),
         };
         self.unit = match (unit, self.unit) {
             (Some(number), Some((begun, since))) if number == begun => Some((begun, since)),

@@ -25,6 +25,7 @@ impl Net {
             self.listener.retry_at(),
             self.gate.deadline(self.now),
             self.stopping,
+            self.group_deadline(),
             self.sessions.as_ref().and_then(|port| port.deadline()),
         ];
         let next = deadlines.into_iter().flatten().min()?;

@@ -28,7 +28,7 @@ pub struct NodeTls {
     pub mode: TlsMode,
 }
 
-/// Only the port's own thread takes this lock.
+/// Only the loops of the port take this lock.
 type StrangerCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
 
 /// A place in the share of one address. A drop frees it.
@@ -100,6 +100,10 @@ impl Gate {
                 WARNING_PAUSE.as_secs()
             );
         }
+    }
+
+    pub fn check_soon(&mut self, id: ConnectionId) {
+        self.unchecked.push(id);
     }
 
     /// The connections for [`Transport::recheck`] in this turn. `open` lists all connections.

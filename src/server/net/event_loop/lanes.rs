@@ -112,6 +112,7 @@ impl Net {
         }
         match self.connections.get(id).map(|connection| &connection.role) {
             Some(ConnectionRole::Client(_) | ConnectionRole::Session(_)) => self.serve_client(id),
+            Some(ConnectionRole::Arriving { .. }) => self.serve_arriving(id),
             Some(ConnectionRole::Lingering { .. }) => self.serve_lingering(id),
             Some(ConnectionRole::Peer(_)) => self.serve_peer(id),
             Some(&ConnectionRole::Dialed { peer, .. }) => self.serve_dialed(id, peer),
@@ -125,6 +126,7 @@ impl Net {
         match connection.role {
             ConnectionRole::Client(_) => self.finish_client(id),
             ConnectionRole::Session(_) => self.finish_session(id),
+            ConnectionRole::Arriving { .. } => {}
             ConnectionRole::Lingering { .. } => self.finish_lingering(id),
             ConnectionRole::Peer(_) => self.finish_peer(id),
             ConnectionRole::Dialed { peer, .. } => self.finish_dialed(id, peer),

@@ -13,7 +13,8 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use raftkv_base::guard::{Guard, holds};
 
-#[derive(Debug)]
+/// The default never accepts a connection.
+#[derive(Debug, Default)]
 pub struct Listener {
     /// `None` after the listener has stopped.
     socket: Option<TcpListener>,
@@ -53,12 +54,17 @@ impl Listener {
 
     /// The time at which a paused listener tries again.
     pub fn retry_at(&self) -> Option<Instant> {
-        self.paused_until.filter(|_| self.ready && self.socket.is_some())
+        self.paused_until.filter(|_| self.is_ready())
+    }
+
+    /// Whether a connection may wait.
+    pub fn is_ready(&self) -> bool {
+        self.ready && self.socket.is_some()
     }
 
     /// Whether a connection may wait and can be accepted.
     pub fn may_accept(&self, now: Instant) -> bool {
-        self.ready && self.socket.is_some() && self.paused_until.is_none_or(|until| until <= now)
+        self.is_ready() && self.paused_until.is_none_or(|until| until <= now)
     }
 
     pub fn accept(&mut self, now: Instant, retry: Duration) -> Accepted {

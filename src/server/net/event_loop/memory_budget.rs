@@ -9,6 +9,8 @@
 //! [`NetLimits::jam_deadline`], some clients wait because others hold the memory. Then the loop closes the clients with
 //! the largest buffers.
 //!
+//! With several loops, the first budget holds for all of them together. Only a loop with more than its equal share closes clients.
+//!
 //! A shortage of buffers must not delay or close a peer: the cluster needs its heartbeats.
 
 use std::cmp::Reverse;
@@ -27,6 +29,8 @@ use crate::net::{ConnectionId, NetLimits, PeerCredit};
 pub struct MemoryBudget {
     /// The sum of [`OpenConnection::counted_bytes`].
     buffered_bytes: usize,
+    /// The claims of the other loops of the port.
+    pub others_bytes: usize,
     peer_credit: PeerCredit,
     /// Clients that wait for memory before the loop reads from them again. The key is
     /// [`NetLimits::not_read_from_bytes`].
@@ -42,6 +46,7 @@ impl MemoryBudget {
     pub fn new(peer_credit: PeerCredit) -> MemoryBudget {
         MemoryBudget {
             buffered_bytes: 0,
+            others_bytes: 0,
             peer_credit,
             waiting_clients: BTreeMap::new(),
             waiting_peers: Vec::new(),
@@ -52,6 +57,15 @@ impl MemoryBudget {
 
     pub fn buffered_bytes(&self) -> usize {
         self.buffered_bytes
+    }
+
+    /// The buffers of all loops of the port.
+    pub fn total_bytes(&self) -> usize {
+        self.buffered_bytes + self.others_bytes
+    }
+
+    pub fn has_waiting_clients(&self) -> bool {
+        self.waiting_clients.values().any(|waiting| !waiting.is_empty())
     }
 
     /// Counts the present size of this connection's buffers.
@@ -76,7 +90,7 @@ impl MemoryBudget {
     /// short deadline.
     pub fn must_client_wait(&mut self, id: ConnectionId, client: &mut OpenConnection, limits: &NetLimits) -> bool {
         let from = limits.not_read_from_bytes(client.counted_bytes);
-        let is_over = self.buffered_bytes >= from && client.must_be_peer_by.is_none();
+        let is_over = self.total_bytes() >= from && client.must_be_peer_by.is_none();
         let waits_below = (is_over && holds(Guard::BufferBounded)).then_some(from);
         let before = std::mem::replace(&mut client.waits_below_bytes, waits_below);
         if before != waits_below {
@@ -109,7 +123,7 @@ impl MemoryBudget {
 
     /// Removes the connections from the lists for which there is enough memory or credit now.
     fn take_resumable(&mut self, limits: &NetLimits) -> Vec<ConnectionId> {
-        let clients = self.waiting_clients.split_off(&(self.buffered_bytes + 1));
+        let clients = self.waiting_clients.split_off(&(self.total_bytes() + 1));
         let mut resumable: Vec<ConnectionId> = clients.into_values().flatten().collect();
         if self.peer_credit.taken_bytes() < limits.peer_credit_bytes_max {
             resumable.append(&mut self.waiting_peers);
@@ -119,7 +133,7 @@ impl MemoryBudget {
 
     /// Whether the buffers have been nearly full for [`NetLimits::jam_deadline`]. After `true`, the time starts again.
     fn was_scarce_for_long(&mut self, now: Instant, limits: &NetLimits) -> bool {
-        if self.buffered_bytes < limits.scarce_from_bytes() {
+        if self.total_bytes() < limits.scarce_from_bytes() {
             self.scarce_since = None;
             return false;
         }
@@ -136,8 +150,16 @@ impl Net {
     pub(in crate::net) fn account(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(id) {
             self.memory.recount(connection);
-            self.admission.set_memory(self.limits.memory(self.memory.buffered_bytes));
+            self.note_memory();
         }
+    }
+
+    #[inline]
+    pub(in crate::net) fn note_memory(&mut self) {
+        if self.group.is_some() {
+            self.settle_budgets();
+        }
+        self.admission.set_memory(self.limits.memory(self.memory.total_bytes()));
     }
 
     /// Closes the clients with the largest buffers, if the buffers have been nearly full for too long.
@@ -156,9 +178,11 @@ impl Net {
         holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
         let (held, mut closed) = (self.memory.buffered_bytes, 0);
         // No close frees the buffers of peers. If these counted, even idle clients would be closed.
-        let others_bytes = held - holders.iter().map(|(bytes, _)| bytes).sum::<usize>();
+        let peers_bytes = held - holders.iter().map(|(bytes, _)| bytes).sum::<usize>();
+        let (target_bytes, total_before) = (self.limits.scarce_from_bytes() / 4 * 3, self.memory.total_bytes());
         for (_, id) in holders {
-            if self.memory.buffered_bytes - others_bytes <= self.limits.scarce_from_bytes() / 4 * 3 {
+            let own_bytes = self.memory.buffered_bytes - peers_bytes;
+            if own_bytes + self.memory.others_bytes <= target_bytes || own_bytes <= self.equal_share(target_bytes) {
                 break;
             }
             self.end_for_memory(id);
@@ -169,7 +193,7 @@ impl Net {
                 "net: requests and answers filled {} MiB of buffers for {} ms; the limit is {} MiB. The {closed} \
                  connections with the largest buffers are closed: do these clients read their answers? (logged at \
                  most every {} s)",
-                held >> 20,
+                total_before >> 20,
                 self.limits.jam_deadline.as_millis(),
                 self.limits.buffered_bytes_max >> 20,
                 WARNING_PAUSE.as_secs()

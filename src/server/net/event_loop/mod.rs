@@ -76,12 +76,15 @@ use crate::net::event_loop::memory_budget::MemoryBudget;
 use crate::net::event_loop::slots::Slots;
 use crate::net::event_loop::warning_limit::WarningLimit;
 use crate::net::flights::Flights;
+use crate::net::loop_group::saturation::Saturation;
+use crate::net::loop_group::{LoopGroup, LoopRole, PortCounts};
 use crate::net::peers::handshake::Me;
 use crate::net::peers::links::Link;
 use crate::net::peers::rivals::Rivalry;
 use crate::net::sessions::SessionPort;
 use crate::net::{
-    ConnectionId, Deliver, FromNet, Gate, HostParts, NetConfig, NetLimits, PeerCredit, SharedRoster, ToNet, resp_host,
+    ConnectionId, Deliver, FromNet, Gate, HostParts, LoopId, NetConfig, NetLimits, PeerCredit, ReadRounds,
+    SharedRoster, ToNet, resp_host,
 };
 use crate::reads::Served;
 use crate::threads::{Inbox, Spin, inbox_with};
@@ -89,6 +92,8 @@ use crate::threads::{Inbox, Spin, inbox_with};
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 const EVENTS_AT_ONCE: usize = 1024;
+/// The loop asks whether it is saturated only in one of this many turns.
+const TURNS_A_LOOK: u64 = 256;
 
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
@@ -102,6 +107,10 @@ pub fn id_of(token: Token) -> ConnectionId {
 
 /// The whole state of the net thread. Any thread may call [`Net::new`]. [`Net::run`] is the net thread's main function.
 pub struct Net {
+    pub(in crate::net) id: LoopId,
+    /// `None`: this is the only loop of its port.
+    pub(in crate::net) group: Option<Box<LoopGroup>>,
+    saturation: Saturation,
     pub(in crate::net) me: Me,
     pub(in crate::net) roster: SharedRoster,
     pub(in crate::net) resp_host: Arc<dyn RespHost>,
@@ -114,7 +123,7 @@ pub struct Net {
     letters_taken: usize,
     /// Size of the messages that peers sent in the last turn.
     pub(in crate::net) from_peers_bytes: usize,
-    spin: Spin,
+    pub(in crate::net) spin: Spin,
     /// The threads that look up names send their answers here.
     pub(in crate::net) to_self: Mailbox,
     pub(in crate::net) listener: Listener,
@@ -128,8 +137,9 @@ pub struct Net {
     pub(in crate::net) postponed: PostponedPages,
     deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
     pub(in crate::net) admission: Admission,
-    /// Number of accepted connections that have not identified themselves as peers.
-    pub(in crate::net) clients_open: usize,
+    pub(in crate::net) counts: Arc<PortCounts>,
+    /// The reads of connections that wait for a confirmation. Only the loops of a group hold reads.
+    pub(in crate::net) rounds: ReadRounds<(ConnectionId, Vec<Asked>)>,
     pub(in crate::net) counters: Arc<NetCounters>,
     pub(in crate::net) stopwatch: NetMeter,
     pub(in crate::net) flights: Flights,
@@ -170,9 +180,18 @@ impl Net {
         to_consensus: Box<dyn Deliver>,
         peer_credit: PeerCredit,
     ) -> io::Result<(Net, Mailbox)> {
+        Net::with_id(LoopId::FIRST, config, to_consensus, peer_credit)
+    }
+
+    pub(in crate::net) fn with_id(
+        id: LoopId,
+        config: NetConfig,
+        to_consensus: Box<dyn Deliver>,
+        peer_credit: PeerCredit,
+    ) -> io::Result<(Net, Mailbox)> {
         let poll = Poll::new()?;
         let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
-        let listener = Listener::new(config.listener, poll.registry(), LISTENER)?;
+        let listener = config.listener.map(|socket| Listener::new(socket, poll.registry(), LISTENER));
         let (limits, now) = (Arc::new(config.limits), Instant::now());
         let mut links: BTreeMap<NodeId, Link> =
             config.me.peers().map(|peer| (peer.id, Link::new(peer.clone(), &limits, now))).collect();
@@ -189,6 +208,9 @@ impl Net {
             seed: config.seed,
         };
         let net = Net {
+            id,
+            group: None,
+            saturation: Saturation::new(now),
             roster: SharedRoster::of(&config.me),
             resp_host: resp_host(host_parts, || unix_ms(SystemTime::now())),
             me: config.me,
@@ -199,19 +221,20 @@ impl Net {
             from_peers_bytes: 0,
             spin: config.spin,
             to_self: mailbox.clone(),
-            listener,
+            listener: listener.transpose()?.unwrap_or_default(),
             gate: Gate::new(config.tls, Anonymous::Refused, limits.connections_max),
-            connections: Slots::with_capacity(limits.connections_max),
+            connections: Slots::new(id, limits.connections_max),
             lanes: Lanes::default(),
             spent_bytes: 0,
             postponed: PostponedPages::default(),
             memory: MemoryBudget::new(peer_credit),
             deadlines: BinaryHeap::new(),
             admission: Admission::new(limits.requests_max),
-            clients_open: 0,
+            counts: Arc::default(),
+            rounds: ReadRounds::new(id.first_slot()),
             counters,
             notices: Notices::default(),
-            flights: Flights::new(config.stages.clone()),
+            flights: Flights::new(id, config.stages.clone()),
             stopwatch: NetMeter::new(config.stages),
             to_consensus,
             chunk: vec![0; limits.read_chunk_bytes],
@@ -247,6 +270,7 @@ impl Net {
 
     /// Runs the loop. Returns after [`ToNet::Stop`], or when the system's poll fails.
     pub fn run(mut self) -> io::Result<()> {
+        self.prepare_thread();
         while !self.is_stopped() {
             self.turn()?;
         }
@@ -258,8 +282,15 @@ impl Net {
 
     pub(in crate::net) fn turn(&mut self) -> io::Result<()> {
         self.sleep()?;
-        self.counters.turns.fetch_add(1, Ordering::Relaxed);
+        let turns = self.counters.turns.fetch_add(1, Ordering::Relaxed);
         self.now = Instant::now();
+        if self.group.is_some() {
+            self.note_memory();
+            self.maybe_find_idle_again();
+        }
+        if turns.is_multiple_of(TURNS_A_LOOK) && self.saturation.is_due(self.now) && self.serves_clients() {
+            self.saturation.look(self.now, turns);
+        }
         if !holds(Guard::ClockAfterRequest) {
             self.clock_at_turn = (self.clock)();
         }
@@ -274,24 +305,39 @@ impl Net {
         self.maybe_accept();
         self.serve_clients();
         self.deliver_notices();
-        self.deliver_from_desk();
+        self.deliver_gathered();
         self.to_consensus.turn_ends();
         self.close_overdue();
         self.finish_clients();
         self.maybe_close_largest();
-        self.deliver_from_desk();
+        self.deliver_gathered();
         // Some requests waited for an answer that came in this turn. `finish_clients` has delivered them just now.
         self.to_consensus.turn_ends();
         self.stopwatch.end_turn();
         self.flights.end_turn(self.stopwatch.looked());
         // This step comes last, so that it sees all memory that this turn freed. Otherwise, the thread could sleep
         // although these connections have work.
+        if self.group.is_some() {
+            self.note_memory();
+        }
         self.resume_waiting();
         self.resume_pages();
         self.counters.watchers.store(self.admission.waiting_polls, Ordering::Relaxed);
         self.counters.set_buffered(self.memory.buffered_bytes());
         self.end_sessions_turn();
         Ok(())
+    }
+
+    fn serves_clients(&self) -> bool {
+        matches!(self.role(), None | Some(LoopRole::Clients))
+    }
+
+    /// Passes on the requests that several connections share.
+    fn deliver_gathered(&mut self) {
+        self.deliver_from_desk();
+        if let Some(confirmation) = self.rounds.close_round() {
+            self.to_consensus.deliver(confirmation);
+        }
     }
 
     fn sleep(&mut self) -> io::Result<()> {
@@ -339,6 +385,7 @@ impl Net {
     fn note_events(&mut self) {
         let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
         for event in &events {
+            self.saturation.events += 1;
             match event.token() {
                 LISTENER => self.listener.on_ready(),
                 WAKER => {}
@@ -371,6 +418,7 @@ impl Net {
             self.letters_taken += 1;
             match letter {
                 Letter::Drain => self.on_drain(),
+                Letter::FromGroup(letter) => self.on_group_letter(letter),
                 Letter::Resolved(resolved) => self.on_resolved(resolved),
                 Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
                 Letter::Event(ToNet::Send { message }) => self.on_send(message),
@@ -397,9 +445,9 @@ impl Net {
         self.counters.count_closed(reason);
         self.counters.open.fetch_sub(1, Ordering::Relaxed);
         self.memory.release(&connection);
-        self.admission.set_memory(self.limits.memory(self.memory.buffered_bytes()));
+        self.note_memory();
         if connection.counts_as_client() {
-            self.clients_open -= 1;
+            self.count_one_client_less();
         }
         match connection.role {
             ConnectionRole::Client(conversation) => self.admission.give_back(conversation.undispatched()),

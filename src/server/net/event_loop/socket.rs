@@ -84,6 +84,10 @@ impl Socket {
         registry.register(&mut SourceFd(&self.as_fd().as_raw_fd()), token, Interest::READABLE | Interest::WRITABLE)
     }
 
+    pub fn deregister(&self, registry: &Registry) -> io::Result<()> {
+        registry.deregister(&mut SourceFd(&self.as_fd().as_raw_fd()))
+    }
+
     /// The next byte, which stays in the socket. 0 at the end of the input.
     pub fn peek(&self) -> io::Result<u8> {
         let mut byte = [0];

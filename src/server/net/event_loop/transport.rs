@@ -9,13 +9,13 @@
 //! | authenticated | [`Transport::recheck`] fails | the caller closes it |
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use raftkv_base::NodeId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{STRANGER_BYTES_MAX, STRANGER_DEADLINE};
-use raftkv_tls::{Anonymous, TlsMode, TlsSession, Trust, node_name};
+use raftkv_tls::{Anonymous, TlsMode, TlsSession, Trust};
 
 use super::gate::{NodeTls, Stranger};
 use super::socket::Socket;
@@ -38,6 +38,8 @@ struct Security {
     until: Option<Instant>,
     /// The node that the other side must be. `None`: a client.
     node: Option<NodeId>,
+    /// The files at the end of the handshake.
+    checked_with: Option<Weak<Trust>>,
 }
 
 #[derive(Debug)]
@@ -66,16 +68,23 @@ impl Transport {
         stranger: Option<Stranger>,
     ) -> Transport {
         let until = stranger.is_some().then(|| Instant::now() + STRANGER_DEADLINE);
-        let security = Security { tls, stage: TlsStage::Undecided(anonymous), stranger, until, node: None };
+        let security =
+            Security { tls, stage: TlsStage::Undecided(anonymous), stranger, until, node: None, checked_with: None };
         Transport { socket, security: Some(Box::new(security)) }
     }
 
     /// Begins TLS on a new connection to `peer`.
     pub fn encrypt(&mut self, tls: &NodeTls, peer: NodeId) -> io::Result<()> {
         let trust = tls.certificates.trust();
-        let stage = TlsStage::Encrypted { session: Box::new(trust.dial(&node_name(peer))?), begun_with: Some(trust) };
-        self.security =
-            Some(Box::new(Security { tls: tls.clone(), stage, stranger: None, until: None, node: Some(peer) }));
+        let stage = TlsStage::Encrypted { session: Box::new(trust.dial_peer(peer)?), begun_with: Some(trust) };
+        self.security = Some(Box::new(Security {
+            tls: tls.clone(),
+            stage,
+            stranger: None,
+            until: None,
+            node: Some(peer),
+            checked_with: None,
+        }));
         Ok(())
     }
 
@@ -138,6 +147,25 @@ impl Transport {
         self.security.as_deref().map_or(Ok(()), Security::check)
     }
 
+    /// Whether the files are still those of the handshake. It is also true without a finished handshake.
+    pub fn is_checked_with_current_files(&self) -> bool {
+        let Some(Security { tls, checked_with: Some(checked_with), .. }) = self.security.as_deref() else {
+            return true;
+        };
+        checked_with.as_ptr() == Arc::as_ptr(&tls.certificates.trust())
+    }
+
+    /// Like [`Transport::read`], but all input after the handshake stays for a later read. `buffer` is only scratch space.
+    pub fn go_on_with_handshake(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        let Some(security) = &mut self.security else { return Ok(()) };
+        if let TlsStage::Undecided(anonymous) = security.stage {
+            security.decide(self.socket.peek()?, anonymous)?;
+        }
+        let TlsStage::Encrypted { session, .. } = &mut security.stage else { return Ok(()) };
+        let (received, received_bytes) = (session.receive(&mut self.socket, buffer), session.received_bytes());
+        security.after_read(received, received_bytes)
+    }
+
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(security) = &mut self.security else { return self.socket.read(into) };
         let read = security.read(&mut self.socket, into);
@@ -193,6 +221,10 @@ impl Security {
             }
             TlsStage::Encrypted { session, .. } => (session.read(socket, into), session.received_bytes()),
         };
+        self.after_read(read, received_bytes)
+    }
+
+    fn after_read<T>(&mut self, read: io::Result<T>, received_bytes: usize) -> io::Result<T> {
         self.maybe_end_handshake()?;
         if self.until.is_some() && received_bytes > STRANGER_BYTES_MAX {
             return Err(io::Error::new(ErrorKind::PermissionDenied, "it has sent too much without a certificate"));
@@ -218,6 +250,8 @@ impl Security {
             (self.stranger, self.until) = (None, None);
         }
         // A revocation during the handshake found no certificate to check.
-        if Arc::ptr_eq(&begun_with, &self.tls.certificates.trust()) { Ok(()) } else { self.check() }
+        let current = self.tls.certificates.trust();
+        self.checked_with = Some(Arc::downgrade(&current));
+        if Arc::ptr_eq(&begun_with, &current) { Ok(()) } else { self.check() }
     }
 }

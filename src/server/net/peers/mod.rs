@@ -12,6 +12,7 @@ pub(in crate::net) mod links;
 pub(in crate::net) mod rivals;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
 use raftkv_base::guard::{Guard, holds};
@@ -74,7 +75,7 @@ impl Net {
         let (cluster, attempt, heard_at) = (hello.from.cluster, hello.attempt, self.now);
         connection.role = ConnectionRole::Peer(PeerInput { from, cluster, process, attempt, heard_at, input, output });
         connection.must_be_peer_by = None;
-        self.clients_open -= 1;
+        self.count_one_client_less();
         self.inbound.insert(from, id);
         self.to_consensus.deliver(FromNet::InboundUp { peer: from });
         // The older connection ends before the first message of the new one is delivered. So no older message can
@@ -158,7 +159,7 @@ impl Net {
         let ConnectionRole::Peer(peer) = &mut connection.role else { return };
         let mut output = std::mem::take(&mut peer.output);
         raftkv_wire::encode_hello_reply(&self.me.refusal(why), &mut output);
-        self.clients_open += 1; // every lingering connection counts as a client's
+        self.counts.clients.fetch_add(1, Ordering::Relaxed); // every lingering connection counts as a client's
         self.linger(older, output, CloseReason::Superseded);
     }
 

@@ -6,6 +6,7 @@
 //! | request | way |
 //! |---|---|
 //! | a short read under a lease | answered at once |
+//! | another short read, in a loop of a group | waits for the confirmation of this turn, and is then answered here |
 //! | a get that equals the one before it in this turn | shares its ticket |
 //! | a small write | joins the run of this turn, whichever connection it comes from |
 //! | any other | its own ticket |
@@ -24,7 +25,10 @@ use super::session::Tag;
 use crate::metrics::NetCounters;
 use crate::net::clients::user::has_secret;
 use crate::net::flights::{UnreadAnswer, is_large};
-use crate::net::{Admission, ConnectionId, FlightId, FromNet, Origin, Requester, Slots};
+use crate::net::{
+    Admission, Confirmation, ConnectionId, FlightId, FromNet, LoopId, Origin, ReadRounds, Requester, Slots,
+    is_confirmation,
+};
 use crate::reads::Served;
 
 /// This bit of a slot marks the id of a ticket.
@@ -59,6 +63,12 @@ enum TicketKind {
     Run,
 }
 
+struct HeldRead {
+    request: Request,
+    requester: Requester,
+    asker: (ConnectionId, Tag),
+}
+
 pub struct Desk {
     served: Arc<Served>,
     counters: Arc<NetCounters>,
@@ -72,6 +82,9 @@ pub struct Desk {
     run: (WriteRun, Askers),
     /// The client of the open get and the open run. Only its own requests join them.
     requester: Requester,
+    /// `None`: consensus answers all reads without a lease.
+    rounds: Option<ReadRounds<HeldRead>>,
+    owner: LoopId,
     events: Vec<FromNet>,
     has_stopped: bool,
 }
@@ -119,11 +132,17 @@ impl Remote<'_> {
 
 impl Desk {
     pub fn new(served: Arc<Served>, counters: Arc<NetCounters>, requests_max: usize) -> Desk {
+        Desk::of_loop(LoopId::FIRST_OF_SESSIONS, served, counters, requests_max)
+    }
+
+    pub fn of_loop(owner: LoopId, served: Arc<Served>, counters: Arc<NetCounters>, requests_max: usize) -> Desk {
         Desk {
+            rounds: None,
+            owner,
             served,
             counters,
             admission: Admission::new(requests_max),
-            tickets: Slots::with_capacity(0),
+            tickets: Slots::new(owner, 0),
             polls: BTreeMap::new(),
             certified: BTreeMap::new(),
             get: None,
@@ -132,6 +151,15 @@ impl Desk {
             events: Vec::new(),
             has_stopped: false,
         }
+    }
+
+    /// The desk answers short reads itself, also without a lease.
+    pub fn with_rounds(self) -> Desk {
+        Desk { rounds: Some(ReadRounds::new(self.owner.first_slot() | TICKET_BIT)), ..self }
+    }
+
+    pub(in crate::net) fn admission(&mut self) -> &mut Admission {
+        &mut self.admission
     }
 
     /// `clock` must sample the node's clock anew at each call.
@@ -151,15 +179,13 @@ impl Desk {
 
     /// The events for consensus since the last call.
     pub fn take_events(&mut self) -> std::vec::Drain<'_, FromNet> {
-        self.issue_get();
-        self.issue_run();
+        self.issue_gathered();
         self.events.drain(..)
     }
 
     /// Like [`Desk::take_events`], with the connection of the first asker of each request.
     pub fn take_events_with_askers(&mut self) -> impl Iterator<Item = (FromNet, Option<ConnectionId>)> {
-        self.issue_get();
-        self.issue_run();
+        self.issue_gathered();
         self.events.drain(..).map(|event| {
             let asker =
                 if let FromNet::Request { origin, .. } = &event { first_asker(&self.tickets, origin) } else { None };
@@ -173,6 +199,9 @@ impl Desk {
 
     /// Passes the answer to each asker of the ticket.
     pub fn on_reply(&mut self, origin: Origin, reply: Reply, mut pass: impl FnMut(ConnectionId, Tag, Answer)) {
+        if is_confirmation(&origin) {
+            return self.on_confirmation(&origin, reply, pass);
+        }
         let Some(Ticket { mut askers, kind }) = self.tickets.remove(ticket_of(&origin)) else { return };
         self.counters.count_reply(&reply, askers.len() as u32);
         self.admission.give_back(askers.len());
@@ -206,6 +235,10 @@ impl Desk {
     pub fn stop(&mut self, mut pass: impl FnMut(ConnectionId, Tag, Answer)) {
         self.take_events();
         self.has_stopped = true;
+        let refusal = Confirmation::Failed(Reply { result: Err(stopped()), leader: None });
+        for held in self.rounds.as_mut().map(ReadRounds::take_all).unwrap_or_default() {
+            self.answer_held(held, &refusal, &mut pass);
+        }
         for id in self.tickets.ids() {
             let is_write =
                 self.tickets.get(id).is_some_and(|open| matches!(open.kind, TicketKind::Write | TicketKind::Run));
@@ -239,6 +272,45 @@ impl Desk {
             self.issue_get();
             self.issue_run();
             self.requester = requester;
+        }
+    }
+
+    fn issue_gathered(&mut self) {
+        self.issue_get();
+        self.issue_run();
+        self.events.extend(self.rounds.as_mut().and_then(ReadRounds::close_round));
+    }
+
+    fn on_confirmation(&mut self, origin: &Origin, reply: Reply, mut pass: impl FnMut(ConnectionId, Tag, Answer)) {
+        let Some(mut rounds) = self.rounds.take() else { return };
+        rounds.on_reply(origin, reply);
+        while let Some((round, confirmation)) = rounds.take_answered() {
+            round.into_iter().for_each(|held| self.answer_held(held, &confirmation, &mut pass));
+        }
+        self.rounds = Some(rounds);
+    }
+
+    fn answer_held(
+        &mut self,
+        held: HeldRead,
+        confirmation: &Confirmation,
+        mut pass: impl FnMut(ConnectionId, Tag, Answer),
+    ) {
+        let HeldRead { request, requester, asker } = held;
+        let reply = match confirmation {
+            Confirmation::Given { revision, .. } => {
+                self.served.read_confirmed(requester.caller, *revision, |view| view.answer(&request, None))
+            }
+            Confirmation::Failed(refusal) => Some(refusal.clone()),
+            Confirmation::Declined => None,
+        };
+        if let Some(reply) = reply {
+            self.counters.count_reply(&reply, 1);
+            self.admission.give_back(1);
+            pass(asker.0, asker.1, reply.result);
+        } else {
+            self.turn_to(requester.caller, requester.address());
+            self.issue(request, smallvec![asker], TicketKind::Read);
         }
     }
 
@@ -331,6 +403,11 @@ impl Visit<'_> {
             if let Err(request) = desk.join_run(request, asker) {
                 desk.issue(request, smallvec![asker], TicketKind::Write);
             }
+        } else if let Some(rounds) = &mut desk.rounds
+            && request.describe().is_short_read()
+            && desk.served.may_read_unseen(caller, &request)
+        {
+            rounds.add(HeldRead { request, requester: desk.requester, asker });
         } else if matches!(request, Request::Get { .. }) {
             desk.share_get(request, asker);
         } else if request.describe().wait().is_some() {

@@ -1,4 +1,4 @@
-//! The event loop's work for a port of sessions. The HTTP port is one: it runs a second loop, which has no peers.
+//! The event loop's work for a port of sessions. The HTTP port is one: it has loops of its own, without peers.
 //!
 //! A [`ClientSession`] turns the bytes of a connection into requests, and their answers into bytes. All sessions ask one [`Desk`],
 //! which reads by lease or talks to consensus. Both are pure. This file connects them to the loop's sockets, deadlines and memory.
@@ -23,37 +23,40 @@ use raftkv_base::{CloseReason, Moment};
 use raftkv_tls::Anonymous;
 pub use session::{ClientSession, Standing, Tag};
 
-use crate::metrics::{MeasuringLoop, NetCounters};
+use crate::metrics::NetCounters;
 use crate::net::event_loop::Net;
 use crate::net::event_loop::connection::ConnectionRole;
 use crate::net::event_loop::gate::Gate;
 use crate::net::flights::Departure;
-use crate::net::{ConnectionId, Deliver, FromNet, Mailbox, NetConfig, NetLimits, Origin, PeerCredit, SharedRoster};
+use crate::net::{
+    ConnectionId, Deliver, FromNet, LoopId, Mailbox, NetConfig, NetLimits, Origin, PeerCredit, SharedRoster,
+};
 
 /// The longest time for which a port drains.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
 /// A connection keeps a written buffer up to this size for its next answers.
 const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
 
+/// Makes the session of a connection that was accepted at this time.
+pub type SessionOpener = Arc<dyn Fn(Moment) -> Box<dyn ClientSession> + Send + Sync>;
+
 pub struct SessionSettings {
     pub listener: TcpListener,
     pub limits: NetLimits,
-    /// The loop of the port writes them.
+    /// The first loop of the port writes them.
     pub counters: Arc<NetCounters>,
-    /// Makes the session of a connection that was accepted at this time.
-    pub open: Box<dyn FnMut(Moment) -> Box<dyn ClientSession> + Send>,
+    pub open: SessionOpener,
 }
 
 pub(in crate::net) struct SessionPort {
-    open: Box<dyn FnMut(Moment) -> Box<dyn ClientSession> + Send>,
-    desk: Desk,
+    open: SessionOpener,
+    pub desk: Desk,
     /// The node's clock at the start of this turn.
     now: Moment,
-    /// The number of connections that are [`Standing::Endless`].
-    endless: usize,
     is_draining: bool,
     drains_until: Option<Instant>,
-    after_drain: Box<dyn FnMut() + Send>,
+    /// Each loop of the port calls it once.
+    after_drain: Arc<dyn Fn() + Send + Sync>,
 }
 
 pub struct OpenSession {
@@ -109,7 +112,13 @@ impl SessionPort {
         self.drains_until
     }
 
-    pub fn open(&mut self) -> ConnectionRole {
+    pub fn for_further_loop(&self, net: &Net) -> Box<SessionPort> {
+        let (open, after_drain) = (Arc::clone(&self.open), Arc::clone(&self.after_drain));
+        let desk = net.new_desk().with_rounds();
+        Box::new(SessionPort { open, desk, now: self.now, is_draining: false, drains_until: None, after_drain })
+    }
+
+    pub fn open(&self) -> ConnectionRole {
         ConnectionRole::Session(Box::new(OpenSession {
             session: (self.open)(self.now),
             output: BytesMut::new(),
@@ -123,28 +132,31 @@ impl SessionPort {
 }
 
 impl Net {
-    /// A loop for sessions. `config` names no peers. `after_drain` must make the node stop.
+    /// A loop for sessions. `config` names no peers. Each loop of the port calls `after_drain` once, and the last call must make
+    /// the node stop.
     pub fn for_sessions(
         config: NetConfig,
-        open: Box<dyn FnMut(Moment) -> Box<dyn ClientSession> + Send>,
+        open: SessionOpener,
         shared: (SharedRoster, Arc<NetCounters>),
         to_consensus: Box<dyn Deliver>,
-        after_drain: Box<dyn FnMut() + Send>,
+        after_drain: Arc<dyn Fn() + Send + Sync>,
     ) -> io::Result<(Net, Mailbox)> {
-        let (mut net, mailbox) = Net::new(config, to_consensus, PeerCredit::default())?;
+        let (mut net, mailbox) = Net::with_id(LoopId::FIRST_OF_SESSIONS, config, to_consensus, PeerCredit::default())?;
         (net.roster, net.counters) = shared;
-        net.stopwatch.measuring = MeasuringLoop::Sessions;
         net.gate = Gate::new(net.gate.tls.take(), Anonymous::Admitted, net.limits.connections_max);
         net.sessions = Some(Box::new(SessionPort {
             open,
-            desk: Desk::new(Arc::clone(&net.served), net.counters(), net.limits.requests_max),
+            desk: net.new_desk(),
             now: (net.clock)(),
-            endless: 0,
             is_draining: false,
             drains_until: None,
             after_drain,
         }));
         Ok((net, mailbox))
+    }
+
+    fn new_desk(&self) -> Desk {
+        Desk::of_loop(self.id, Arc::clone(&self.served), self.counters(), self.limits.requests_max)
     }
 
     // ---- the turn ----------------------------------------------------------------------------------------------
@@ -265,8 +277,8 @@ impl Net {
         let circumstances = Circumstances {
             now: port.now,
             is_stranger: connection.transport.is_stranger(),
-            buffered_bytes: self.memory.buffered_bytes(),
-            is_full_of_watches: !open.is_endless && port.endless >= slots - slots / 8,
+            buffered_bytes: self.memory.total_bytes(),
+            is_full_of_watches: !open.is_endless && self.counts.endless.load(Ordering::Relaxed) >= slots - slots / 8,
             is_draining: port.is_draining,
         };
         let certificate_name = || connection.transport.certificate_name();
@@ -280,8 +292,11 @@ impl Net {
             connection.unread.get_or_insert(*unread);
         }
         let is_endless = open.session.standing() == Standing::Endless;
-        port.endless = port.endless + usize::from(is_endless) - usize::from(open.is_endless);
-        open.is_endless = is_endless;
+        match (std::mem::replace(&mut open.is_endless, is_endless), is_endless) {
+            (false, true) => _ = self.counts.endless.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.counts.endless.fetch_sub(1, Ordering::Relaxed),
+            _ => {}
+        }
         let wakes_at = open.session.wakes_at();
         if wakes_at != open.wake.map(|(at, _)| at) {
             open.wake = wakes_at.map(|at| (at, self.now + at.since(port.now)));
@@ -299,7 +314,8 @@ impl Net {
             self.spent_bytes += made_bytes;
         }
         self.account(id);
-        while self.memory.buffered_bytes() > self.limits.buffered_bytes_max {
+        let bytes_max = self.limits.buffered_bytes_max;
+        while self.memory.total_bytes() > bytes_max && self.memory.buffered_bytes() > self.equal_share(bytes_max) {
             self.close_largest_session();
         }
     }
@@ -338,7 +354,7 @@ impl Net {
         self.visit(id, |open, visit| open.session.on_close(visit));
         let was_endless = self.session_of(id).is_some_and(|open| open.is_endless);
         if let Some(port) = &mut self.sessions {
-            port.endless -= usize::from(was_endless);
+            self.counts.endless.fetch_sub(usize::from(was_endless), Ordering::Relaxed);
             port.desk.on_close(id);
         }
     }
@@ -349,15 +365,22 @@ impl Net {
         self.idle_sessions().next().is_some()
     }
 
-    pub(in crate::net) fn longest_idle_session(&self) -> Option<ConnectionId> {
-        self.idle_sessions().min().map(|(_, id)| id)
+    /// With the time since which it is idle.
+    pub(in crate::net) fn longest_idle_session(&self) -> Option<(Moment, ConnectionId)> {
+        self.idle_sessions().min()
     }
 
     fn idle_sessions(&self) -> impl Iterator<Item = (Moment, ConnectionId)> {
         let idle_since = |id: ConnectionId| {
             let connection = self.connections.get(id).filter(|open| !open.readable && !open.has_output())?;
-            let ConnectionRole::Session(open) = &connection.role else { return None };
-            if let Standing::Idle { since } = open.session.standing() { Some((since, id)) } else { None }
+            match &connection.role {
+                ConnectionRole::Arriving { since } => Some((*since, id)),
+                ConnectionRole::Session(open) => match open.session.standing() {
+                    Standing::Idle { since } => Some((since, id)),
+                    _ => None,
+                },
+                _ => None,
+            }
         };
         self.connections.ids().into_iter().filter_map(idle_since)
     }

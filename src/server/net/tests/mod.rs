@@ -4,6 +4,7 @@
 mod clients;
 mod conversation;
 mod desk;
+mod groups;
 mod hostile;
 mod leases;
 mod links;
@@ -145,7 +146,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
             known: known(peers.iter().map(|(id, address)| member(*id, address.to_string())).collect()),
         },
         optional_addresses: Vec::new(),
-        listener,
+        listener: Some(listener),
         limits,
         // With this setting, the tests also cover polling.
         spin: Spin::new(Duration::from_micros(100)),
@@ -159,7 +160,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
 impl Node {
     /// Starts a net thread. Its events for consensus wait in `from_net`.
     fn start(config: NetConfig) -> Node {
-        let (id, address) = (config.me.id.get(), config.listener.local_addr().unwrap());
+        let (id, address) = (config.me.id.get(), config.listener.as_ref().unwrap().local_addr().unwrap());
         let (to_test, from_net) = unbounded();
         let credit = PeerCredit::default();
         let deliver = Box::new(move |event: FromNet| drop(to_test.send(event)));

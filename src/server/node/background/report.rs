@@ -58,6 +58,7 @@ fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         join,
         history,
         slow_threshold,
+        net_threads,
         tls,
         tls_mode,
     } = more;
@@ -69,6 +70,7 @@ fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         fact("budget for the memory", shown(memory_bytes_max)),
         fact("budget for the history", format!("{}, {} s", mebibytes(history.bytes_max), history.age_max.as_secs())),
         fact("threshold of slow requests", slow_threshold.map_or("adaptive".to_string(), raftkv_base::brief)),
+        fact("threads for the clients of each port", net_threads.to_string()),
         fact("TLS", tls.as_ref().map_or("off", |_| tls_mode.as_str())),
         fact("joins the cluster at", if join.is_empty() { "none".to_string() } else { join.join(", ") }),
     ]

@@ -18,7 +18,11 @@ fn raised(limit: &Rlimit, open_max: Option<u64>) -> Option<Rlimit> {
 
 /// Raises the soft limit on open files as far as allowed. Returns the number of connections for which it has room, at
 /// most `wanted`.
-pub fn effective_connections(wanted: usize, warnings: &mut Vec<String>) -> Result<usize, NodeError> {
+pub fn effective_connections(
+    wanted: usize,
+    net_threads: usize,
+    warnings: &mut Vec<String>,
+) -> Result<usize, NodeError> {
     let limit = getrlimit(Resource::Nofile);
     if let Some(raised) = raised(&limit, OPEN_MAX)
         && let Err(error) = setrlimit(Resource::Nofile, raised)
@@ -26,10 +30,13 @@ pub fn effective_connections(wanted: usize, warnings: &mut Vec<String>) -> Resul
         warnings.push(format!("the limit on open files stays at {:?}: {error}", limit.current));
     }
     let Some(descriptors) = getrlimit(Resource::Nofile).current else { return Ok(wanted) };
-    match descriptors.checked_sub(DESCRIPTORS_RESERVED) {
+    // Each further loop has a poll and a waker. Each of the two ports also has a loop for handshakes.
+    let further_loops = if net_threads > 1 { 2 * (net_threads as u64 + 1) } else { 0 };
+    let reserved = DESCRIPTORS_RESERVED + 2 * further_loops;
+    match descriptors.checked_sub(reserved) {
         Some(room) if room > 0 => Ok(wanted.min(usize::try_from(room).unwrap_or(usize::MAX))),
         _ => Err(NodeError::Configuration(format!(
-            "the limit on open files is {descriptors}, and a node needs more than {DESCRIPTORS_RESERVED}; raise it \
+            "the limit on open files is {descriptors}, and a node needs more than {reserved}; raise it \
              (ulimit -n)"
         ))),
     }

@@ -28,7 +28,7 @@ use raftkv_base::{Moment, Role, Step, Term};
 
 use super::writes::request_writes::Writes;
 use super::{Effects, Replica};
-use crate::net::{Origin, ToNet};
+use crate::net::{Origin, ToNet, is_confirmation};
 
 impl Replica {
     pub(super) fn on_request(
@@ -107,7 +107,7 @@ impl Replica {
         deadline: Moment,
         effects: &mut Effects,
     ) {
-        let Waiter::Client(_, if_not_leading) = waiter else { unreachable!("it is a request of an own client") };
+        let Waiter::Client(origin, if_not_leading) = waiter else { unreachable!("it is a request of an own client") };
         if let Request::Transfer { to } = request
             && self.raft.is_handing_over()
         {
@@ -136,6 +136,13 @@ impl Replica {
             && !self.waiting.has_forwarded_reads_here();
         let if_not_leading = match if_not_leading {
             _ if request.is_for_backup() || matches!(request, Request::Login(_)) => IfNotLeading::Read,
+            IfNotLeading::Read if !may_read && is_confirmation(&origin) => {
+                return self.refuse(
+                    waiter,
+                    Error::new(ErrorCode::NotLeader, "this node's state serves no reads"),
+                    effects,
+                );
+            }
             IfNotLeading::Read if !may_read || request.describe().is_about_members() => IfNotLeading::Forward,
             otherwise => otherwise,
         };

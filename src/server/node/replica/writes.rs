@@ -33,7 +33,6 @@ use super::requests::admit::NewEntry;
 use super::requests::in_progress::PendingWrite;
 use super::requests::reply;
 use super::{Effects, Replica};
-use crate::reads::Served;
 
 impl Replica {
     pub(super) fn on_truncated(&mut self, from: LogIndex, effects: &mut Effects) {
@@ -158,7 +157,7 @@ impl Replica {
             bytes += entry.cost_bytes();
             if bytes >= APPLY_SLICE_BYTES {
                 bytes = 0;
-                Served::let_readers_in(&mut state);
+                state.let_readers_in();
             }
         }
         drop(state); // readers must not wait while the entries are freed

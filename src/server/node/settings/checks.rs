@@ -187,10 +187,15 @@ pub fn more(more: &MoreSettings) -> Result<(), String> {
         snapshot_log_bytes_min: _, // with zero, the node takes one snapshot after the other
         history: _,                // with zero, the leader trims at each tick
         slow_threshold: _,         // with zero, the node lists each request
+        net_threads,
         data_bytes_max,
         memory_bytes_max,
         join: _, // the client library says which address it can't use
     } = more;
+    let threads_max = raftkv_base::limits::NET_THREADS_MAX;
+    if !(1..=threads_max).contains(net_threads) {
+        return Err(format!("net_threads is {net_threads}; use 1 to {threads_max}"));
+    }
     at_least("data_bytes_max", &data_bytes_max.unwrap_or(1), 1)?;
     at_least("memory_bytes_max", &memory_bytes_max.unwrap_or(1), 1)
 }

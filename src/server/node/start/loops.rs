@@ -1,59 +1,106 @@
-//! The event loops of a node, and the way from consensus to them. The second loop runs only in a node with an HTTP port.
+//! The event loops of a node, and the way from consensus to them. Each port has one loop, unless the operator asks for more.
 
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use super::{Node, NodeError, ToConsensus};
 use crate::net::event::Letter;
-use crate::net::{KnownMembers, Mailbox, Me, Net, NetConfig, Outbox, SessionSettings, ToNet, is_ticket};
+use crate::net::{KnownMembers, LoopId, LoopRole, Mailbox, Me, Net, NetConfig, Outbox, SessionSettings, ToNet};
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::{End, Ender, spawn};
-use crate::threads::Spin;
+use crate::threads::{InboxSender, Spin};
+
+/// The loops of one port before they run, in the order of their ids.
+pub struct PortLoops {
+    nets: Vec<Net>,
+    pub mailboxes: Vec<Mailbox>,
+}
+
+impl PortLoops {
+    /// `first` gets further loops if there are several `client_loops`.
+    pub fn new(
+        mut first: (Net, Mailbox),
+        client_loops: usize,
+        consensus: &InboxSender<ConsensusEvent>,
+    ) -> io::Result<PortLoops> {
+        let further = first.0.add_loops(client_loops, || ToConsensus::boxed(consensus))?;
+        let (nets, mailboxes) = [first].into_iter().chain(further).unzip();
+        Ok(PortLoops { nets, mailboxes })
+    }
+
+    /// The names of the threads begin with `name`. Without one of its loops, the node must end.
+    pub fn spawn(self, name: &str, ender: &Ender) -> io::Result<Vec<JoinHandle<io::Result<()>>>> {
+        let mut client_loops = 0;
+        let spawn_one = |net: Net| {
+            let name = match net.role() {
+                None | Some(LoopRole::First) => name.to_string(),
+                Some(LoopRole::Handshakes) => format!("{name}-tls"),
+                Some(LoopRole::Clients) => {
+                    client_loops += 1;
+                    format!("{name}-c{client_loops}")
+                }
+            };
+            let on_failure = ender.clone();
+            let report = move |error: &io::Error| on_failure.end(End::Io(format!("the network loop failed: {error}")));
+            spawn(name, ender.clone(), move || net.run().inspect_err(report))
+        };
+        self.nets.into_iter().map(spawn_one).collect()
+    }
+}
 
 pub struct Mailboxes {
-    pub first: Mailbox,
-    pub sessions: OnceLock<Mailbox>,
+    /// Those of the node's own port.
+    pub own: Vec<Mailbox>,
+    pub sessions: OnceLock<Vec<Mailbox>>,
 }
 
 impl Outbox for Mailboxes {
     fn send_all(&self, events: &mut Vec<ToNet>) {
-        if let Some(sessions) = self.sessions.get() {
-            let is_for_sessions = |event: &mut ToNet| matches!(event, ToNet::Reply { origin, .. } if is_ticket(origin));
-            let mut has_sent = false;
-            for event in events.extract_if(.., is_for_sessions) {
-                sessions.put(Letter::Event(event));
-                has_sent = true;
-            }
-            // The messages for peers go first.
-            self.first.send_all(events);
-            if has_sent {
-                sessions.ring();
-            }
-        } else {
-            self.first.send_all(events);
+        match (&self.own[..], self.sessions.get()) {
+            ([only], None) => only.send_all(events),
+            (_, sessions) => self.sort_and_send(events, sessions.map_or(&[], Vec::as_slice)),
         }
     }
 }
 
 impl Mailboxes {
+    fn sort_and_send(&self, events: &mut Vec<ToNet>, sessions: &[Mailbox]) {
+        // For each port, one bit for each loop that has got a letter.
+        let (ports, mut written) = ([&self.own[..], sessions], [0_u128; 2]);
+        let mut put = |LoopId(id): LoopId, event| {
+            let (port, place) = (id / LoopId::FIRST_OF_SESSIONS.0, id % LoopId::FIRST_OF_SESSIONS.0);
+            ports[usize::from(port)][usize::from(place)].put(Letter::Event(event));
+            written[usize::from(port)] |= 1 << place;
+        };
+        for event in events.drain(..) {
+            match &event {
+                ToNet::Reply { origin, .. } => put(origin.connection.owner(), event),
+                ToNet::Notices(notices) if self.own.len() > 1 => {
+                    (1..self.own.len() as u8).for_each(|id| put(LoopId(id), ToNet::Notices(notices.clone())));
+                }
+                _ => put(LoopId::FIRST, event),
+            }
+        }
+        // The first loop comes first, because it has the messages for peers.
+        for (mailboxes, mut places) in ports.into_iter().zip(written) {
+            while places != 0 {
+                mailboxes[places.trailing_zeros() as usize].ring();
+                places &= places - 1;
+            }
+        }
+    }
+
     pub fn stop_all(&self) {
-        for mailbox in self.sessions.get().into_iter().chain([&self.first]) {
+        for mailbox in self.sessions.get().into_iter().flatten().chain(&self.own) {
             mailbox.send(Letter::Event(ToNet::Stop));
         }
     }
 }
 
-/// Without one of its loops, the node must end.
-pub fn spawn_loop(name: String, net: Net, ender: &Ender) -> io::Result<JoinHandle<io::Result<()>>> {
-    let on_failure = ender.clone();
-    let run =
-        move || net.run().inspect_err(|error| on_failure.end(End::Io(format!("the network loop failed: {error}"))));
-    spawn(name, ender.clone(), run)
-}
-
 impl Node {
-    /// Starts the second loop. Call this once at most.
+    /// Starts the loops of the HTTP port. Call this once at most.
     #[doc(hidden)]
     pub fn serve_sessions(&mut self, settings: SessionSettings) -> Result<(), NodeError> {
         let SessionSettings { listener, limits, counters, open } = settings;
@@ -61,7 +108,7 @@ impl Node {
         let config = NetConfig {
             me: Me { known: KnownMembers::default(), ..self.me.clone() },
             optional_addresses: Vec::new(),
-            listener,
+            listener: Some(listener),
             tls: self.access.tls.clone(),
             limits,
             spin: Spin::OFF,
@@ -71,12 +118,18 @@ impl Node {
             stages: self.access.stages.clone(),
         };
         let entrance = self.core.inbox.clone();
-        let to_consensus = Box::new(ToConsensus { entrance: entrance.clone(), delivered: false });
-        let after_drain = Box::new(move || _ = entrance.send(ConsensusEvent::Stop));
-        let shared = (self.access.roster.clone(), counters);
-        let (net, mailbox) = Net::for_sessions(config, open, shared, to_consensus, after_drain).map_err(failed)?;
-        assert!(self.mailboxes.sessions.set(mailbox).is_ok(), "a node has one port of sessions");
-        self.loops.push(spawn_loop("http".to_string(), net, &self.core.ender).map_err(failed)?);
+        // Both ports have the same number of loops.
+        let draining = AtomicUsize::new(self.mailboxes.own.len());
+        let after_drain = Arc::new(move || {
+            if draining.fetch_sub(1, Ordering::Relaxed) == 1 {
+                entrance.send(ConsensusEvent::Stop);
+            }
+        });
+        let (shared, to_consensus) = ((self.access.roster.clone(), counters), ToConsensus::boxed(&self.core.inbox));
+        let first = Net::for_sessions(config, open, shared, to_consensus, after_drain).map_err(failed)?;
+        let loops = PortLoops::new(first, self.net_threads, &self.core.inbox).map_err(failed)?;
+        assert!(self.mailboxes.sessions.set(loops.mailboxes.clone()).is_ok(), "a node has one port of sessions");
+        self.loops.extend(loops.spawn("http", &self.core.ender).map_err(failed)?);
         Ok(())
     }
 }

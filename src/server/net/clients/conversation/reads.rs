@@ -13,7 +13,7 @@
 //! | is a short read that has a slot | the short reads at the front of `asked` | become replies in their slots |
 
 use bytes::{Buf, BytesMut};
-use raftkv_base::api::{Reply, Request};
+use raftkv_base::api::{Leader, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES, TURN_SCANS_MAX};
 use raftkv_base::{Moment, Record, SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest};
@@ -172,17 +172,27 @@ fn may_read(asked: &Asked) -> bool {
 }
 
 fn read_asked(view: &CallerView<'_>, asked: &[Asked]) -> Option<ReadBatch> {
-    let (mut batch, mut keys) = (ReadBatch::default(), 0);
-    for Asked { request, .. } in asked.iter().take_while(|asked| may_read(asked)) {
-        let Some(reply) = view.answer(request, view.leader) else { break };
-        batch.replies.push(reply);
+    let replies = read_some(view, view.leader, asked.iter().take_while(|asked| may_read(asked)))?;
+    Some(ReadBatch { replies, ..ReadBatch::default() })
+}
+
+/// Answers the first short reads, as many as fit one batch. `None`: consensus must answer the first one.
+pub(super) fn read_some<'a>(
+    view: &CallerView<'_>,
+    leader: Option<&Leader>,
+    reads: impl IntoIterator<Item = &'a Asked>,
+) -> Option<Vec<Reply>> {
+    let (mut replies, mut keys) = (Vec::new(), 0);
+    for Asked { request, .. } in reads {
+        let Some(reply) = view.answer(request, leader) else { break };
+        replies.push(reply);
         let reads_range = request.describe().scans() || matches!(request, Request::List { .. });
         keys += if reads_range { BATCH_KEYS_MAX } else { parts(request) };
         if keys >= BATCH_KEYS_MAX {
             break;
         }
     }
-    (!batch.replies.is_empty()).then_some(batch)
+    (!replies.is_empty()).then_some(replies)
 }
 
 fn parts(request: &Request) -> usize {

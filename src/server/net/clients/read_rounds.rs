@@ -1,0 +1,97 @@
+//! Lets a loop answer short reads without a lease, as on a follower. Pure. Only the loops of a group use this.
+//!
+//! The loop holds the reads of one turn in a *round*, and sends consensus one linearizable read for all of them: the
+//! *confirmation*. Its answer proves that the state of this node includes every write that was acknowledged before the round. The
+//! state never goes back, unless a snapshot replaces it. So the loop then reads by itself, if the state still has that revision.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use raftkv_base::access::Caller;
+use raftkv_base::api::{ErrorCode, IfNotLeading, Leader, Outcome, Reply, Request};
+use raftkv_base::{Moment, Revision};
+
+use crate::net::{ConnectionId, FromNet, LoopId, Origin, Requester};
+
+/// Whether the request is a confirmation. Consensus must not forward it, because only this node's answer describes this node's
+/// state. No connection has this place in a table.
+#[inline]
+pub fn is_confirmation(origin: &Origin) -> bool {
+    origin.connection.generation == u32::MAX && origin.connection.slot & LoopId::PLACE_MASK == LoopId::PLACE_MASK
+}
+
+/// The answer of consensus for one round.
+#[derive(Debug)]
+pub enum Confirmation {
+    Given {
+        revision: Revision,
+        leader: Option<Leader>,
+    },
+    /// Each read would have got this error too.
+    Failed(Reply),
+    /// This node's state can't serve reads. The reads go to consensus, which forwards them.
+    Declined,
+}
+
+#[derive(Debug)]
+pub struct ReadRounds<Held> {
+    asker: ConnectionId,
+    open: Vec<Held>,
+    /// The rounds that consensus has, each with its answer. They end in their order.
+    closed: VecDeque<(Vec<Held>, Option<Confirmation>)>,
+    /// The number of the first closed round.
+    first_number: u64,
+}
+
+impl<Held> ReadRounds<Held> {
+    /// The confirmations come from a connection in the same table as `first_slot`.
+    pub fn new(first_slot: u32) -> ReadRounds<Held> {
+        let asker = ConnectionId { slot: first_slot | LoopId::PLACE_MASK, generation: u32::MAX };
+        ReadRounds { asker, open: Vec::new(), closed: VecDeque::new(), first_number: 0 }
+    }
+
+    pub fn add(&mut self, held: Held) {
+        self.open.push(held);
+    }
+
+    /// Returns the confirmation for the reads since the last call.
+    #[inline]
+    pub fn close_round(&mut self) -> Option<FromNet> {
+        if self.open.is_empty() {
+            return None;
+        }
+        let number = self.first_number + self.closed.len() as u64;
+        self.closed.push_back((std::mem::take(&mut self.open), None));
+        Some(FromNet::Request {
+            origin: Origin { requester: Requester::local(Caller::NODE), ..Origin::single(self.asker, number) },
+            request: Request::Get { key: Bytes::from_static(b"\0revision"), revision: None },
+            if_not_leading: IfNotLeading::Read,
+            handed_on: Moment::ZERO,
+        })
+    }
+
+    pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
+        let confirmation = match &reply.result {
+            Ok(Outcome::Value { revision, .. }) => Confirmation::Given { revision: *revision, leader: reply.leader },
+            Err(error) if error.code != ErrorCode::NotLeader => Confirmation::Failed(reply),
+            _ => Confirmation::Declined,
+        };
+        let place = origin.sequence.checked_sub(self.first_number).and_then(|place| usize::try_from(place).ok());
+        if let Some((_, answer)) = place.and_then(|place| self.closed.get_mut(place)) {
+            *answer = Some(confirmation);
+        }
+    }
+
+    /// The oldest round, if it has its answer.
+    pub fn take_answered(&mut self) -> Option<(Vec<Held>, Confirmation)> {
+        let confirmation = self.closed.front_mut()?.1.take()?;
+        self.first_number += 1;
+        self.closed.pop_front().map(|(held, _)| (held, confirmation))
+    }
+
+    /// The reads of all closed rounds, for a node that stops. Later answers have no effect.
+    pub fn take_all(&mut self) -> Vec<Held> {
+        self.first_number += self.closed.len() as u64;
+        self.closed.drain(..).flat_map(|(held, _)| held).collect()
+    }
+}

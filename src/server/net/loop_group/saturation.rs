@@ -1,0 +1,100 @@
+//! Tells the operator when a loop is saturated although the process could use more cores.
+//!
+//! The processor time of the thread alone proves nothing, because a loop polls for one client's next request. So the loop must
+//! also find several sockets ready in each turn.
+
+use std::num::NonZeroUsize;
+use std::time::{Duration, Instant};
+
+const WINDOW: Duration = Duration::from_secs(10);
+const HINT_PAUSE: Duration = Duration::from_secs(3600);
+/// A saturated loop uses this part of a core.
+const BUSY_MIN: f64 = 0.9;
+const EVENTS_PER_TURN_MIN: u64 = 2;
+/// A further loop needs this part of a core.
+const FREE_CORES_MIN: f64 = 0.75;
+
+/// The counts and the processor times at one moment.
+#[derive(Clone, Copy, Debug)]
+struct Usage {
+    at: Instant,
+    turns: u64,
+    events: u64,
+    thread_time: Duration,
+    process_time: Duration,
+}
+
+#[derive(Debug)]
+pub struct Saturation {
+    /// The events of sockets since the start.
+    pub events: u64,
+    cores: usize,
+    look_at: Instant,
+    /// `None`: the next look begins a window.
+    before: Option<Usage>,
+}
+
+impl Saturation {
+    /// This reads files, so call it before the loop runs.
+    pub fn new(now: Instant) -> Saturation {
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        Saturation { events: 0, cores, look_at: now, before: None }
+    }
+
+    #[inline]
+    pub fn is_due(&self, now: Instant) -> bool {
+        now >= self.look_at
+    }
+
+    #[cold]
+    pub fn look(&mut self, now: Instant, turns: u64) {
+        let (thread_time, process_time) = (raftkv_clock::thread_time(), raftkv_clock::process_time());
+        if let Some(hint) = self.judge(Usage { at: now, turns, events: self.events, thread_time, process_time }) {
+            log::warn!("net: the thread {} {hint}", std::thread::current().name().unwrap_or("of this loop"));
+        }
+    }
+
+    fn judge(&mut self, now: Usage) -> Option<String> {
+        self.look_at = now.at + WINDOW;
+        let before = self.before.replace(now)?;
+        let seconds = (now.at - before.at).as_secs_f64();
+        let busy = now.thread_time.saturating_sub(before.thread_time).as_secs_f64() / seconds;
+        let used_cores = now.process_time.saturating_sub(before.process_time).as_secs_f64() / seconds;
+        let has_backlog = now.events - before.events >= EVENTS_PER_TURN_MIN * (now.turns - before.turns);
+        if busy < BUSY_MIN || !has_backlog || self.cores as f64 - used_cores < FREE_CORES_MIN {
+            return None;
+        }
+        self.before = None;
+        self.look_at = now.at + HINT_PAUSE;
+        Some(format!(
+            "was saturated for {seconds:.0} s, while the node used {used_cores:.1} of {} cores; raise --net-threads (logged at \
+             most once an hour)",
+            self.cores
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The hint after one window with these shares of a core, and 1,000 turns.
+    fn hint(cores: usize, thread: f64, process: f64, events: u64) -> Option<String> {
+        let at = Instant::now();
+        let mut saturation = Saturation { cores, ..Saturation::new(at) };
+        let zero = Duration::ZERO;
+        assert_eq!(saturation.judge(Usage { at, turns: 0, events: 0, thread_time: zero, process_time: zero }), None);
+        let (thread_time, process_time) = (WINDOW.mul_f64(thread), WINDOW.mul_f64(process));
+        let hint = saturation.judge(Usage { at: at + WINDOW, turns: 1000, events, thread_time, process_time });
+        assert_eq!(saturation.is_due(at + 2 * WINDOW), hint.is_none(), "a long pause follows a hint");
+        hint
+    }
+
+    #[test]
+    fn only_a_busy_loop_with_a_backlog_beside_a_free_core_gets_the_hint() {
+        assert!(hint(4, 0.95, 1.5, 8000).unwrap().contains("used 1.5 of 4 cores; raise --net-threads"));
+        assert_eq!(hint(4, 0.6, 1.5, 8000), None, "the loop has time");
+        assert_eq!(hint(4, 0.99, 1.0, 1000), None, "the loop polls for one client");
+        assert_eq!(hint(2, 0.95, 1.5, 8000), None, "no core is free");
+    }
+}

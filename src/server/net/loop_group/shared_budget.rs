@@ -1,0 +1,73 @@
+//! A budget that the loops of a port share, without a shared write for each request. Pure.
+//!
+//! Each loop *claims* a little more than it uses, and changes its claim only when its use has left that margin. So under a steady
+//! load, all loops only read the sum. A loop stops when its own use and the other loops' claims fill the budget. Two loops can
+//! see the same room, so each loop can exceed the budget by what one read of a socket adds.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The margins of all loops together are this fraction of the budget.
+const MARGINS_IN_BUDGET: usize = 64;
+
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Claims(AtomicUsize);
+
+/// One loop's part of the budget. A clone has the same budget, and must be made before the first claim.
+#[derive(Clone, Debug)]
+pub struct BudgetShare {
+    all: Arc<Claims>,
+    own: usize,
+    margin: usize,
+}
+
+impl BudgetShare {
+    pub fn new(budget: usize, loops: usize) -> BudgetShare {
+        BudgetShare { all: Arc::default(), own: 0, margin: budget / MARGINS_IN_BUDGET / loops }
+    }
+
+    /// This loop uses `used` now. Returns the claims of the other loops.
+    pub fn settle(&mut self, used: usize) -> usize {
+        if used > self.own || used + 2 * self.margin < self.own {
+            let claim = used + self.margin;
+            self.all.0.fetch_add(claim.wrapping_sub(self.own), Ordering::Relaxed);
+            self.own = claim;
+        }
+        self.all.0.load(Ordering::Relaxed) - self.own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::Random;
+
+    use super::*;
+
+    #[test]
+    fn the_claims_cover_the_use_of_the_other_loops_and_exceed_it_by_a_32nd_of_the_budget_at_most() {
+        for budget in [4, 1000, 1 << 20] {
+            let (mut shares, mut used) = (vec![BudgetShare::new(budget, 4); 4], [0; 4]);
+            let mut random = Random::new(budget as u64);
+            for _ in 0..1000 {
+                let at = random.below(4) as usize;
+                used[at] = random.below(budget as u64) as usize >> random.below(12);
+                let others = used.iter().sum::<usize>() - used[at];
+                let claimed = shares[at].settle(used[at]);
+                assert!((others..=others + budget / 32).contains(&claimed), "{claimed} for {others} of {budget}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_steady_load_changes_no_claim() {
+        let mut one = BudgetShare::new(128_000, 2);
+        let mut other = one.clone();
+        one.settle(5000);
+        let claimed = other.settle(0);
+        for used in [4100, 5900, 5000] {
+            one.settle(used);
+            assert_eq!(other.settle(0), claimed);
+        }
+    }
+}
