@@ -117,7 +117,7 @@ pub use self::{
     simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite},
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
-    watch::{Change, ChangePage, Watch, WatchPoll},
+    watch::{Change, ChangePage, SetId, Watch, WatchPoll, WatchSetCall, WatchSetPage},
     words::{brief, counted, mebibytes, parse_time, time_text},
 };
 

@@ -266,6 +266,12 @@ pub const LOCK_NAME_BYTES_MAX: usize = 1024;
 pub const POLL_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A page of changes ends between two revisions, by the limits of a scan. Only at this size, it ends within a revision.
 pub const CHANGE_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Most watches that one request adds to a set of watches, and most that it removes.
+pub const WATCH_SET_CALL_WATCHES_MAX: usize = 1024;
+/// Most watches in one set. Reached: a request that adds more is refused.
+pub const WATCH_SET_WATCHES_MAX: usize = 100_000;
+/// The memory of all sets of watches in one node. Reached: a request that adds more gets `busy`.
+pub const WATCH_SETS_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Most changes in a page.
 pub const CHANGE_PAGE_CHANGES_MAX: usize = SCAN_VISITS_MAX + TRANSACTION_KEYS_MAX;
 /// Most polls that one turn of consensus answers, and the most changes that it visits for them. Reached: the next turn

@@ -3,7 +3,8 @@
 //! Each range is filed under its *stem*: a prefix of all its keys. A look-up visits only the stems that are prefixes of the
 //! changed key. So watchers of other keys cost a write next to nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -14,9 +15,59 @@ use crate::KeyRange;
 /// consensus, and the later search of the history is bounded for each turn.
 const COMPARED_RANGES_MAX: usize = 256;
 
+/// A watcher can have the same range several times. Each [`RangeIndex::remove`] undoes one [`RangeIndex::add`].
 #[derive(Debug)]
 pub struct RangeIndex<Id> {
-    stems: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<Id>>>,
+    stems: BTreeMap<Bytes, Filed<Id>>,
+}
+
+/// For each range, how often each watcher has it.
+type Ranges<Id> = BTreeMap<KeyRange, BTreeMap<Id, u32>>;
+
+/// The ranges of one stem. Most stems have one watcher of exactly this key or prefix. Two maps would take a kilobyte for it.
+#[derive(Debug)]
+enum Filed<Id> {
+    Key(Id),
+    Prefix(Id),
+    Many(Box<Ranges<Id>>),
+}
+
+impl<Id: Copy + Ord> Filed<Id> {
+    fn of(stem: &[u8], range: &KeyRange, id: Id) -> Filed<Id> {
+        if range.only_key().is_some_and(|key| key[..] == *stem) {
+            Filed::Key(id)
+        } else if *range == KeyRange::prefix(stem) {
+            Filed::Prefix(id)
+        } else {
+            Filed::Many(Box::new([(range.clone(), [(id, 1)].into())].into()))
+        }
+    }
+
+    fn expanded(&mut self, stem: &[u8]) -> &mut Ranges<Id> {
+        let only = match *self {
+            Filed::Key(id) => Some((KeyRange::key(stem), id)),
+            Filed::Prefix(id) => Some((KeyRange::prefix(stem), id)),
+            Filed::Many(_) => None,
+        };
+        if let Some((range, id)) = only {
+            *self = Filed::Many(Box::new([(range, [(id, 1)].into())].into()));
+        }
+        let Filed::Many(ranges) = self else { unreachable!("it was just expanded") };
+        ranges
+    }
+
+    fn len(&self) -> usize {
+        if let Filed::Many(ranges) = self { ranges.len() } else { 1 }
+    }
+
+    /// `stem` is a prefix of `key`.
+    fn holds(&self, stem: &[u8], key: &[u8]) -> bool {
+        match self {
+            Filed::Key(_) => stem.len() == key.len(),
+            Filed::Prefix(_) => true,
+            Filed::Many(ranges) => ranges.keys().any(|range| range.contains(key)),
+        }
+    }
 }
 
 fn common_length(one: &[u8], other: &[u8]) -> usize {
@@ -43,14 +94,29 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
     }
 
     pub fn add(&mut self, range: &KeyRange, id: Id) {
-        self.stems.entry(stem(range)).or_default().entry(range.clone()).or_default().insert(id);
+        self.add_times(range, id, 1);
+    }
+
+    pub fn add_times(&mut self, range: &KeyRange, id: Id, times: u32) {
+        let stem = stem(range);
+        let filed = match self.stems.entry(stem.clone()) {
+            Entry::Vacant(place) if times == 1 => {
+                place.insert(Filed::of(&stem, range, id));
+                return;
+            }
+            entry => entry.or_insert_with(|| Filed::Many(Box::default())),
+        };
+        *filed.expanded(&stem).entry(range.clone()).or_default().entry(id).or_default() += times;
     }
 
     pub fn remove(&mut self, range: &KeyRange, id: Id) {
         let stem = stem(range);
-        let Some(ranges) = self.stems.get_mut(&stem) else { return };
+        let Some(filed) = self.stems.get_mut(&stem) else { return };
+        let ranges = filed.expanded(&stem);
         let Some(ids) = ranges.get_mut(range) else { return };
-        ids.remove(&id);
+        if let Some(times @ 2..) = ids.remove(&id) {
+            ids.insert(id, times - 1);
+        }
         if ids.is_empty() {
             ranges.remove(range);
         }
@@ -77,21 +143,27 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
 
     /// Whether [`RangeIndex::take_matching`] would find a watcher.
     pub fn has_matching(&self, key: &[u8]) -> bool {
-        let mut filed = self.stems_of(key).map(|stem| &self.stems[stem]);
         let mut compared = 0;
-        filed.any(|ranges| {
-            compared += ranges.len();
-            compared > COMPARED_RANGES_MAX || ranges.keys().any(|range| range.contains(key))
+        self.stems_of(key).any(|stem| {
+            let filed = &self.stems[stem];
+            compared += filed.len();
+            compared > COMPARED_RANGES_MAX || filed.holds(stem, key)
         })
     }
 
     /// Calls `found` for exactly the watchers whose range holds `key`. Returns the number of ranges that it has compared.
     pub fn for_each_matching(&self, key: &[u8], mut found: impl FnMut(Id)) -> usize {
         let mut compared = 0;
-        for (range, ids) in self.stems_of(key).flat_map(|stem| &self.stems[stem]) {
-            compared += 1;
-            if range.contains(key) {
-                ids.iter().copied().for_each(&mut found);
+        for stem in self.stems_of(key) {
+            let filed = &self.stems[stem];
+            compared += filed.len();
+            match filed {
+                Filed::Key(id) | Filed::Prefix(id) if filed.holds(stem, key) => found(*id),
+                Filed::Key(_) | Filed::Prefix(_) => {}
+                Filed::Many(ranges) => {
+                    let matching = ranges.iter().filter(|(range, _)| range.contains(key));
+                    matching.flat_map(|(_, ids)| ids.keys().copied()).for_each(&mut found);
+                }
             }
         }
         compared
@@ -99,13 +171,23 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
 
     /// Moves all watchers whose range holds `key` to `found`, and perhaps some others.
     pub fn take_matching(&mut self, key: &[u8], found: &mut Vec<Id>) {
+        self.take_ranges(key, |_, id, _| found.push(id));
+    }
+
+    /// Like [`RangeIndex::take_matching`]. `found` gets the range, the watcher, and how often the watcher had the range.
+    pub fn take_ranges(&mut self, key: &[u8], mut found: impl FnMut(&KeyRange, Id, u32)) {
         let mut compared = 0;
         for stem in self.stems_of(key).collect::<Vec<_>>() {
-            let ranges = self.stems.get_mut(stem).expect("the stem was found");
-            compared += ranges.len();
+            let filed = self.stems.get_mut(stem).expect("the stem was found");
+            compared += filed.len();
             let takes_all = compared > COMPARED_RANGES_MAX;
-            let matching = ranges.extract_if(.., |range, _| takes_all || range.contains(key));
-            found.extend(matching.flat_map(|(_, ids)| ids));
+            if !takes_all && !filed.holds(stem, key) {
+                continue;
+            }
+            let ranges = filed.expanded(stem);
+            for (range, ids) in ranges.extract_if(.., |range, _| takes_all || range.contains(key)) {
+                ids.into_iter().for_each(|(id, times)| found(&range, id, times));
+            }
             if ranges.is_empty() {
                 self.stems.remove(stem);
             }
@@ -113,12 +195,21 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
     }
 
     pub fn take_all(&mut self) -> Vec<Id> {
-        std::mem::take(&mut self.stems).into_values().flat_map(BTreeMap::into_values).flatten().collect()
+        let mut all = Vec::new();
+        for filed in std::mem::take(&mut self.stems).into_values() {
+            match filed {
+                Filed::Key(id) | Filed::Prefix(id) => all.push(id),
+                Filed::Many(ranges) => all.extend(ranges.into_values().flat_map(BTreeMap::into_keys)),
+            }
+        }
+        all
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::Random;
 
@@ -135,6 +226,18 @@ mod tests {
         }
         index.take_matching(&[b'z'; 30], &mut found);
         assert!(index.take_all().len() <= COMPARED_RANGES_MAX);
+    }
+
+    #[test]
+    fn a_range_that_was_added_twice_stays_until_its_second_removal() {
+        for range in [KeyRange::key("a"), KeyRange::prefix("a"), KeyRange::between("a", "c")] {
+            let mut index = RangeIndex::default();
+            (0..2).for_each(|_| index.add(&range, 7));
+            index.remove(&range, 7);
+            assert!(index.has_matching(b"a"));
+            index.remove(&range, 7);
+            assert!(index.is_empty());
+        }
     }
 
     #[test]

@@ -121,6 +121,7 @@ view! {
         Lease { revision: Revision, result: LeaseResult },
         TimeLeft { revision: Revision, left: Option<TimeLeft> },
         Changes { revision: Revision, page: Box<ChangePage> },
+        WatchSet { revision: Revision, page: Box<crate::WatchSetPage> },
         Routine(it: Box<RoutineResult>),
         Run(it: Vec<Result<Outcome, Error>>),
         LoggedIn(it: Arc<Identity>),

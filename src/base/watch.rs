@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::api::Error;
 use super::limits::FOUND_OVERHEAD_BYTES;
 use super::{Found, KeyRange, LeaseId, Revision};
 
@@ -92,6 +93,9 @@ pub struct WatchPoll {
     /// itself.
     #[doc(hidden)]
     pub only_signals: bool,
+    /// Only a change in the ranges that this set has registered in the node ends the wait. The poll's range surrounds them.
+    #[doc(hidden)]
+    pub set: Option<SetId>,
 }
 
 impl WatchPoll {
@@ -129,5 +133,55 @@ impl ChangePage {
     #[doc(hidden)]
     pub fn new(changes: Vec<Change>, next: Revision, next_key: Bytes) -> ChangePage {
         ChangePage { changes, next, next_key }
+    }
+}
+
+/// Names a set of watches within its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub struct SetId(pub u64);
+
+/// One request for the set of watches that a node keeps for this connection. `proto/raftkv.proto` has the rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct WatchSetCall {
+    /// How many requests of this set have succeeded. 0 begins a new set.
+    pub number: u64,
+    /// Each with the id that the client has chosen.
+    pub add: Vec<(u64, Watch)>,
+    pub remove: Vec<u64>,
+    pub wait: Duration,
+}
+
+impl WatchSetCall {
+    /// Whether the call asks for events. Any other call changes the set, and is confirmed like a read.
+    pub fn is_poll(&self) -> bool {
+        self.number > 0 && self.add.is_empty() && self.remove.is_empty()
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let ranges: usize = self.add.iter().map(|(_, watch)| watch.range.bytes()).sum();
+        ranges + size_of_val(&self.add[..]) + size_of_val(&self.remove[..])
+    }
+}
+
+/// The answer to a [`WatchSetCall`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct WatchSetPage {
+    /// Each change once, with the ids of its watches.
+    pub events: Vec<(Change, Vec<u64>)>,
+    /// The last revision goes on in the next page.
+    pub is_unfinished: bool,
+    /// All watches have all their changes up to this revision. Zero: some watches lag.
+    pub complete: Revision,
+    pub ended: Vec<(u64, Error)>,
+}
+
+impl WatchSetPage {
+    pub fn cost_bytes(&self) -> usize {
+        let events = self.events.iter().map(|(change, ids)| change.cost_bytes() + size_of_val(&ids[..]));
+        events.chain(self.ended.iter().map(|(_, error)| error.message.len())).sum::<usize>()
+            + size_of_val(&self.events[..])
     }
 }

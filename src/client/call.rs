@@ -224,7 +224,7 @@ impl Client {
             return self.write_once(request);
         }
         if let (Request::Changes(poll), Some(wait)) = (request, request.describe().wait()) {
-            return self.call_waiting(poll, wait);
+            return self.call_waiting(|wait| Request::Changes(Box::new(poll.clone().waiting(wait))), wait);
         }
         self.with_retries(|client, patience| client.attempt(request, patience))
     }

@@ -67,6 +67,7 @@ mod session;
 mod snapshot;
 mod tracing;
 mod transactions;
+mod watch_set;
 mod watcher;
 
 pub use call::{Client, ClientSettings};
@@ -90,6 +91,7 @@ pub use raftkv_base::api::Credentials;
 pub use script_writer::ScriptWriter;
 pub use snapshot::TakenSnapshot;
 pub use transactions::ScanPages;
+pub use watch_set::{WatchEvent, WatchId, WatchSet};
 pub use watcher::Watcher;
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor, WatchPoll};
+use raftkv_base::api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor};
 use raftkv_base::{Revision, api};
 
 use super::call::TIMEOUT_MAX;
@@ -11,7 +11,7 @@ use super::retry::Failure;
 use super::{Client, Error, Patience};
 
 /// The longest wait of one poll. A watcher notices a frozen node only after this time.
-const POLL_WAIT: Duration = Duration::from_secs(5);
+pub(super) const POLL_WAIT: Duration = Duration::from_secs(5);
 
 /// Delivers each change once and in order, also across nodes. It asks for changes only during its calls.
 ///
@@ -47,8 +47,11 @@ impl Client {
     }
 
     /// Sends a poll that may wait for `wait`. Only the first attempt waits, so the retries have the whole timeout.
-    pub(super) fn call_waiting(&mut self, poll: &WatchPoll, wait: Duration) -> Result<Outcome, Error> {
-        let request = |wait| Request::Changes(Box::new(poll.clone().waiting(wait)));
+    pub(super) fn call_waiting(
+        &mut self,
+        request: impl Fn(Duration) -> Request,
+        wait: Duration,
+    ) -> Result<Outcome, Error> {
         self.connect()?;
         let interrupt = self.settings().interrupt.clone();
         let until = Instant::now() + wait + self.settings().dial_timeout;

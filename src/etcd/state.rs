@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_base::access::Power;
 use raftkv_base::api::{ErrorCode, KeyRange, Outcome, Request, WatchPoll};
-use raftkv_base::{Moment, Revision, Role};
+use raftkv_base::{Moment, Revision, Role, SetId};
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
@@ -153,8 +153,20 @@ pub(crate) struct Signal {
 /// Waits for a change of `range` from the revision `from` on. It also ends after `time`, or after a message of the client. As in
 /// etcd, it outlasts a time without a leader unless the client requires one.
 pub(crate) fn await_change(range: KeyRange, from: Revision, time: Duration, then: impl Continuation<Signal>) -> Flow {
+    await_set(range, None, from, time, then)
+}
+
+/// Like [`await_change`]. With a `set`, only the changes in its ranges end the wait. `range` surrounds them.
+pub(crate) fn await_set(
+    range: KeyRange,
+    set: Option<SetId>,
+    from: Revision,
+    time: Duration,
+    then: impl Continuation<Signal>,
+) -> Flow {
     let unknown = Signal { quiet_before: from, revision: None };
-    let poll = Request::Changes(Box::new(WatchPoll::signal(range, from, time.max(Duration::from_millis(1)))));
+    let mut poll = Box::new(WatchPoll::signal(range, from, time.max(Duration::from_millis(1))));
+    poll.set = set;
     let on_answer = move |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Changes { revision, page }) => {
             // A forwarded poll is answered with its changes.
@@ -171,7 +183,7 @@ pub(crate) fn await_change(range: KeyRange, from: Revision, time: Duration, then
             _ => Err(error.into()),
         },
     };
-    Ok(Step::Ask(poll, Box::new(on_answer)))
+    Ok(Step::Ask(Request::Changes(poll), Box::new(on_answer)))
 }
 
 /// Waits a little for a leader. A removed node never gets one again, so its calls end with `status`.

@@ -5,15 +5,15 @@
 //! 1. It goes on with a message that is partly written.
 //! 2. It takes the client's messages, after a confirmation of the current revision.
 //! 3. It sends the events that the last search has found (`delivery`).
-//! 4. It searches the history for the next group of watches (`groups`). The groups take turns, so no watch starves.
+//! 4. It searches the history for the next group of watches (`search`). The groups take turns, so no watch starves.
 //! 5. It sends progress, and waits for a change in the ranges of its watches.
 //!
 //! A client resumes after the revision of a progress message. So a watch gets progress only in step 5, when all events up to that
 //! revision are written, and never for a revision before its start.
 
 mod delivery;
-mod groups;
 mod rights;
+mod search;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -23,16 +23,17 @@ use raftkv_base::access::{Caller, Home};
 use raftkv_base::api::{ErrorCode, KeyRange};
 use raftkv_base::{Instruction, Moment, Revision};
 use raftkv_kv::View;
+use raftkv_kv::watch_groups::Groups;
 
 use self::delivery::{Delivered, Delivery, Writer};
-use self::groups::Groups;
+use self::search::Search;
 use crate::access::ReadNeeds;
-use crate::call::OUTPUT_BYTES_TARGET;
+use crate::call::{OUTPUT_BYTES_TARGET, WatchedRanges};
 use crate::messages::etcdserverpb::watch_create_request::FilterType;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::range::selected_in;
-use crate::state::{Signal, await_change, confirmation, confirmed_revision};
+use crate::state::{Signal, await_set, confirmation, confirmed_revision};
 use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, Step, Until, ask, read_state, revision_of, routine_result, wait};
 
@@ -74,6 +75,7 @@ struct WatchStream {
     held_bytes: usize,
     next_id: i64,
     groups: Groups,
+    ranges: Box<dyn WatchedRanges>,
     deliveries: VecDeque<Delivery>,
     /// The number of progress requests without an answer, and the revision that their answers must reach.
     owed_progress: (usize, Revision),
@@ -89,6 +91,7 @@ pub(crate) fn watch(cx: &mut Context<'_>) -> Flow {
         held_bytes: 0,
         next_id: 0,
         groups: Groups::default(),
+        ranges: cx.node.watched_ranges(),
         deliveries: VecDeque::new(),
         owed_progress: (0, Revision::ZERO),
         progress_at: cx.node.now() + PROGRESS_INTERVAL,
@@ -122,7 +125,7 @@ impl WatchStream {
             return Ok(Step::Done);
         }
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
-        let mut writer = Writer { header, dialect, out: &mut cx.call.out, visits: 0 };
+        let mut writer = Writer::new(header, dialect, &mut cx.call.out);
         // `work` judges the range of each watch.
         match read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.work(view, &mut writer))?.transpose()? {
             None => self.await_state(cx, |stream, cx| stream.go_on(cx)),
@@ -222,7 +225,7 @@ impl WatchStream {
             }
         }
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
-        let mut writer = Writer { header, dialect, out: &mut cx.call.out, visits: 0 };
+        let mut writer = Writer::new(header, dialect, &mut cx.call.out);
         too_old.into_iter().for_each(|id| self.cancel_compacted(id, compacted.unwrap_or_default(), &mut writer));
         wait(Until::Turn, |cx| self.go_on(cx))
     }
@@ -272,7 +275,8 @@ impl WatchStream {
             is_quiet: true,
         };
         self.held_bytes += WATCH_OVERHEAD_BYTES + subscription.range.bytes();
-        self.groups.add(id, &subscription);
+        self.groups.add(id, &subscription.range, subscription.from);
+        self.ranges.add(&subscription.range);
         self.watches.insert(id, subscription);
         Ok(id)
     }
@@ -287,7 +291,8 @@ impl WatchStream {
     fn remove(&mut self, id: i64) -> bool {
         let Some(subscription) = self.watches.remove(&id) else { return false };
         self.held_bytes -= WATCH_OVERHEAD_BYTES + subscription.range.bytes();
-        self.groups.remove(id, &subscription);
+        self.groups.remove(id, &subscription.range);
+        self.ranges.remove(&subscription.range);
         // A later watch may get the same id.
         self.deliveries.retain(|delivery| delivery.id != id);
         true
@@ -322,11 +327,12 @@ impl WatchStream {
                 }
                 continue;
             }
-            let Some(found) = self.groups.search(view, &mut self.watches, &mut writer.visits) else {
+            let mut search = Search::new(&mut self.watches);
+            let Some(found) = self.groups.search(view, &mut search, &mut writer.visits) else {
                 return Ok(Work::Done);
             };
+            self.deliveries = search.into_deliveries(found.complete);
             found.compacted.into_iter().for_each(|id| self.cancel_compacted(id, first, writer));
-            self.deliveries = found.deliveries;
         }
         Ok(Work::Left)
     }
@@ -358,9 +364,10 @@ impl WatchStream {
             return Ok(Step::Done);
         }
         // Progress that waits for a revision must notice the changes of all keys.
-        let range = if self.owed_progress.0 > 0 { KeyRange::default() } else { self.groups.hull() };
+        let set = (self.owed_progress.0 == 0).then(|| self.ranges.id());
+        let range = if set.is_some() { self.groups.hull() } else { KeyRange::default() };
         let from = self.groups.complete_revision().next();
-        await_change(range, from, self.progress_at.since(now), move |signal, cx| self.on_signal(signal, from, cx))
+        await_set(range, set, from, self.progress_at.since(now), move |signal, cx| self.on_signal(signal, from, cx))
     }
 
     fn on_signal(mut self: Box<Self>, signal: Signal, from: Revision, cx: &mut Context<'_>) -> Flow {
@@ -378,6 +385,12 @@ impl WatchStream {
             _ => self.go_on(cx),
         };
         confirmation(on_answer)
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.watches.values().for_each(|watch| self.ranges.remove(&watch.range));
     }
 }
 

@@ -6,11 +6,12 @@ use std::time::{Duration, SystemTime};
 
 use raftkv_base::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_base::api::{Error, Request};
-use raftkv_base::{Members, Moment, NodeId, Revision};
+use raftkv_base::{KeyRange, Members, Moment, NodeId, Revision, SetId};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{Answer, CallHost, ReadNeeds};
+use raftkv_etcd::{Answer, CallHost, ReadNeeds, WatchedRanges};
 use raftkv_kv::View;
 use raftkv_server::net::{Tag, Visit};
+use raftkv_server::reads::RegisteredSet;
 
 use super::port::{Site, has_memory};
 
@@ -57,6 +58,22 @@ impl EtcdNode<'_, '_> {
 fn is_same_token(one: &Secret, other: &Secret) -> bool {
     let (one, other) = (one.expose(), other.expose());
     one.len() == other.len() && one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other)) == 0
+}
+
+struct StreamRanges(RegisteredSet);
+
+impl WatchedRanges for StreamRanges {
+    fn id(&self) -> SetId {
+        self.0.id()
+    }
+
+    fn add(&mut self, range: &KeyRange) {
+        self.0.add(range);
+    }
+
+    fn remove(&mut self, range: &KeyRange) {
+        self.0.remove(range);
+    }
 }
 
 impl CallHost for EtcdNode<'_, '_> {
@@ -128,6 +145,10 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn end_wait(&mut self) {
         self.visit.end_wait(self.call);
+    }
+
+    fn watched_ranges(&self) -> Box<dyn WatchedRanges> {
+        Box::new(StreamRanges(self.visit.served().watched_sets.register()))
     }
 
     fn access_changes(&self) -> u64 {

@@ -19,6 +19,7 @@
 //! | `backlog` | finishes a long command in slices |
 //! | `view`, `ranges`, `stored`, `cursors` | read keys and ranges |
 //! | `history`, `changes`, `retention` | the past versions of keys; the pages of watches; compactions and holds |
+//! | `watch_groups` | one search of the history for many watches |
 //! | `recall` | the versions of a key, the revision of a date, and the differences between two revisions |
 //! | `survey` | the largest and the busiest prefixes |
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
@@ -60,6 +61,7 @@ mod transaction;
 mod tree;
 mod until;
 mod view;
+pub mod watch_groups;
 
 pub use annex::{AnnexCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
 pub use builder::{BadRecord, StoreBuilder};

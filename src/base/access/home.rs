@@ -99,6 +99,7 @@ impl Home {
                     self.enter_key(&mut poll.from_key);
                 }
             }
+            Request::WatchSet(call) => call.add.iter_mut().for_each(|(_, watch)| self.enter_range(&mut watch.range)),
             Request::Routine(routine) => {
                 let mut root = routine.root().clone();
                 self.enter_instruction(&mut root);
@@ -215,6 +216,7 @@ impl Home {
             Outcome::Scanned { page, .. } => self.leave_page(page),
             Outcome::Transaction(result) => result.results.iter_mut().for_each(|result| self.leave_action(result)),
             Outcome::Routine(result) => self.leave_instruction(&mut result.returned),
+            Outcome::WatchSet { page, .. } => page.events.iter_mut().for_each(|(change, _)| self.leave_key(&mut change.key)),
             Outcome::Changes { page, .. } => {
                 page.changes.iter_mut().for_each(|change| self.leave_key(&mut change.key));
                 self.leave_key(&mut page.next_key);

@@ -114,6 +114,11 @@ impl Needs for Request {
             Request::List { prefix, .. } => meet(need("list", Right::Prefix(Read, prefix))),
             Request::Scan { scan, .. } => meet(need("scan", Right::Range(Read, &scan.range))),
             Request::Changes(poll) => poll.try_each_need(meet),
+            // The node judges the watches of a set again after each change of the users.
+            Request::WatchSet(call) => {
+                meet(need("watch", Right::Login))?;
+                call.add.iter().try_for_each(|(_, watch)| meet(Need::watch(&watch.range)))
+            }
             Request::LeaseTimeLeft(id) => meet(need("read", Right::Lease(LeaseUse::ReadTime, *id))),
 
             // Each client must find the leader. The node leaves out the parts that need more. This request is also the greeting
@@ -145,6 +150,10 @@ impl<'a> Need<'a> {
     #[inline(always)]
     pub fn get(key: &'a [u8]) -> Need<'a> {
         on_key("get", Read, key)
+    }
+
+    pub fn watch(range: &'a KeyRange) -> Need<'a> {
+        need("watch", Right::Range(Read, range))
     }
 }
 

@@ -27,6 +27,7 @@ impl Request {
             Request::Get { key, .. } | Request::GetAt { key, .. } | Request::KeyTimeLeft(key) => check_key(key),
             Request::Lease(command) => check_lease(*command),
             Request::Changes(poll) => check_range(&poll.watch.range).and_then(|()| check_length("key", &poll.from_key)),
+            Request::WatchSet(call) => check_watch_set(call),
             Request::Scan { scan, .. } => check_range(&scan.range),
             Request::Transaction(transaction) => check_transaction(transaction),
             Request::Routine(routine) => check_routine(routine),
@@ -200,6 +201,15 @@ fn check_ttl(ttl: Duration) -> Result<(), Error> {
 fn check_range(range: &KeyRange) -> Result<(), Error> {
     let mut bounds = [&range.start].into_iter().chain(&range.end);
     bounds.try_for_each(|bound| check_length("prefix or bound of the range", bound.strip_suffix(&[0]).unwrap_or(bound)))
+}
+
+fn check_watch_set(call: &crate::WatchSetCall) -> Result<(), Error> {
+    let (watches, watches_max) = (call.add.len().max(call.remove.len()), crate::limits::WATCH_SET_CALL_WATCHES_MAX);
+    if watches > watches_max {
+        let message = format!("a request adds or removes {watches} watches, the limit is {watches_max}; send several");
+        return Err(Error::new(ErrorCode::BadArguments, message));
+    }
+    call.add.iter().try_for_each(|(_, watch)| check_range(&watch.range))
 }
 
 fn check_once(WriteId { session, number, confirmed }: WriteId, write: &Request) -> Result<(), Error> {

@@ -30,6 +30,7 @@ impl Command {
             | Request::KeyTimeLeft(_)
             | Request::LeaseTimeLeft(_)
             | Request::Changes(_)
+            | Request::WatchSet(_)
             | Request::Image { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage

@@ -16,7 +16,7 @@ use crate::limits::{
 };
 use crate::redis::ScriptCall;
 use crate::routine::Demands;
-use crate::{Envelope, Instruction, Operation, Revision, Routine, WriteRun};
+use crate::{Envelope, Instruction, Operation, Revision, Routine, WatchSetCall, WriteRun};
 
 /// The memory of a waiting request without its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
@@ -75,6 +75,7 @@ pub enum Subject<'a> {
     },
     Scan(&'a Scan),
     Changes(&'a WatchPoll),
+    WatchSet(&'a WatchSetCall),
     Operation(&'a Operation),
     Operations(&'a [Operation]),
     Transaction(&'a Transaction),
@@ -119,6 +120,7 @@ impl Request {
             Request::KeyTimeLeft(key) => row(TimedRead, Subject::Key(key), EXPIRY_LEVEL),
             Request::LeaseTimeLeft(_) => row(TimedRead, Subject::NoKey, EXPIRY_LEVEL),
             Request::Changes(poll) => row(LocalRead, Subject::Changes(poll), EXPIRY_LEVEL),
+            Request::WatchSet(call) => row(LocalRead, Subject::WatchSet(call), EXPIRY_LEVEL),
             Request::Image { prefix } => row(LocalRead, Subject::Prefix(prefix), 0),
             Request::WholeImage | Request::Log(_) => row(LocalRead, Subject::NoKey, 0),
 
@@ -201,6 +203,7 @@ impl<'a> Description<'a> {
             | Subject::List { .. }
             | Subject::Scan(_)
             | Subject::Changes(_)
+            | Subject::WatchSet(_)
             | Subject::Operation(_)
             | Subject::Operations(_)
             | Subject::Script(_)
@@ -221,6 +224,9 @@ impl<'a> Description<'a> {
     /// How long the node may delay the answer on purpose. `None`: the request is no waiting poll.
     #[inline]
     pub fn wait(self) -> Option<Duration> {
+        if let Subject::WatchSet(call) = self.subject {
+            return call.is_poll().then(|| call.wait.min(POLL_WAIT_MAX));
+        }
         let Subject::Changes(poll) = self.subject else { return None };
         poll.waits().then(|| poll.wait.min(POLL_WAIT_MAX))
     }
@@ -240,7 +246,7 @@ impl<'a> Description<'a> {
     #[inline]
     pub fn scans(self) -> bool {
         match self.subject {
-            Subject::Scan(_) | Subject::Changes(_) => true,
+            Subject::Scan(_) | Subject::Changes(_) | Subject::WatchSet(_) => true,
             Subject::List { revision, .. } => revision.is_some(),
             Subject::Routine(routine) => {
                 !routine.demands().writes && routine.demands().keys() > TRANSACTION_KEYS_MAX / TURN_SCANS_MAX
@@ -272,6 +278,7 @@ impl<'a> Description<'a> {
             | Subject::List { .. }
             | Subject::Scan(_)
             | Subject::Changes(_)
+            | Subject::WatchSet(_)
             | Subject::Operation(_)
             | Subject::Operations(_)
             | Subject::Run(_) => 0,
@@ -287,6 +294,7 @@ impl<'a> Description<'a> {
             Subject::List { prefix, after, .. } => prefix.len() + after.map_or(0, Bytes::len),
             Subject::Scan(scan) => scan.range.bytes() + size_of::<Scan>(),
             Subject::Changes(poll) => poll.watch.range.bytes() + poll.from_key.len() + size_of::<WatchPoll>(),
+            Subject::WatchSet(call) => call.memory_bytes(),
             Subject::Operation(Operation::Put { key, value }) => key.len() + value.len(),
             Subject::Operation(Operation::Delete { key }) => key.len(),
             Subject::Operations(operations) => {
@@ -322,6 +330,7 @@ impl<'a> Description<'a> {
             | Subject::List { .. }
             | Subject::Scan(_)
             | Subject::Changes(_)
+            | Subject::WatchSet(_)
             | Subject::Script(_)
             | Subject::Operation(_) => 1,
         }

@@ -95,6 +95,9 @@ pub enum Request {
     KeyTimeLeft(Bytes),
     /// One poll of a watch.
     Changes(Box<WatchPoll>),
+    /// Changes or polls the set of watches of this connection.
+    #[doc(hidden)]
+    WatchSet(Box<crate::WatchSetCall>),
     /// A command of Redis or etcd.
     #[doc(hidden)]
     Routine(Arc<Routine>),
@@ -353,6 +356,11 @@ pub enum Outcome {
     Changes {
         revision: Revision,
         page: Box<ChangePage>,
+    },
+    #[doc(hidden)]
+    WatchSet {
+        revision: Revision,
+        page: Box<crate::WatchSetPage>,
     },
     #[doc(hidden)]
     Routine(Box<RoutineResult>),

@@ -16,7 +16,7 @@ use crate::api::{
 };
 use crate::limits::{
     CHANGE_PAGE_CHANGES_MAX, ENVELOPE_OPERATIONS_MAX, FRAME_BYTES_MAX, LATENCY_STAGES_MAX, REPORT_LINES_MAX,
-    RESULT_KEYS_MAX, SCAN_VISITS_MAX, STATUS_PEERS_MAX, TRANSACTION_KEYS_MAX, WRITES_MAX,
+    RESULT_KEYS_MAX, SCAN_VISITS_MAX, STATUS_PEERS_MAX, TRANSACTION_KEYS_MAX, WATCH_SET_CALL_WATCHES_MAX, WRITES_MAX,
 };
 use crate::{NodeId, RUN_WRITES_MAX};
 
@@ -97,6 +97,7 @@ pub fn check_request_counts(frame: &[u8], parents: &[u32]) -> Result<(), BadFram
         parts(&[34, 1]),
         parts(&[34, 2]),
         parts(&[34, 3]),
+        Bound { path: &[72, 2], elements: "watches", max: WATCH_SET_CALL_WATCHES_MAX },
         // The same in a session.
         writes(&[36, 6, 1]),
         parts(&[36, 7, 1]),
@@ -185,6 +186,9 @@ pub fn check_response_counts(frame: &[u8], parents: &[u32]) -> Result<(), BadFra
         Bound { path: &[30, 2], elements: "lines of a log", max: REPORT_LINES_MAX },
         Bound { path: &[32, 2], elements: "pairs", max: SCAN_VISITS_MAX },
         Bound { path: &[37, 1], elements: "changes", max: CHANGE_PAGE_CHANGES_MAX },
+        Bound { path: &[72, 1], elements: "events", max: 2 * SCAN_VISITS_MAX },
+        Bound { path: &[72, 4], elements: "ended watches", max: WATCH_SET_CALL_WATCHES_MAX },
+        Bound { path: &[39, 1, 72], elements: "pages of watches", max: 0 },
         Bound { path: &[60, 2], elements: "entries", max: crate::api::LogPage::ENTRIES_MAX },
         Bound { path: &[39, 1, 60, 2], elements: "entries", max: 0 },
         Bound { path: &[33, 2], elements: "results", max: TRANSACTION_KEYS_MAX },

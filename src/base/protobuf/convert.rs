@@ -70,6 +70,7 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::LeaseTimeLeft(id) => Op::LeaseTimeLeft(id.0),
         Request::KeyTimeLeft(key) => Op::KeyTimeLeft(key.clone()),
         Request::Changes(poll) => Op::Changes(watches::poll_to_proto(poll)),
+        Request::WatchSet(call) => Op::WatchSet(watches::set_call_to_proto(call)),
         Request::Routine(routine) => Op::Routine(proto::AskRoutine { code: routines::encode(routine), by }),
         Request::Run(run) => Op::Run(runs::run_to_proto(run)),
         Request::Login(credentials) => Op::Login(proto::Login {
@@ -160,7 +161,7 @@ pub fn if_not_leading(request: &proto::ClientRequest) -> IfNotLeading {
             | Op::Scan(proto::AskScan { by, .. })
             | Op::Routine(proto::AskRoutine { by, .. }),
         ) if by == proto::ReadBy::Any as i32 => IfNotLeading::Read,
-        Some(Op::Image(_) | Op::WholeImage(_) | Op::Log(_) | Op::Changes(_)) => IfNotLeading::Read,
+        Some(Op::Image(_) | Op::WholeImage(_) | Op::Log(_) | Op::Changes(_) | Op::WatchSet(_)) => IfNotLeading::Read,
         _ if request.no_forward => IfNotLeading::Refuse,
         _ => IfNotLeading::Forward,
     }
@@ -196,6 +197,7 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::LeaseTimeLeft(id) => Request::LeaseTimeLeft(LeaseId(id)),
         Op::KeyTimeLeft(key) => Request::KeyTimeLeft(key),
         Op::Changes(poll) => Request::Changes(Box::new(watches::poll_from_proto(poll))),
+        Op::WatchSet(call) => Request::WatchSet(Box::new(watches::set_call_from_proto(call))),
         Op::Routine(asked) => Request::Routine(routines::decode(&asked.code)?.into()),
         Op::Run(run) => Request::Run(runs::run_from_proto(&run)?.into()),
         Op::Login(proto::Login { user, secret }) => Request::Login(Box::new(Credentials::password(user, secret))),
@@ -276,6 +278,7 @@ fn revision_of(outcome: &Outcome) -> Revision {
         | Outcome::Lease { revision, .. }
         | Outcome::TimeLeft { revision, .. }
         | Outcome::Changes { revision, .. }
+        | Outcome::WatchSet { revision, .. }
         | Outcome::Snapshot { revision, .. } => *revision,
         Outcome::Transaction(result) => result.revision,
         Outcome::Routine(result) => result.revision,
@@ -311,6 +314,7 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::Lease { result, .. } => Out::Lease(leases::result_to_proto(*result)),
         Outcome::TimeLeft { left, .. } => Out::TimeLeft(leases::left_to_proto(*left)),
         Outcome::Changes { page, .. } => Out::Changes(watches::page_to_proto(page)),
+        Outcome::WatchSet { page, .. } => Out::WatchSet(watches::set_page_to_proto(page)),
         Outcome::Routine(result) => Out::Routine(routines::encode_result(result)),
         Outcome::Run(results) => Out::Run(runs::results_to_proto(results)),
         Outcome::Session { id, .. } => Out::Session(id.0),
@@ -405,6 +409,7 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         }
         Out::TimeLeft(left) => Outcome::TimeLeft { revision, left: leases::left_from_proto(left) },
         Out::Changes(page) => Outcome::Changes { revision, page: Box::new(watches::page_from_proto(page)) },
+        Out::WatchSet(page) => Outcome::WatchSet { revision, page: Box::new(watches::set_page_from_proto(page)) },
         Out::Routine(bytes) => {
             Outcome::Routine(routines::decode_result(revision, &bytes).ok_or_else(unknown_result)?.into())
         }

@@ -72,7 +72,7 @@ pub struct ClientRequest {
     pub no_forward: bool,
     #[prost(
         oneof = "client_request::Operation",
-        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 60, 61, 62, 70, 71"
+        tags = "16, 17, 18, 19, 20, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 60, 61, 62, 70, 71, 72"
     )]
     pub operation: ::core::option::Option<client_request::Operation>,
 }
@@ -179,6 +179,9 @@ pub mod client_request {
         /// The answer is a Trace.
         #[prost(message, tag = "71")]
         Trace(super::AskTrace),
+        /// The answer is a WatchSetPage. An older node answers with the error bad_frame.
+        #[prost(message, tag = "72")]
+        WatchSet(super::WatchSetCall),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -455,6 +458,40 @@ pub struct WatchPoll {
     #[prost(bool, tag = "6")]
     pub with_leases: bool,
 }
+/// One request for the set of watches that the node keeps for this connection. Any node answers it.
+///
+/// A request that begins a set, adds watches or removes watches is a linearizable read, and its page is empty. A watch without `from`
+/// begins after the `revision` of that answer. Any other request is a poll: the node answers from its own state as soon as it has
+/// events. The set ends with the connection, and with a change of the connection's user.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchSetCall {
+    /// How many requests of this set have succeeded. 0 begins a new set. After the error session_expired, the node has no set with this
+    /// number: begin a new set, and add each watch with the revision at which it goes on.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// At most 1,024. A new watch replaces one with the same id. The node adds all of them, or none.
+    #[prost(message, repeated, tag = "2")]
+    pub add: ::prost::alloc::vec::Vec<NewWatch>,
+    /// At most 1,024 ids. The node removes them before it adds.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub remove: ::prost::alloc::vec::Vec<u64>,
+    /// How long a poll may wait for an event; it waits 30 s at most. A further request on the connection ends the wait.
+    #[prost(uint64, tag = "4")]
+    pub wait_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewWatch {
+    /// The client chooses it.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub range: ::core::option::Option<KeyRange>,
+    /// The first revision to deliver.
+    #[prost(uint64, optional, tag = "3")]
+    pub from: ::core::option::Option<u64>,
+    #[prost(bool, tag = "4")]
+    pub with_previous: bool,
+}
 /// A command of Redis or etcd, as a node has translated it. Only nodes send it; src/base/protobuf/routines.rs has the format.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskRoutine {
@@ -690,7 +727,7 @@ pub struct ClientResponse {
     pub leader_address: ::prost::alloc::string::String,
     #[prost(
         oneof = "client_response::Outcome",
-        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 60, 70, 71"
+        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 60, 70, 71, 72"
     )]
     pub outcome: ::core::option::Option<client_response::Outcome>,
 }
@@ -755,6 +792,8 @@ pub mod client_response {
         Slow(super::SlowList),
         #[prost(message, tag = "71")]
         Trace(super::Trace),
+        #[prost(message, tag = "72")]
+        WatchSet(super::WatchSetPage),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -797,6 +836,38 @@ pub struct ChangePage {
     /// Usually empty. Otherwise the revision `next` is too large for one page, and the next page continues it.
     #[prost(bytes = "bytes", tag = "3")]
     pub next_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchSetPage {
+    /// The events of each watch come in the order of their revisions, and within a revision in the order of their keys.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<WatchEvent>,
+    /// The next page goes on with the last revision. Use the events only after a page without this flag.
+    #[prost(bool, tag = "2")]
+    pub is_unfinished: bool,
+    /// All watches have all their events up to this revision. 0: some watches lag.
+    #[prost(uint64, tag = "3")]
+    pub complete: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub ended: ::prost::alloc::vec::Vec<EndedWatch>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchEvent {
+    /// It has `previous` if one of the watches asks for that.
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub watches: ::prost::alloc::vec::Vec<u64>,
+}
+/// The node has removed this watch, for example with revision_compacted or permission_denied.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndedWatch {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint32, tag = "2")]
+    pub error_code: u32,
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Change {

@@ -127,6 +127,7 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         | Outcome::Lease { .. }
         | Outcome::TimeLeft { .. }
         | Outcome::Changes { .. }
+        | Outcome::WatchSet { .. }
         | Outcome::Members(_)
         | Outcome::LoggedIn(_)
         | Outcome::Script(_)

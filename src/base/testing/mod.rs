@@ -155,6 +155,7 @@ pub fn request(random: &mut Random) -> Request {
         21 => Request::Lease(lease_command(random)),
         22 => Request::LeaseTimeLeft(LeaseId(number(random))),
         23 => Request::KeyTimeLeft(bytes(random, 1)),
+        24 if flag(random) => Request::WatchSet(Box::new(watch_set_call(random))),
         24 => Request::Changes(Box::new(poll(random))),
         16 => Request::GetAt { key: bytes(random, 1), revision: revision(random) },
         17 => Request::Scan { scan: Box::new(scan(random)), revision: maybe(random, revision) },
@@ -190,10 +191,29 @@ pub fn request(random: &mut Random) -> Request {
 /// A value that is valid for `request`.
 pub fn if_not_leading(random: &mut Random, request: &Request) -> IfNotLeading {
     match random.below(3) {
-        _ if request.is_for_backup() || matches!(request, Request::Changes(_)) => IfNotLeading::Read,
+        _ if request.is_for_backup() || matches!(request, Request::Changes(_) | Request::WatchSet(_)) => {
+            IfNotLeading::Read
+        }
         0 => IfNotLeading::Refuse,
         1 => IfNotLeading::Forward,
         _ => ReadBy::Any.if_not_leading(request),
+    }
+}
+
+fn watch_set_call(random: &mut Random) -> crate::WatchSetCall {
+    let add = several(random, |random| (number(random), poll(random).watch));
+    crate::WatchSetCall { number: number(random), add, remove: several(random, number), wait: poll(random).wait }
+}
+
+fn watch_set_page(random: &mut Random) -> crate::WatchSetPage {
+    let changes = change_page(random).changes;
+    crate::WatchSetPage {
+        events: changes.into_iter().map(|change| (change, several(random, number))).collect(),
+        is_unfinished: flag(random),
+        complete: revision(random),
+        ended: several(random, |random| {
+            (number(random), crate::api::Error::new(ErrorCode::RevisionCompacted, text(random)))
+        }),
     }
 }
 
@@ -224,6 +244,7 @@ fn outcome(random: &mut Random) -> Outcome {
         18 => Outcome::Routine(Box::new(routine_result(random))),
         15 => Outcome::Lease { revision: at, result: lease_result(random) },
         16 => Outcome::TimeLeft { revision: at, left: maybe(random, time_left) },
+        17 if flag(random) => Outcome::WatchSet { revision: at, page: Box::new(watch_set_page(random)) },
         17 => Outcome::Changes { revision: at, page: Box::new(change_page(random)) },
         0 => Outcome::Put { revision: at },
         8 if flag(random) => Outcome::Log(Box::new(log_page(random))),

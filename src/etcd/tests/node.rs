@@ -147,7 +147,24 @@ impl Caller {
     }
 }
 
+/// This node wakes a stream by the range of its poll.
+struct UnusedRanges;
+
+impl crate::WatchedRanges for UnusedRanges {
+    fn id(&self) -> raftkv_base::SetId {
+        raftkv_base::SetId(0)
+    }
+
+    fn add(&mut self, _: &raftkv_base::KeyRange) {}
+
+    fn remove(&mut self, _: &raftkv_base::KeyRange) {}
+}
+
 impl CallHost for Follower {
+    fn watched_ranges(&self) -> Box<dyn crate::WatchedRanges> {
+        Box::new(UnusedRanges)
+    }
+
     fn now(&self) -> Moment {
         self.now
     }

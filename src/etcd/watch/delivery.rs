@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use raftkv_base::api::ErrorCode;
+use raftkv_base::api::{ErrorCode, KeyRange};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{LeaseId, RecordParts, Revision};
 use raftkv_kv::{KeyChange, View};
@@ -37,9 +37,30 @@ pub(super) struct Writer<'a> {
     pub dialect: Dialect,
     pub out: &'a mut BytesMut,
     pub visits: usize,
+    /// The next watch may get the same bytes.
+    last: Option<EncodedEvents>,
+}
+
+/// The events of one revision for one kind of watch.
+struct EncodedEvents {
+    revision: Revision,
+    range: KeyRange,
+    options: [bool; 3],
+    events: Vec<u8>,
+}
+
+impl Subscription {
+    /// Two watches of a stream with the same range and the same options get the same events.
+    fn options(&self) -> [bool; 3] {
+        [self.with_previous, self.with_puts, self.with_deletes]
+    }
 }
 
 impl Writer<'_> {
+    pub fn new(header: ResponseHeader, dialect: Dialect, out: &mut BytesMut) -> Writer<'_> {
+        Writer { header, dialect, out, visits: 0, last: None }
+    }
+
     pub fn has_time(&self) -> bool {
         self.visits < SCAN_VISITS_MAX
     }
@@ -211,6 +232,17 @@ impl Delivery {
 
     /// Writes one message with the next revisions, or finds that the first one is large.
     fn write_small(&mut self, view: View<'_>, watch: &Subscription, writer: &mut Writer<'_>) {
+        let only = self.revisions.front().copied().filter(|_| self.revisions.len() == 1);
+        let is_same = |last: &mut EncodedEvents| {
+            Some(last.revision) == only && last.options == watch.options() && last.range == watch.range
+        };
+        if let Some(encoded) = writer.last.take_if(is_same) {
+            self.revisions.clear();
+            writer.visits += 1;
+            writer.send(&writer.head(self.id, self.header_revision(encoded.revision)), &encoded.events);
+            writer.last = Some(encoded);
+            return;
+        }
         let (mut events, mut last) = (Vec::new(), None);
         while let Some(&revision) = self.revisions.front()
             && (last.is_none() || (events.len() < OUTPUT_BYTES_TARGET && writer.has_time()))
@@ -232,6 +264,12 @@ impl Delivery {
         }
         if let Some(last) = last.filter(|_| !events.is_empty()) {
             writer.send(&writer.head(self.id, self.header_revision(last)), &events);
+            writer.last = only.map(|revision| EncodedEvents {
+                revision,
+                range: watch.range.clone(),
+                options: watch.options(),
+                events,
+            });
         }
     }
 

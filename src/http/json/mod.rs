@@ -71,6 +71,7 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         OutcomeView::TimeLeft { revision, left } => time_left_json(*left, *revision),
         // No line asks for these.
         OutcomeView::Changes { .. }
+        | OutcomeView::WatchSet { .. }
         | OutcomeView::ImageChunk(_)
         | OutcomeView::Log(_)
         | OutcomeView::Storage(_)

@@ -273,6 +273,10 @@ pub enum FromNet {
     EndWait {
         connection: ConnectionId,
     },
+    /// A connection that has begun a set of watches has closed.
+    EndWatchSet {
+        connection: ConnectionId,
+    },
     /// A client's certificate has logged it in.
     Certified(Requester),
     Raft {
@@ -391,6 +395,7 @@ pub fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
         Ok(Outcome::Changes { page, .. }) => {
             page.changes.iter().map(Change::cost_bytes).sum::<usize>() + size_of_val(&page.changes[..])
         }
+        Ok(Outcome::WatchSet { page, .. }) => page.cost_bytes(),
         Ok(Outcome::Transaction(result)) => result_held_bytes(result),
         Ok(Outcome::Routine(result)) => result.returned.read_bytes(),
         Ok(Outcome::Script(answer)) => answer.len(),

@@ -206,9 +206,9 @@ impl Consensus {
     fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
         match event {
             // The end of a wait must not overtake its poll.
-            ConsensusEvent::FromNet(request @ (FromNet::Request { .. } | FromNet::EndWait { .. })) => {
-                self.requests.push_back(request)
-            }
+            ConsensusEvent::FromNet(
+                request @ (FromNet::Request { .. } | FromNet::EndWait { .. } | FromNet::EndWatchSet { .. }),
+            ) => self.requests.push_back(request),
             ConsensusEvent::FromNet(event) => self.on_peer(now, event),
             ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
             ConsensusEvent::Persisted { seq, at } => {

@@ -510,6 +510,7 @@ impl Replica {
                 self.on_request(now, origin, request, if_not_leading, effects)
             }
             FromNet::EndWait { connection } => self.polls.end_wait(connection),
+            FromNet::EndWatchSet { connection } => self.polls.sets.close(connection),
             FromNet::Certified(requester) => self.audit_certificate(requester),
             FromNet::Raft { message } => {
                 self.on_heard(now, message.from);

@@ -1,6 +1,7 @@
 //! Reads of the applied state. `answer` answers one read from a view of the store. Consensus uses it, and
 //! `served` lets other threads use it while this node holds a lease. `permit` puts the check of permissions before
-//! both. `refusals` has the sentences for the store's errors. `samples` notes which keys clients read.
+//! both. `refusals` has the sentences for the store's errors. `samples` notes which keys clients read. `watched_sets` finds
+//! the sets of watches that a change concerns.
 
 mod answer;
 mod permit;
@@ -8,9 +9,11 @@ mod redis;
 mod refusals;
 mod samples;
 mod served;
+mod watched_sets;
 
 pub use answer::{answer, changes};
 pub use permit::{CallerView, Permit};
-pub use refusals::{of_refusal, of_routine, routine_error};
+pub use refusals::{of_refusal, of_routine, revision_error, routine_error};
 pub use samples::ReadSamples;
 pub use served::{AccessCounters, AppliedState, Served, Unconfirmed};
+pub use watched_sets::{RegisteredSet, WatchedSets};

@@ -74,6 +74,7 @@ pub struct Served {
     has_caught_up: AtomicBool,
     pub(crate) redis: SharedRedis,
     pub read_samples: super::ReadSamples,
+    pub watched_sets: super::WatchedSets,
 }
 
 /// Only consensus writes them.

@@ -90,6 +90,7 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         // No line asks for these.
         OutcomeView::ImageChunk(_)
         | OutcomeView::Log(_)
+        | OutcomeView::WatchSet { .. }
         | OutcomeView::Storage(_)
         | OutcomeView::Report(_)
         | OutcomeView::Slow(_)

@@ -4,4 +4,5 @@ mod expiry;
 mod lock_command;
 mod locks;
 mod supervision;
+mod watch_sets;
 mod watches;

@@ -21,6 +21,7 @@ use crate::table::{Spread, number};
 use crate::workload::{self, VALUE_BYTES, closed};
 use crate::{Common, machine};
 
+mod sets;
 mod trace;
 mod watchers;
 
@@ -40,7 +41,7 @@ Examples:
   compare watch --out results              all cases, 5 rounds: about 3 minutes
   compare watch --only idle --seconds 10   only the cost of idle watchers
 
-Names for --only: events, idle.")]
+Names for --only: events, idle, sets.")]
 pub struct Arguments {
     #[command(flatten)]
     common: Common,
@@ -102,7 +103,7 @@ type IdleRound = [Vec<f64>; 2];
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let common = &arguments.common;
-    common.check(&["events", "idle"])?;
+    common.check(&["events", "idle", "sets"])?;
     let connections_max = arguments.watchers + OTHER_CONNECTIONS;
     allow_connections(connections_max, "--watchers")?;
     let programs = common.place.programs()?;
@@ -124,6 +125,9 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         text += &events_table(&measure_events(arguments, &running, &programs)?);
     }
     running.truncate(1);
+    if common.wants("sets") {
+        text += &sets::measure(&running[0], &programs, common)?;
+    }
     if common.wants("idle") {
         let rounds = (0..common.rounds).map(|round| measure_idle(arguments, round, &running[0], &programs));
         text += &idle_table(arguments.watchers, &rounds.collect::<io::Result<Vec<_>>>()?);

@@ -136,6 +136,7 @@ impl Net {
                 answered = true;
                 continue;
             }
+            connection.has_watch_set |= matches!(request, Request::WatchSet(_));
             let is_first_poll = matches!(request, Request::Changes(_)) && connection.waiting_poll.is_none();
             if (is_first_poll || request.describe().wait().is_some())
                 && connection.waiting_poll.replace(sequence).is_none()

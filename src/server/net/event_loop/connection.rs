@@ -50,6 +50,8 @@ pub struct OpenConnection {
     pub must_be_peer_by: Option<Instant>,
     /// The sequence of the poll that may wait in consensus.
     pub waiting_poll: Option<u64>,
+    /// Consensus may keep a set of watches for this connection.
+    pub has_watch_set: bool,
     /// The number of the incomplete frame or line, and the time at which the loop first saw it.
     unit: Option<(u64, Instant)>,
     backlog: Backlog,
@@ -117,6 +119,7 @@ impl OpenConnection {
             armed: None,
             must_be_peer_by: None,
             waiting_poll: None,
+            has_watch_set: false,
             unit: None,
             backlog: Backlog::default(),
             unwritten: Unwritten::default(),

@@ -46,14 +46,20 @@ pub struct Gate {
     /// The files and the time of the last check of all connections.
     checked: Option<(Arc<Trust>, Instant)>,
     unchecked: Vec<ConnectionId>,
-    warnings: WarningLimit,
-    secret_warnings: WarningLimit,
+    warnings: Arc<Mutex<WarningLimit>>,
+    secret_warnings: Arc<Mutex<WarningLimit>>,
 }
 
 impl Gate {
     pub fn new(tls: Option<NodeTls>, anonymous: Anonymous, connections_max: usize) -> Gate {
         let (strangers, checked, unchecked, warnings, secret_warnings) = Default::default();
         Gate { tls, anonymous, connections_max, strangers, checked, unchecked, warnings, secret_warnings }
+    }
+
+    /// The loops of a port together warn as seldom as one loop does.
+    pub fn share_warnings_of(&mut self, first: &Gate) {
+        self.warnings = Arc::clone(&first.warnings);
+        self.secret_warnings = Arc::clone(&first.secret_warnings);
     }
 
     pub fn admit(&mut self, stream: TcpStream, remote: SocketAddr) -> io::Result<Transport> {
@@ -85,7 +91,7 @@ impl Gate {
     }
 
     pub fn report(&mut self, remote: SocketAddr, why: &io::Error) {
-        if self.warnings.allows(Instant::now()) {
+        if self.warnings.lock().allows(Instant::now()) {
             log::warn!("net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
         }
     }
@@ -94,7 +100,7 @@ impl Gate {
     #[cold]
     pub fn note_secret(&mut self, remote: SocketAddr, transport: &Transport) {
         let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
-        if !is_protected && self.secret_warnings.allows(Instant::now()) {
+        if !is_protected && self.secret_warnings.lock().allows(Instant::now()) {
             log::warn!(
                 "net: {remote} has sent a password or a token without TLS; see raftkv manual tls (logged at most every {} s)",
                 WARNING_PAUSE.as_secs()

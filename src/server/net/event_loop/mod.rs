@@ -440,6 +440,9 @@ impl Net {
         self.end_wait(id);
         self.leave_session(id);
         let Some(mut connection) = self.connections.remove(id) else { return };
+        if connection.has_watch_set {
+            self.to_consensus.deliver(FromNet::EndWatchSet { connection: id });
+        }
         self.flights.end_unread(&mut connection);
         log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
         self.counters.count_closed(reason);

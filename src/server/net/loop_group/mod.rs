@@ -154,6 +154,7 @@ impl Net {
         };
         let (mut net, mailbox) = Net::with_id(id, config, to_consensus, PeerCredit::default())?;
         net.roster = self.roster();
+        net.gate.share_warnings_of(&self.gate);
         net.resp_host = Arc::clone(&self.resp_host);
         net.counts = Arc::clone(&self.counts);
         net.sessions = self.sessions.as_ref().map(|port| port.for_further_loop(&net));

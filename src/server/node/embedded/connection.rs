@@ -25,6 +25,8 @@ pub struct EmbeddedConnection {
     sequence: u64,
     /// Whether the last request may wait in the node for a change.
     has_poll: bool,
+    /// The node may keep a set of watches for this connection.
+    has_watch_set: bool,
 }
 
 /// The effect of a kill of the node on its connections.
@@ -52,6 +54,7 @@ impl EmbeddedConnection {
             answers,
             sequence: 0,
             has_poll: false,
+            has_watch_set: false,
         }
     }
 
@@ -81,6 +84,7 @@ impl EmbeddedConnection {
     pub fn send(&mut self, request: Request, if_not_leading: IfNotLeading) -> Option<u64> {
         self.end_wait();
         self.has_poll = request.describe().wait().is_some();
+        self.has_watch_set |= matches!(request, Request::WatchSet(_));
         self.sequence += 1;
         // The program that runs the nodes can read their memory, so it has all rights.
         let has_users = self.served().is_some_and(|served| served.access_changes() > 0);
@@ -114,6 +118,9 @@ impl EmbeddedConnection {
 impl Drop for EmbeddedConnection {
     fn drop(&mut self) {
         self.end_wait();
+        if let Some(node) = self.routes.nodes.read().get(&self.node).filter(|_| self.has_watch_set) {
+            node.put(FromNet::EndWatchSet { connection: self.id });
+        }
         self.routes.clients.write().answers.remove(&self.id.slot);
     }
 }

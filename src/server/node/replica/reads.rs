@@ -146,7 +146,7 @@ impl Replica {
             let reply = match Permit::new(store.view(), waiter.caller(), &request) {
                 _ if is_wrong => reply::read_of_wrong_state(self.id, leader.clone()),
                 Err(refusal) => Reply { result: Err(refusal), leader: leader.clone() },
-                Ok(_) if request.is_for_backup() || matches!(request, Request::Login(_)) => {
+                Ok(_) if request.is_for_backup() || matches!(request, Request::Login(_) | Request::WatchSet(_)) => {
                     later.push((waiter, request));
                     continue;
                 }
@@ -158,6 +158,7 @@ impl Replica {
         for (waiter, request) in later {
             match request {
                 Request::Login(credentials) => self.log_in(now, waiter, &credentials, effects),
+                Request::WatchSet(call) => self.change_watch_set(waiter, &call, effects),
                 request => self.serve_backup(now, waiter, request, effects),
             }
         }

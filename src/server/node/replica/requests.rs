@@ -71,6 +71,14 @@ impl Replica {
             Request::Script(_) if !self.scripts.are_on => self.refuse_script(waiter, effects),
             Request::OfMember { node, question } => self.ask_member(now, waiter, node, question, effects),
             Request::HashPassword(password) => self.hash_password(now, waiter, password),
+            Request::WatchSet(call) if call.is_poll() => self.on_set_poll(now, origin, &call, effects),
+            Request::WatchSet(call) => {
+                if call.number == 0 {
+                    self.polls.sets.begin(&origin, &self.served.watched_sets);
+                }
+                let waiter = Waiter::Client(origin, IfNotLeading::Read);
+                self.admit(now, waiter, Request::WatchSet(call), now + self.request_timeout, effects);
+            }
             // A right that this node has not applied yet counts after a confirmation.
             Request::Changes(poll)
                 if (poll.waits() && self.allows(waiter, &*poll)) || !holds(Guard::WatchNowConfirmed) =>
@@ -142,6 +150,10 @@ impl Replica {
                     Error::new(ErrorCode::NotLeader, "this node's state serves no reads"),
                     effects,
                 );
+            }
+            IfNotLeading::Read if !may_read && matches!(request, Request::WatchSet(_)) => {
+                let message = format!("the state of node {} serves no watches now; ask another node", self.id);
+                return self.refuse(waiter, Error::new(ErrorCode::NoLeader, message), effects);
             }
             IfNotLeading::Read if !may_read || request.describe().is_about_members() => IfNotLeading::Forward,
             otherwise => otherwise,
@@ -240,7 +252,10 @@ impl Replica {
         {
             self.ask_background(now, waiter, asked, effects);
         } else if request.is_for_backup()
-            || matches!(request, Request::Login(_) | Request::HashPassword(_) | Request::OfMember { .. })
+            || matches!(
+                request,
+                Request::Login(_) | Request::HashPassword(_) | Request::OfMember { .. } | Request::WatchSet(_)
+            )
             || self.for_background(&request, waiter.caller()).is_some()
         {
             reply::answer(waiter, reply::only_for_own_clients(self.leader()), &mut effects.net);

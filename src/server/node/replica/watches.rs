@@ -6,17 +6,19 @@
 //! | file | content |
 //! |---|---|
 //! | `polls` | keeps the waiting polls |
+//! | `sets` | the sets of watches that connections have |
 //! | `watched_entries` | how a follower learns early of the changes that its watchers wait for |
 
 pub(crate) mod polls;
+mod sets;
 pub(crate) mod watched_entries;
 
 use std::time::Duration;
 
 use polls::PendingPoll;
-use raftkv_base::Moment;
 use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, WatchPoll};
 use raftkv_base::limits::{ELECTION_TAKES_MAX, POLL_WAIT_MAX, TRANSACTIONS_LEVEL};
+use raftkv_base::{KeyRange, Moment, WatchSetCall};
 
 use super::requests::in_progress::Waiter;
 use super::requests::reply;
@@ -27,8 +29,42 @@ impl Replica {
     pub(super) fn on_waiting_poll(&mut self, now: Moment, origin: Origin, poll: Box<WatchPoll>, effects: &mut Effects) {
         match self.why_no_changes(now) {
             Some(refusal) => reply::answer(Waiter::Client(origin, IfNotLeading::Read), refusal, &mut effects.net),
-            None => self.polls.add(PendingPoll { origin, until: now + poll.wait.min(POLL_WAIT_MAX), poll }),
+            None => self.polls.add(PendingPoll {
+                origin,
+                until: now + poll.wait.min(POLL_WAIT_MAX),
+                poll,
+                is_of_connection_set: false,
+            }),
         }
+    }
+
+    pub(super) fn on_set_poll(&mut self, now: Moment, origin: Origin, call: &WatchSetCall, effects: &mut Effects) {
+        let waiter = Waiter::Client(origin, IfNotLeading::Read);
+        if let Some(refusal) = self.why_no_changes(now) {
+            return reply::answer(waiter, refusal, &mut effects.net);
+        }
+        match self.polls.sets.place(&origin, call.number) {
+            Err(error) => self.refuse(waiter, error, effects),
+            Ok((set, from)) => {
+                let mut poll = Box::new(WatchPoll::signal(KeyRange::default(), from, call.wait));
+                poll.set = Some(set);
+                let until = now + call.wait.min(POLL_WAIT_MAX);
+                self.polls.add(PendingPoll { origin, until, poll, is_of_connection_set: true });
+            }
+        }
+    }
+
+    /// `call` is confirmed, and has passed the rules.
+    pub(super) fn change_watch_set(&mut self, waiter: Waiter, call: &WatchSetCall, effects: &mut Effects) {
+        let Waiter::Client(origin, _) = waiter else { unreachable!("a node refuses a forwarded set") };
+        let reply = self.why_no_history().unwrap_or_else(|| {
+            let store = self.served.store();
+            let changed = self.polls.sets.change(&origin, call, store.view());
+            let result =
+                changed.map(|()| Outcome::WatchSet { revision: store.view().revision(), page: Box::default() });
+            Reply { result, leader: self.leader() }
+        });
+        reply::answer(waiter, reply, &mut effects.net);
     }
 
     /// Why this node can't expect further changes. Its watchers must move to another node.
@@ -48,6 +84,7 @@ impl Replica {
     }
 
     pub(super) fn tend_polls(&mut self, now: Moment) {
+        self.polls.sets.free_some();
         if self.polls.is_empty() {
             return;
         }
@@ -65,8 +102,10 @@ impl Replica {
             return self.refuse_ended_polls(now, effects);
         }
         let (leader, is_wrong) = (self.leader(), self.raft.diverged().is_some());
-        self.polls.serve_due(now, self.served.store().view(), |origin, result| {
-            if matches!(&result, Ok(Outcome::Changes { page, revision }) if !page.changes.is_empty() || page.next <= *revision) {
+        self.polls.serve_due(now, (self.served.store().view(), &self.served.watched_sets), |origin, result| {
+            if matches!(&result, Ok(Outcome::Changes { page, revision }) if !page.changes.is_empty() || page.next <= *revision)
+                || matches!(&result, Ok(Outcome::WatchSet { page, .. }) if !page.events.is_empty())
+            {
                 self.watched.on_page(now);
             }
             let leader = leader.clone();
@@ -84,8 +123,8 @@ impl Replica {
         }
     }
 
-    /// Whether the turn had no time for some polls.
+    /// Whether the turn had no time for some polls, or for freeing a set of watches.
     pub fn has_more_to_answer(&self) -> bool {
-        self.polls.has_due() && !self.hides_keys()
+        (self.polls.has_due() && !self.hides_keys()) || self.polls.sets.has_closed()
     }
 }

@@ -206,7 +206,7 @@ impl Replica {
         if let Some(stamp_ms) = applied.cluster_time_ms {
             self.on_stamp(now, id.term, stamp_ms);
         }
-        self.polls.on_applied(store.view());
+        self.polls.on_applied(store.view(), &self.served.watched_sets);
         if store.view().access().changes() != self.access.changes {
             // The subscriptions lie below the old prefix.
             if self.access.redis_prefix != store.view().access().redis_prefix() {

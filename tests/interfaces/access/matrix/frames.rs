@@ -50,6 +50,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ScriptCall { commands: vec![vec!["eval".into(), "return 1".into(), "0".into()]], ..ScriptCall::default() };
     let mut poll = WatchPoll::default();
     poll.watch = Watch::range(range()).from_revision(revision);
+    let set = raftkv::base::WatchSetCall { add: vec![(1, poll.watch.clone())], ..Default::default() };
     vec![
         ("", Request::Login(Box::new(Credentials::password("root", PASSWORD)))),
         ("login", Request::Status),
@@ -85,6 +86,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ("read:a", Request::KeyTimeLeft(A)),
         ("read:p/", Request::List { prefix: "p/".into(), after: None, limit: 1, revision: None }),
         ("read:p/", Request::Scan { scan: scan(), revision: None }),
+        ("read:p/", Request::WatchSet(Box::new(set))),
         ("read:p/", Request::Changes(Box::new(poll))),
         ("write:a", put("a", "1")),
         ("write:a write:b", Request::Writes(vec![Operation::Put { key: A, value: ONE }, Operation::Delete { key: B }])),

@@ -63,7 +63,7 @@ impl Replica {
             let old = self.served.write().store.take_data();
             // A read that is confirmed now must wait for the new state.
             self.applied = LogIndex::ZERO;
-            self.polls.on_replaced(Revision::ZERO);
+            self.polls.on_replaced(Revision::ZERO, &self.served.watched_sets);
             effects.replaced = Some(old.freeze());
         }
     }
@@ -113,7 +113,7 @@ impl Replica {
         if holds(Guard::LevelRestored) {
             self.levels.applied = about.level;
         }
-        self.polls.on_replaced(store.view().revision());
+        self.polls.on_replaced(store.view().revision(), &self.served.watched_sets);
         self.settled = StateSummary::of(store.view());
         let served = Arc::clone(&self.served);
         let mut state = served.write();

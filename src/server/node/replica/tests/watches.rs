@@ -56,12 +56,17 @@ fn a_follower_asks_the_leader_where_now_is() {
 #[test]
 fn a_waiting_poll_gets_the_changes_in_an_installed_state() {
     let (mut polls, mut store, mut answers) = (Polls::default(), Store::new(), Vec::new());
-    polls.add(PendingPoll { origin: Origin::single(CLIENT, 1), poll: waiting_poll(), until: Moment(1) });
-    polls.serve_due(Moment::ZERO, store.view(), |_, answer| answers.push(answer));
+    polls.add(PendingPoll {
+        is_of_connection_set: false,
+        origin: Origin::single(CLIENT, 1),
+        poll: waiting_poll(),
+        until: Moment(1),
+    });
+    polls.serve_due(Moment::ZERO, (store.view(), &Default::default()), |_, answer| answers.push(answer));
     store.on_level(EXPIRY_LEVEL);
     store.apply(&Operation::Put { key: "k".into(), value: "v".into() }.into());
-    polls.on_replaced(store.view().revision());
-    polls.serve_due(Moment::ZERO, store.view(), |_, answer| answers.push(answer));
+    polls.on_replaced(store.view().revision(), &Default::default());
+    polls.serve_due(Moment::ZERO, (store.view(), &Default::default()), |_, answer| answers.push(answer));
     assert!(matches!(&answers[..], [Ok(Outcome::Changes { page, .. })] if page.changes.len() == 1), "{answers:?}");
 }
 

@@ -7,26 +7,31 @@
 //! | due | the history has no change for it | parked |
 //! | parked | a key of its range changes, its wait is over, the users change, or a snapshot replaces the state | due |
 //!
+//! The poll of a set of watches is parked by its set, whose ranges are in [`WatchedSets`].
+//!
 //! A poll holds no changes. The history is the only buffer, so a slow watcher costs no memory here.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use raftkv_base::api::{Error, Outcome, WatchPoll};
+use raftkv_base::api::{ChangePage, Error, Outcome, WatchPoll};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TURN_POLL_VISITS_MAX, TURN_POLLS_MAX};
 use raftkv_base::range_index::RangeIndex;
-use raftkv_base::{Moment, Revision};
+use raftkv_base::{Moment, Revision, SetId};
 use raftkv_kv::View;
 
+use super::sets::{Polled, WatchSets};
 use crate::net::{ConnectionId, Origin};
-use crate::reads::{self, Permit};
+use crate::reads::{self, Permit, WatchedSets};
 
 #[derive(Debug)]
 pub struct PendingPoll {
     pub origin: Origin,
     pub poll: Box<WatchPoll>,
     pub until: Moment,
+    /// The poll is for the set of its connection, and gets the events of that set.
+    pub is_of_connection_set: bool,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +44,10 @@ pub struct Polls {
     deadlines: BTreeSet<(Moment, ConnectionId)>,
     /// No parked poll has a change up to this revision.
     seen: Revision,
+    pub sets: WatchSets,
+    parked_sets: BTreeMap<SetId, ConnectionId>,
+    /// A set has polled, so the shared index must learn of each change.
+    follows_sets: bool,
 }
 
 impl Polls {
@@ -51,8 +60,8 @@ impl Polls {
     }
 
     /// Whether a change of `key` may wake a poll.
-    pub fn is_watched(&self, key: &[u8]) -> bool {
-        self.index.has_matching(key)
+    pub fn is_watched(&self, key: &[u8], shared: &WatchedSets) -> bool {
+        self.index.has_matching(key) || (!self.parked_sets.is_empty() && shared.lock().is_watched(key))
     }
 
     pub fn add(&mut self, pending: PendingPoll) {
@@ -66,7 +75,9 @@ impl Polls {
     pub fn end_wait(&mut self, connection: ConnectionId) {
         self.may_park.remove(&connection);
         if let Some(parked) = self.parked.get(&connection) {
-            self.index.remove(&parked.poll.watch.range, connection);
+            if parked.poll.set.is_none() {
+                self.index.remove(&parked.poll.watch.range, connection);
+            }
             self.wake(connection);
         }
     }
@@ -78,33 +89,50 @@ impl Polls {
     }
 
     /// Must follow each applied entry, because the next entry may trim its changes.
-    pub fn on_applied(&mut self, view: View<'_>) {
-        if self.index.is_empty() || view.revision() == self.seen {
+    pub fn on_applied(&mut self, view: View<'_>, shared: &WatchedSets) {
+        if (self.index.is_empty() && !self.follows_sets) || view.revision() == self.seen {
             return;
         }
-        let Some(keys) = view.keys_changed_after(self.seen) else { return self.wake_all() };
-        let mut woken = Vec::new();
-        keys.for_each(|key| self.index.take_matching(key, &mut woken));
+        let Some(keys) = view.keys_changed_after(self.seen) else {
+            shared.lock().on_gap();
+            self.wake_all();
+            self.seen = view.revision();
+            return;
+        };
+        let (mut woken, mut woken_sets) = (Vec::new(), Vec::new());
+        let mut sets = self.follows_sets.then(|| shared.lock()).filter(|sets| !sets.is_empty());
+        self.follows_sets = sets.is_some();
+        for key in keys {
+            self.index.take_matching(key, &mut woken);
+            sets.iter_mut().for_each(|sets| sets.on_change(key, &mut woken_sets));
+        }
+        drop(sets);
+        woken.extend(woken_sets.iter().filter_map(|set| self.parked_sets.get(set)));
         woken.into_iter().for_each(|connection| self.wake(connection));
         self.seen = view.revision();
     }
 
     /// The state is replaced by another one, which is at `revision`.
-    pub fn on_replaced(&mut self, revision: Revision) {
+    pub fn on_replaced(&mut self, revision: Revision, shared: &WatchedSets) {
         if holds(Guard::PollsWokenByInstall) {
+            shared.lock().on_gap();
             self.wake_all();
         }
         self.seen = revision;
     }
 
     fn wake_all(&mut self) {
-        self.index.take_all().into_iter().for_each(|connection| self.wake(connection));
+        let of_sets = std::mem::take(&mut self.parked_sets).into_values();
+        self.index.take_all().into_iter().chain(of_sets).for_each(|connection| self.wake(connection));
     }
 
     /// The caller has removed the poll from the index.
     fn wake(&mut self, connection: ConnectionId) {
         let mut pending = self.parked.remove(&connection).expect("the index names only parked polls");
         self.deadlines.remove(&(pending.until, connection));
+        if let Some(set) = pending.poll.set {
+            self.parked_sets.remove(&set);
+        }
         if pending.poll.watch.from <= Some(self.seen) && holds(Guard::PollFollowsRevision) {
             (pending.poll.watch.from, pending.poll.from_key) = (Some(self.seen.next()), Bytes::new());
         }
@@ -112,14 +140,20 @@ impl Polls {
     }
 
     /// Searches the history for a bounded number of due polls, and answers or parks each.
-    pub fn serve_due(&mut self, now: Moment, view: View<'_>, mut answer: impl FnMut(Origin, Result<Outcome, Error>)) {
+    pub fn serve_due(
+        &mut self,
+        now: Moment,
+        (view, shared): (View<'_>, &WatchedSets),
+        mut answer: impl FnMut(Origin, Result<Outcome, Error>),
+    ) {
         let mut visits = 0;
         self.seen = view.revision();
         for _ in 0..TURN_POLLS_MAX {
             let Some(pending) = self.due.pop_front() else { return };
-            let permit = Permit::new(view, pending.origin.requester.caller, &*pending.poll);
-            let result = permit.and_then(|permit| reads::changes(&permit, &mut visits));
-            let is_quiet = matches!(&result, Ok(Outcome::Changes { revision, page }) if page.changes.is_empty() && page.next > *revision);
+            let (result, is_quiet) = match self.search(&pending, (view, shared), &mut visits) {
+                Ok((outcome, is_quiet)) => (Ok(outcome), is_quiet),
+                Err(error) => (Err(error), false),
+            };
             let Origin { connection, sequence, .. } = pending.origin;
             let may_park = self.may_park.get(&connection) == Some(&sequence);
             if is_quiet && may_park && now < pending.until {
@@ -128,12 +162,44 @@ impl Polls {
                 if may_park {
                     self.may_park.remove(&connection);
                 }
+                if pending.is_of_connection_set && result.is_ok() {
+                    self.sets.count_page(connection);
+                }
                 answer(pending.origin, result);
             }
             if visits >= TURN_POLL_VISITS_MAX {
                 return;
             }
         }
+    }
+
+    /// Returns the answer, and whether the poll could wait instead.
+    fn search(
+        &mut self,
+        PendingPoll { origin, poll, is_of_connection_set, .. }: &PendingPoll,
+        (view, shared): (View<'_>, &WatchedSets),
+        visits: &mut usize,
+    ) -> Result<(Outcome, bool), Error> {
+        let (permit, revision) = (Permit::new(view, origin.requester.caller, &**poll)?, view.revision());
+        let Some((set, from)) = poll.set.zip(poll.watch.from) else {
+            let outcome = reads::changes(&permit, visits)?;
+            let is_quiet =
+                matches!(&outcome, Outcome::Changes { page, .. } if page.changes.is_empty() && page.next > revision);
+            return Ok((outcome, is_quiet));
+        };
+        self.follows_sets = true;
+        let is_quiet = |from| shared.lock().is_quiet(set, from, revision);
+        if !*is_of_connection_set {
+            let is_quiet = is_quiet(from);
+            let next = if is_quiet { from.max(revision.next()) } else { from };
+            let page = Box::new(ChangePage::new(Vec::new(), next, Bytes::new()));
+            return Ok((Outcome::Changes { revision, page }, is_quiet));
+        }
+        let (page, is_quiet) = match self.sets.poll(origin, from, view, visits)? {
+            Polled::Page(page) => (page, false),
+            Polled::Nothing(page) => (page, is_quiet(revision.next())),
+        };
+        Ok((Outcome::WatchSet { revision, page: Box::new(page) }, is_quiet))
     }
 
     /// Removes the due polls that must not wait any longer.
@@ -155,7 +221,16 @@ impl Polls {
 
     fn park(&mut self, pending: PendingPoll) {
         let connection = pending.origin.connection;
-        self.index.add(&pending.poll.watch.range, connection);
+        match pending.poll.set {
+            Some(set) => {
+                // A set has one poll. Any earlier one must get its answer.
+                if let Some(&earlier) = self.parked_sets.get(&set) {
+                    self.end_wait(earlier);
+                }
+                self.parked_sets.insert(set, connection);
+            }
+            None => self.index.add(&pending.poll.watch.range, connection),
+        }
         self.deadlines.insert((pending.until, connection));
         self.parked.insert(connection, pending);
     }

@@ -84,20 +84,21 @@ impl Replica {
     }
 
     fn is_watched(&self, entry: &Entry) -> bool {
+        let is_key_watched = |key: &[u8]| self.polls.is_watched(key, &self.served.watched_sets);
         let is_watched = |command: &Command| match &command.kind {
             CommandKind::Expire | CommandKind::Lease { command: LeaseCommand::End(_), .. } => true,
             CommandKind::Transaction(transaction) => {
-                transaction.actions().any(|action| action.key().is_none_or(|key| self.polls.is_watched(key)))
+                transaction.actions().any(|action| action.key().is_none_or(|key| is_key_watched(key)))
             }
             CommandKind::Routine(routine) => routine.has_operand(|operand| match operand {
-                Operand::Key(key) => self.polls.is_watched(key),
-                Operand::Range(range) => range.only_key().is_none_or(|key| self.polls.is_watched(key)),
+                Operand::Key(key) => is_key_watched(key),
+                Operand::Range(range) => range.only_key().is_none_or(|key| is_key_watched(key)),
                 Operand::Value(_) => false,
             }),
-            _ => command.operations.iter().any(|operation| self.polls.is_watched(operation.key())),
+            _ => command.operations.iter().any(|operation| is_key_watched(operation.key())),
         };
         let is_watched = |command: &LoggedCommand<'_>| match command {
-            LoggedCommand::Simple(write) => self.polls.is_watched(write.key()),
+            LoggedCommand::Simple(write) => is_key_watched(write.key()),
             LoggedCommand::Other(command) => is_watched(command),
         };
         entry.kind == EntryKind::Commands

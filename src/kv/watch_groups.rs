@@ -1,23 +1,34 @@
-//! Finds the revisions at which each watch of a stream has events.
+//! Finds the revisions at which each watch of a stream or a set has events. Pure.
 //!
 //! The watches of a *group* share one place in the history, and one search. The first group follows the node's revision. Watches
 //! that begin earlier form further groups, which join the first one when they reach it. So the cost of a change depends on the
 //! number of watches that it concerns, and an old watch delays no current one.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::api::KeyRange;
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::range_index::RangeIndex;
-use raftkv_kv::View;
 
-use super::delivery::Delivery;
-use super::{Subscription, Subscriptions};
+use super::{KeyChange, View};
 
-#[derive(Default)]
-pub(super) struct Groups {
+/// The owner's table of the watches in the groups.
+pub trait Watches {
+    fn range(&self, id: i64) -> &KeyRange;
+    /// No search needs to look at an earlier revision for this watch.
+    fn from(&self, id: i64) -> Revision;
+    /// The first revision that the history can deliver to these watches.
+    fn first(&self, view: View<'_>) -> Revision {
+        view.first_watchable()
+    }
+    /// `change` is in the range of the watches `ids`. Returns its further work, as a number of visits.
+    fn on_change(&mut self, change: KeyChange<'_>, ids: &[i64]) -> usize;
+}
+
+#[derive(Debug, Default)]
+pub struct Groups {
     current: Group,
     lagging: VecDeque<Group>,
     /// Whether the next search is that of a lagging group.
@@ -26,7 +37,7 @@ pub(super) struct Groups {
     hull: Option<KeyRange>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Group {
     /// The next search begins with this key of this revision.
     next: (Revision, Bytes),
@@ -37,9 +48,12 @@ struct Group {
 }
 
 /// The result of one search.
-#[derive(Default)]
-pub(super) struct Searched {
-    pub deliveries: VecDeque<Delivery>,
+#[derive(Debug, Default)]
+pub struct Searched {
+    /// The searched group has all its changes up to this revision.
+    pub complete: Revision,
+    /// The search has ended within a revision. The next search goes on with the same group.
+    pub is_unfinished: bool,
     /// The watches that need a revision which the history has dropped.
     pub compacted: Vec<i64>,
 }
@@ -50,29 +64,29 @@ impl Groups {
         Groups { current: Group::at(revision.next()), ..Groups::default() }
     }
 
-    pub fn add(&mut self, id: i64, watch: &Subscription) {
+    pub fn add(&mut self, id: i64, range: &KeyRange, from: Revision) {
         self.hull = Some(match self.hull.take() {
-            None => watch.range.clone(),
+            None => range.clone(),
             Some(KeyRange { start, end }) => KeyRange {
-                start: start.min(watch.range.start.clone()),
-                end: end.zip(watch.range.end.clone()).map(|(one, other)| one.max(other)),
+                start: start.min(range.start.clone()),
+                end: end.zip(range.end.clone()).map(|(one, other)| one.max(other)),
             },
         });
-        if (watch.from, Bytes::new()) >= self.current.next {
-            return self.current.add(id, &watch.range);
+        if (from, Bytes::new()) >= self.current.next {
+            return self.current.add(id, range);
         }
         if self.lagging.back().is_none_or(|last| last.has_searched) {
-            self.lagging.push_back(Group::at(watch.from));
+            self.lagging.push_back(Group::at(from));
         }
         let last = self.lagging.back_mut().expect("there is one now");
-        last.next.0 = last.next.0.min(watch.from);
-        last.add(id, &watch.range);
+        last.next.0 = last.next.0.min(from);
+        last.add(id, range);
     }
 
-    pub fn remove(&mut self, id: i64, watch: &Subscription) {
+    pub fn remove(&mut self, id: i64, range: &KeyRange) {
         for group in self.lagging.iter_mut().chain([&mut self.current]) {
             if group.ids.remove(&id) {
-                group.index.remove(&watch.range, id);
+                group.index.remove(range, id);
             }
         }
         self.lagging.retain(|group| !group.ids.is_empty());
@@ -87,6 +101,10 @@ impl Groups {
         self.current.next.0.prev()
     }
 
+    pub fn has_laggards(&self) -> bool {
+        !self.lagging.is_empty()
+    }
+
     /// No watch has an event before `revision`. No group may lag.
     pub fn skip_to(&mut self, revision: Revision) {
         if revision > self.current.next.0 {
@@ -95,9 +113,10 @@ impl Groups {
     }
 
     /// Searches a bounded part of the history for one group. `None`: all groups have reached the revision of the node.
-    pub fn search(&mut self, view: View<'_>, watches: &mut Subscriptions, visits: &mut usize) -> Option<Searched> {
+    pub fn search(&mut self, view: View<'_>, watches: &mut impl Watches, visits: &mut usize) -> Option<Searched> {
         let has_news = self.current.next.0 <= view.revision();
-        self.is_laggards_turn = !self.is_laggards_turn;
+        let is_unfinished = self.lagging.front().is_some_and(|group| !group.next.1.is_empty());
+        self.is_laggards_turn = !self.is_laggards_turn || is_unfinished;
         // A lagging group can join only between two revisions.
         let may_join = self.current.next.1.is_empty();
         let laggard = if may_join && (self.is_laggards_turn || !has_news) { self.lagging.pop_front() } else { None };
@@ -108,8 +127,10 @@ impl Groups {
         let until = self.complete_revision().min(view.revision());
         let found = group.search(view, until, watches, visits);
         if group.next.0 > until {
-            group.ids.iter().for_each(|id| self.current.add(*id, &watches[id].range));
+            group.ids.iter().for_each(|id| self.current.add(*id, watches.range(*id)));
             self.current.next.0 = self.current.next.0.min(group.next.0.max(until.next()));
+        } else if found.is_unfinished {
+            self.lagging.push_front(group);
         } else {
             self.lagging.push_back(group);
         }
@@ -127,36 +148,31 @@ impl Group {
         self.index.add(range, id);
     }
 
-    fn search(&mut self, view: View<'_>, until: Revision, watches: &mut Subscriptions, visits: &mut usize) -> Searched {
+    fn search(&mut self, view: View<'_>, until: Revision, watches: &mut impl Watches, visits: &mut usize) -> Searched {
         self.has_searched = true;
         *visits += 1;
-        let first = view.first_watchable();
+        let first = watches.first(view);
         if self.next.0 < first {
             self.next = (first, Bytes::new());
-            let compacted = self.ids.iter().copied().filter(|id| watches[id].from < first).collect();
+            let compacted = self.ids.iter().copied().filter(|id| watches.from(*id) < first).collect();
             return Searched { compacted, ..Searched::default() };
         }
         let (revision, key) = std::mem::replace(&mut self.next, (until.next(), Bytes::new()));
-        let mut revisions: BTreeMap<i64, VecDeque<Revision>> = BTreeMap::new();
-        let visits_max = *visits + SCAN_VISITS_MAX;
+        let (visits_before, mut last, mut ids) = (*visits, revision, Vec::new());
         for change in view.changes_from(revision, &key).take_while(|change| change.revision <= until) {
-            if *visits >= visits_max {
-                self.next = (change.revision, Bytes::copy_from_slice(change.key));
+            // A search ends within a revision only if that is large, because the other groups wait for its end.
+            let is_first = std::mem::replace(&mut last, change.revision) != change.revision;
+            if *visits - visits_before >= if is_first { SCAN_VISITS_MAX } else { 2 * SCAN_VISITS_MAX } {
+                self.next = (change.revision, if is_first { Bytes::new() } else { Bytes::copy_from_slice(change.key) });
                 break;
             }
-            let mut matched = 0;
-            let compared = self.index.for_each_matching(change.key, |id| {
-                matched += 1;
-                let watch = watches.get_mut(&id).expect("its end takes it out of its group");
-                if watch.from <= change.revision {
-                    watch.from = change.revision.next();
-                    revisions.entry(id).or_default().push_back(change.revision);
-                }
-            });
-            *visits += 1 + compared.max(matched);
+            ids.clear();
+            let compared = self.index.for_each_matching(change.key, |id| ids.push(id));
+            *visits += 1 + compared.max(ids.len());
+            if !ids.is_empty() {
+                *visits += watches.on_change(change, &ids);
+            }
         }
-        let complete = self.next.0.prev();
-        let deliveries = revisions.into_iter().map(|(id, revisions)| Delivery::new(id, revisions, complete)).collect();
-        Searched { deliveries, compacted: Vec::new() }
+        Searched { complete: self.next.0.prev(), is_unfinished: !self.next.1.is_empty(), compacted: Vec::new() }
     }
 }
