@@ -2,13 +2,14 @@
 //! the revocations and the anchor's dates.
 
 use std::cell::Cell;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -20,6 +21,24 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use super::Anonymous;
 use super::authorities::Authorities;
 
+/// The memory for the chains of one second.
+const PASSED_BYTES_MAX: usize = 1024 * 1024;
+
+/// The chains that have passed in one second. The verdict depends only on the files, the chain, its use and the second. So a
+/// client that connects again and again costs one check of signatures a second.
+#[derive(Debug, Default)]
+struct PassedChains {
+    second: u64,
+    chains: BTreeSet<(Side, Vec<Vec<u8>>)>,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Side {
+    Server,
+    Client,
+}
+
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub authorities: Arc<Authorities>,
@@ -27,22 +46,53 @@ pub(super) struct Verifier {
     anonymous: Anonymous,
     /// A browser selects its certificate by these names.
     hints: Vec<DistinguishedName>,
+    passed: Mutex<PassedChains>,
 }
 
 impl Verifier {
     pub fn new(authorities: Arc<Authorities>, algorithms: WebPkiSupportedAlgorithms, anonymous: Anonymous) -> Verifier {
         let hints = RootCertStore { roots: authorities.of_clients().to_vec() }.subjects();
-        Verifier { authorities, algorithms, anonymous, hints }
+        Verifier { authorities, algorithms, anonymous, hints, passed: Mutex::default() }
     }
 
     fn verify_chain(
         &self,
         first: &CertificateDer<'_>,
         rest: &[CertificateDer<'_>],
-        anchors: &[TrustAnchor<'_>],
-        usage: KeyUsage,
+        side: Side,
         now: UnixTime,
     ) -> Result<(), Error> {
+        let chain = (side, [first].into_iter().chain(rest).map(|certificate| certificate.to_vec()).collect::<Vec<_>>());
+        let passed_now = || {
+            let mut passed = self.passed.lock().unwrap_or_else(PoisonError::into_inner);
+            if passed.second != now.as_secs() {
+                *passed = PassedChains { second: now.as_secs(), ..PassedChains::default() };
+            }
+            passed
+        };
+        if passed_now().chains.contains(&chain) {
+            return Ok(());
+        }
+        self.check_chain(first, rest, side, now)?;
+        let mut passed = passed_now();
+        passed.bytes += chain.1.iter().map(Vec::len).sum::<usize>();
+        if passed.bytes <= PASSED_BYTES_MAX {
+            passed.chains.insert(chain);
+        }
+        Ok(())
+    }
+
+    fn check_chain(
+        &self,
+        first: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let (anchors, usage) = match side {
+            Side::Server => (self.authorities.of_nodes(), KeyUsage::server_auth()),
+            Side::Client => (self.authorities.of_clients(), KeyUsage::client_auth()),
+        };
         let refusal = Cell::new(None);
         // After a refusal, webpki tries the other chains. One of them may end at a renewed authority.
         let check = |path: &VerifiedPath<'_>| {
@@ -88,7 +138,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify_chain(first, rest, self.authorities.of_nodes(), KeyUsage::server_auth(), now)?;
+        self.verify_chain(first, rest, Side::Server, now)?;
         verify_server_name(&ParsedCertificate::try_from(first)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -131,7 +181,7 @@ impl ClientCertVerifier for Verifier {
         rest: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_chain(first, rest, self.authorities.of_clients(), KeyUsage::client_auth(), now)?;
+        self.verify_chain(first, rest, Side::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
