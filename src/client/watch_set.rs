@@ -260,6 +260,10 @@ impl WatchSet {
         let request = |wait| Request::WatchSet(Box::new(WatchSetCall { number, wait, ..WatchSetCall::default() }));
         let outcome = self.client.call_waiting(request, wait)?;
         let (revision, page) = self.page_in(&request(wait), outcome)?;
+        // A node that has stopped applying the log looks like an idle one. Only a confirmed request exposes it. No watch has the id 0.
+        if !wait.is_zero() && page.events.is_empty() && page.complete >= revision && revision <= self.cluster.1 {
+            self.removed.push(0);
+        }
         self.cluster.1 = self.cluster.1.max(revision);
         page.ended.into_iter().for_each(|(id, error)| self.end(id, error));
         self.unfinished.extend(page.events);

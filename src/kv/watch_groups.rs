@@ -101,6 +101,10 @@ impl Groups {
         self.current.next.0.prev()
     }
 
+    pub fn lagging_groups(&self) -> usize {
+        self.lagging.len()
+    }
+
     pub fn has_laggards(&self) -> bool {
         !self.lagging.is_empty()
     }

@@ -462,7 +462,8 @@ pub struct WatchPoll {
 ///
 /// A request that begins a set, adds watches or removes watches is a linearizable read, and its page is empty. A watch without `from`
 /// begins after the `revision` of that answer. Any other request is a poll: the node answers from its own state as soon as it has
-/// events. The set ends with the connection, and with a change of the connection's user.
+/// events. The set ends with the connection, and with a change of the connection's user. A node that has stopped applying the log looks
+/// like an idle one. So after a poll without a new revision, remove an unused id: such a node then answers with an error.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchSetCall {
     /// How many requests of this set have succeeded. 0 begins a new set. After the error session_expired, the node has no set with this

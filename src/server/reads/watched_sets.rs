@@ -5,14 +5,14 @@
 //! nothing. The index misses the changes of a taken or new range, so the owner must search the history up to the moment at which
 //! the range has entered the index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use raftkv_base::range_index::RangeIndex;
 use raftkv_base::{KeyRange, Revision, SetId};
 
-/// Most ranges that one poll puts back into the index. With more, the owner searches and asks again.
+/// Most ranges that one poll puts back into the index. While a set has further taken ranges, each change wakes it.
 const RESTORED_RANGES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -22,6 +22,8 @@ pub struct WatchedSets(Arc<Mutex<SetIndex>>);
 pub struct SetIndex {
     ranges: RangeIndex<SetId>,
     sets: BTreeMap<SetId, SetState>,
+    /// The quiet sets that still have taken ranges.
+    coarse: BTreeSet<SetId>,
     last_id: u64,
 }
 
@@ -78,7 +80,9 @@ impl RegisteredSet {
 
 impl Drop for RegisteredSet {
     fn drop(&mut self) {
-        self.index.lock().sets.remove(&self.id);
+        let mut index = self.index.lock();
+        index.sets.remove(&self.id);
+        index.coarse.remove(&self.id);
     }
 }
 
@@ -88,11 +92,14 @@ impl SetIndex {
     }
 
     pub fn is_watched(&self, key: &[u8]) -> bool {
-        self.ranges.has_matching(key)
+        !self.coarse.is_empty() || self.ranges.has_matching(key)
     }
 
     /// Adds the sets that were quiet until this change to `woken`.
     pub fn on_change(&mut self, key: &[u8], woken: &mut Vec<SetId>) {
+        while let Some(id) = self.coarse.pop_first() {
+            woken.extend(self.sets.get_mut(&id).and_then(|set| set.quiet_after.take()).map(|_| id));
+        }
         self.ranges.take_ranges(key, |range, id, times| {
             if let Some(set) = self.sets.get_mut(&id) {
                 *set.taken.entry(range.clone()).or_default() += times;
@@ -113,7 +120,10 @@ impl SetIndex {
         for (range, times) in std::iter::from_fn(|| set.taken.pop_first()).take(RESTORED_RANGES_MAX) {
             self.ranges.add_times(&range, id, times);
         }
-        set.taken.is_empty() && *set.quiet_after.get_or_insert(revision) < from
+        if !set.taken.is_empty() {
+            self.coarse.insert(id);
+        }
+        *set.quiet_after.get_or_insert(revision) < from
     }
 }
 
@@ -142,6 +152,19 @@ mod tests {
         assert!(!sets.lock().is_watched(b"zz"), "a set that does not ask again costs later writes nothing");
         assert!(!is_quiet(11, 12) && is_quiet(13, 14));
         assert_eq!(woken_by(&sets, "a"), [set.id()]);
+    }
+
+    #[test]
+    fn a_set_with_many_taken_ranges_may_wait_and_wakes_for_a_range_that_is_still_taken() {
+        let sets = WatchedSets::default();
+        let mut set = sets.register();
+        for key in (0..3 * RESTORED_RANGES_MAX).map(|number| format!("{number:03}")) {
+            set.add(&KeyRange::key(&key));
+            woken_by(&sets, &key);
+        }
+        assert!(sets.lock().is_quiet(set.id(), Revision(9), Revision(8)));
+        assert!(sets.lock().is_watched(b"191"));
+        assert_eq!(woken_by(&sets, "191"), [set.id()]);
     }
 
     #[test]

@@ -102,6 +102,7 @@ fn a_full_set_at_a_follower_wakes_for_its_keys_and_refuses_one_more_watch() {
     let ids = set.add_all((0..WATCH_SET_WATCHES_MAX).map(|number| Watch::key(format!("k{}", number / 2)))).unwrap();
     assert!(set.add(Watch::key("more")).unwrap_err().is(ErrorCode::TooManyKeys));
     assert!(set.remove(ids[14]) && !set.remove(ids[14]));
+    set.add(Watch::key("instead")).unwrap();
     assert_eq!(set.next_within(Duration::ZERO).unwrap(), None);
     let mut writer = cluster.client();
     std::thread::scope(|scope| {

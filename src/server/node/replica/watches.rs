@@ -57,6 +57,8 @@ impl Replica {
     /// `call` is confirmed, and has passed the rules.
     pub(super) fn change_watch_set(&mut self, waiter: Waiter, call: &WatchSetCall, effects: &mut Effects) {
         let Waiter::Client(origin, _) = waiter else { unreachable!("a node refuses a forwarded set") };
+        // A parked poll would miss the changes of the new watches.
+        self.polls.end_wait(origin.connection);
         let reply = self.why_no_history().unwrap_or_else(|| {
             let store = self.served.store();
             let changed = self.polls.sets.change(&origin, call, store.view());

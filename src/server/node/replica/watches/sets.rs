@@ -2,11 +2,11 @@
 //!
 //! A set holds no changes: the history is its only buffer. One search serves all its watches, and its page has each change once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftkv_base::access::{Caller, Need};
-use raftkv_base::api::{Change, Error, ErrorCode, KeyRange};
+use raftkv_base::api::{Change, Error, ErrorCode, KeyRange, Watch};
 use raftkv_base::limits::{
     SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX, WATCH_SETS_BYTES_MAX,
 };
@@ -21,6 +21,8 @@ use crate::reads::{RegisteredSet, WatchedSets, revision_error};
 const WATCH_OVERHEAD_BYTES: usize = 512;
 /// Most watches that one turn judges, ends or frees for one set.
 const TURN_WATCHES_MAX: usize = 256;
+/// Most groups of lagging watches in a set. The removal of a watch visits each group.
+const LAGGING_GROUPS_MAX: usize = 64;
 /// So many bytes of a page count as one visit.
 const VISIT_BYTES: usize = SCAN_PAGE_BYTES_MAX / SCAN_VISITS_MAX;
 
@@ -130,7 +132,15 @@ impl WatchSets {
         let added_bytes: usize = call.add.iter().map(|(_, watch)| bytes_of(&watch.range)).sum();
         let is_full = added_bytes > 0 && self.bytes + added_bytes > WATCH_SETS_BYTES_MAX;
         let set = self.find(origin, call.number)?;
-        if set.watches.len() + call.add.len() > WATCH_SET_WATCHES_MAX {
+        let is_old = |(_, watch): &(u64, Watch)| watch.from.is_some_and(|from| from <= view.revision());
+        if set.groups.lagging_groups() >= LAGGING_GROUPS_MAX && call.add.iter().any(is_old) {
+            let message =
+                "too many watches of this set still catch up; read their events before you add another old one";
+            return Err(Error::new(ErrorCode::Busy, message));
+        }
+        let leaving = call.remove.iter().chain(call.add.iter().map(|(id, _)| id));
+        let leaving: BTreeSet<_> = leaving.filter(|id| set.watches.contains_key(&id.cast_signed())).collect();
+        if set.watches.len() - leaving.len() + call.add.len() > WATCH_SET_WATCHES_MAX {
             let message =
                 format!("a set has at most {WATCH_SET_WATCHES_MAX} watches; begin another set on another connection");
             return Err(Error::new(ErrorCode::TooManyKeys, message));
