@@ -60,7 +60,7 @@ impl<T> ShardedLock<T> {
         ShardKey(u8::try_from(place).expect("there are fewer than 256 shards"))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn read(&self) -> MappedRwLockReadGuard<'_, T> {
         let shard = match OWN_SHARD.get() {
             None => &self.first,

@@ -1,8 +1,10 @@
 //! Measures what `--net-threads` costs and gains on one node, and how a storm of TLS handshakes delays other clients.
 
-use std::io;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use raftkv_client::{Client, ClientSettings};
@@ -22,6 +24,10 @@ const LOADS: [Workload; 3] = [
 ];
 const BESIDE_STORM: [Workload; 2] =
     [closed("read, 16 clients", 16, 1, 1.0, &[]), closed("write, 16 clients", 16, 1, 0.0, &[])];
+
+const PIPELINES: usize = 16;
+const PIPELINE_READS: usize = 1000;
+const PIPELINE_VALUE: &str = "0123456789abcdef";
 
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  compare threads --rounds 5 --seconds 2\n\nNames for --only: loops, storm.")]
@@ -58,6 +64,8 @@ fn compare_loops(programs: &Programs, directory: &Path, common: &Common) -> io::
     let (one, mut rows) = (start(1)?, String::new());
     for loops in [2, 4] {
         let nodes = [&one, &start(loops)?];
+        let name = format!("1 node, {loops} loops: read, {PIPELINES} clients, {PIPELINE_READS} deep, per second");
+        rows += &row(&name, common.rounds, |at| pipelined_rate(&nodes[at].addresses[0], common.duration()))?;
         for load in &LOADS {
             let run = |variant: usize| workload::run(load, nodes[variant], programs, common.duration());
             let name = format!("1 node, {loops} loops: {}", load.name);
@@ -66,6 +74,32 @@ fn compare_loops(programs: &Programs, directory: &Path, common: &Common) -> io::
         }
     }
     Ok(rows)
+}
+
+/// Sends prepared lines, and only compares the bytes of the answers. The usual generator needs a whole core for the rate of one loop.
+fn pipelined_rate(node: &str, duration: Duration) -> io::Result<f64> {
+    let lines = |line: &dyn Fn(usize) -> String| (0..PIPELINE_READS).map(line).collect::<String>();
+    let mut writer = TcpStream::connect(node)?;
+    writer.write_all(lines(&|key| format!("PUT k{key:04} {PIPELINE_VALUE}\n")).as_bytes())?;
+    writer.read_exact(&mut [0; "OK\n".len() * PIPELINE_READS])?;
+    let (gets, expected) = (lines(&|key| format!("GET k{key:04}\n")), lines(&|_| format!("{PIPELINE_VALUE}\n")));
+    let mut sockets = (0..PIPELINES).map(|_| TcpStream::connect(node)).collect::<io::Result<Vec<_>>>()?;
+    for socket in &mut sockets {
+        socket.set_read_timeout(Some(Duration::from_secs(10)))?;
+        socket.write_all(gets.as_bytes())?;
+    }
+    let (begun, mut answers, mut reads) = (Instant::now(), vec![0; expected.len()], 0);
+    while begun.elapsed() < duration {
+        for socket in &mut sockets {
+            socket.read_exact(&mut answers)?;
+            if answers != expected.as_bytes() {
+                return Err(io::Error::other("a read got another answer than its value"));
+            }
+            socket.write_all(gets.as_bytes())?;
+            reads += PIPELINE_READS;
+        }
+    }
+    Ok(reads as f64 / begun.elapsed().as_secs_f64())
 }
 
 /// The processor time of the node for one request.

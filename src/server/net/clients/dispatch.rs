@@ -59,6 +59,9 @@ impl Net {
     /// Passes the remaining requests on. Returns whether a request got its answer here.
     #[inline]
     pub(super) fn deliver(&mut self, id: ConnectionId) -> bool {
+        if self.asked.is_empty() {
+            return false;
+        }
         if self.group.is_some() {
             self.maybe_hold_reads(id);
         }
@@ -66,6 +69,7 @@ impl Net {
     }
 
     /// A traced request needs its way through consensus.
+    #[inline(never)]
     fn maybe_hold_reads(&mut self, id: ConnectionId) {
         if let Some(OpenConnection { role: ConnectionRole::Client(conversation), trace, .. }) =
             self.connections.get_mut(id)

@@ -122,6 +122,7 @@ impl Net {
         false
     }
 
+    #[inline(always)]
     fn maybe_end_wait(&mut self, id: ConnectionId) {
         if let Some(OpenConnection { waiting_poll: Some(sequence), role: ConnectionRole::Client(conversation), .. }) =
             self.connections.get(id)

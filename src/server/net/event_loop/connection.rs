@@ -236,6 +236,7 @@ impl OpenConnection {
 
     /// Notes which frame or line is incomplete and how much output is left, for [`OpenConnection::deadline`]. The loop
     /// calls this once in each turn that touched the connection, after reading and writing.
+    #[inline(always)]
     pub fn watch(&mut self, now: Instant, limits: &NetLimits) {
         let (unit, output_bytes) = match &mut self.role {
             // A slow watcher holds one page. It must stay connected to learn where to resume.

@@ -333,8 +333,11 @@ impl Net {
     }
 
     /// Passes on the requests that several connections share.
+    #[inline(always)]
     fn deliver_gathered(&mut self) {
-        self.deliver_from_desk();
+        if self.sessions.is_some() {
+            self.deliver_from_desk();
+        }
         if let Some(confirmation) = self.rounds.close_round() {
             self.to_consensus.deliver(confirmation);
         }

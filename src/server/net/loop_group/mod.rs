@@ -176,6 +176,7 @@ impl Net {
         }
     }
 
+    #[inline(never)]
     pub(in crate::net) fn on_group_letter(&mut self, letter: GroupLetter) {
         match letter {
             GroupLetter::Client(connection) => self.take_client(*connection),

@@ -91,6 +91,7 @@ impl Net {
     }
 
     /// Goes on with the handshake of a connection that is [`ConnectionRole::Arriving`], and passes it on after the end.
+    #[inline(never)]
     pub(in crate::net) fn serve_arriving(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id).filter(|connection| connection.readable) else { return };
         debug_assert!(matches!(connection.role, ConnectionRole::Arriving { .. }));
