@@ -63,7 +63,12 @@ pub fn tls(setup: &Setup<'_>) -> io::Result<String> {
     for load in ["write, 1 client", "write, 64 clients", "read, 1 client", "read, 64 clients"] {
         rows.push(relabel(&report, &format!("TLS: {load}, per second"), load, &[3])?);
     }
-    rows.push(relabel(&report, "TLS: new connections per second, 1 client", "new connections, 1 client", &[3])?);
+    rows.push(relabel(
+        &report,
+        "TLS: resumed connections per second, 1 client",
+        "resumed connections, 1 client",
+        &[3],
+    )?);
     Ok(table_of_rounds(setup, "load | rate with TLS, beside the rate without", &rows))
 }
 
