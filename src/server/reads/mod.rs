@@ -1,7 +1,7 @@
 //! Reads of the applied state. `answer` answers one read from a view of the store. Consensus uses it, and
 //! `served` lets other threads use it while this node holds a lease. `permit` puts the check of permissions before
 //! both. `refusals` has the sentences for the store's errors. `samples` notes which keys clients read. `watched_sets` finds
-//! the sets of watches that a change concerns.
+//! the sets of watches that a change concerns. `sharded_lock` is the lock of the state.
 
 mod answer;
 mod permit;
@@ -9,6 +9,7 @@ mod redis;
 mod refusals;
 mod samples;
 mod served;
+mod sharded_lock;
 mod watched_sets;
 
 pub use answer::{answer, changes};
@@ -16,4 +17,5 @@ pub use permit::{CallerView, Permit};
 pub use refusals::{of_refusal, of_routine, revision_error, routine_error};
 pub use samples::ReadSamples;
 pub use served::{AccessCounters, AppliedState, Served, Unconfirmed};
+pub use sharded_lock::{ShardKey, WriteGuard};
 pub use watched_sets::{RegisteredSet, WatchedSets};

@@ -45,8 +45,8 @@ use raftkv_base::{Moment, Record, Revision, Term};
 use raftkv_kv::{Store, View};
 
 use super::redis::SharedRedis;
+use super::sharded_lock::{ShardKey, ShardedLock, WriteGuard};
 use super::{CallerView, Permit};
-use crate::threads::{ShardKey, ShardedLock, WriteGuard};
 
 /// The state and the published end of the lease. Consensus and all readers share it.
 #[derive(Debug, Default)]

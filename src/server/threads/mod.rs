@@ -3,13 +3,11 @@
 //! | file | content |
 //! |---|---|
 //! | `inbox` | the way into a thread |
-//! | `sharded_lock` | the lock of the state, whose readers share no written memory |
 //! | `sleeper` | the flag that saves the wake of a thread that is awake |
 //! | `spin` | polling for a short time before a thread sleeps |
 //! | `wake_cost` | measures a wake on this machine, and chooses the time for polling |
 
 mod inbox;
-mod sharded_lock;
 mod sleeper;
 mod spin;
 pub mod wake_cost;
@@ -21,7 +19,6 @@ use std::sync::atomic;
 pub use inbox::{Gone, Inbox, InboxSender, Parked, Wake, WokenBy, inbox, inbox_with};
 use raftkv_base::guard;
 pub use raftkv_clock as clock;
-pub use sharded_lock::{ShardKey, ShardedLock, WriteGuard};
 pub use sleeper::Sleeper;
 pub use spin::{Spin, SpinBackoff};
 

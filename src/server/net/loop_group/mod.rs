@@ -31,7 +31,8 @@ use crate::net::event::Letter;
 use crate::net::event_loop::Net;
 use crate::net::event_loop::connection::OpenConnection;
 use crate::net::{Deliver, KnownMembers, LoopId, Mailbox, Me, NetConfig, PeerCredit};
-use crate::threads::{ShardKey, Spin};
+use crate::reads::ShardKey;
+use crate::threads::Spin;
 
 /// No event reports that another loop has freed memory, or has filled it. So a loop looks again after these times.
 const FREED_MEMORY_RETRY: Duration = Duration::from_millis(2);
