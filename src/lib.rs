@@ -84,7 +84,9 @@
 //! # For maintainers: the path of one PUT
 //!
 //! A node consists of four threads around a pure core. `--http`, `--certs` and `--audit-log` add one thread each, and
-//! so do the first check of a password and the first script.
+//! so do the first check of a password and the first script. `--net-threads` adds further loops for the clients of each port
+//! (`net/loop_group`). While a node starts, a thread on each core loads its snapshot (`disk/snapshot/load.rs`).
+//!
 //! To follow one PUT from its first byte to its answer, read these
 //! functions in this order. Between two threads, the request passes through the inbox of the second thread
 //! (`threads/inbox.rs`). `RUST_LOG=raftkv::steps=trace` logs the steps of each request (`base::Step`), and a test

@@ -49,6 +49,11 @@ impl<T: Clone> ChunkedQueue<T> {
         self.chunks.get(chunk)?.get(within)
     }
 
+    pub fn get_mut(&mut self, at: usize) -> Option<&mut T> {
+        let (chunk, within) = self.place_of(at);
+        Arc::make_mut(self.chunks.get_mut(chunk)?).get_mut(within)
+    }
+
     /// The items from position `at` on.
     pub fn iter_from(&self, at: usize) -> impl Iterator<Item = &T> {
         let (first, within) = self.place_of(at.min(self.len()));

@@ -202,6 +202,8 @@ guards! {
     ReadAfterApplied,
     /// A follower answers a read only after it has applied the index that the leader named.
     FollowerReadsApplied,
+    /// A further loop answers the reads of a round only after consensus has confirmed that round.
+    RoundConfirmed,
     /// A sector's checksum covers the place of the sector.
     PlaceSealed,
     /// Each start uses a new incarnation number.

@@ -1,10 +1,11 @@
 //! Incidents: the intervals in which something on a node took long. They are the evidence for the causes of slow
 //! requests. Nodes tell each other their incidents, and the timelines of traced requests, in a [`PeerNote`].
+//! Other notes let the nodes take turns with their snapshots.
 
 use std::time::Duration;
 
 use crate::api::Timeline;
-use crate::{Moment, NodeId};
+use crate::{LogIndex, Moment, NodeId};
 
 /// Most incidents in one [`PeerNote`].
 pub const NOTE_INCIDENTS_MAX: usize = 64;
@@ -74,14 +75,35 @@ impl Incident {
     }
 }
 
-/// A message between nodes that decides nothing. A lost note costs only an explanation.
+/// How far a node is with its next snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SnapshotPhase {
+    #[default]
+    Idle,
+    /// The node waits for its turn. Its newest snapshot ends with the entry `newest`.
+    Waiting {
+        newest: LogIndex,
+    },
+    Writing,
+}
+
+/// A message between nodes that never changes the state. A lost note costs an explanation, or lets two snapshots overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerNote {
     /// The sender's new incidents. `sent` is on the sender's clock, like their times. The first note on a link may have
     /// no incident. It shows that the sender reports them.
-    Incidents { sent: Moment, incidents: Vec<Incident> },
+    Incidents {
+        sent: Moment,
+        incidents: Vec<Incident>,
+    },
     /// Asks the leader to trace the forwarded request `id`, which follows.
-    Trace { id: u64 },
+    Trace {
+        id: u64,
+    },
     /// The leader's part of the forwarded request `id`. The answer to the request follows.
-    Traced { id: u64, timeline: Box<Timeline> },
+    Traced {
+        id: u64,
+        timeline: Box<Timeline>,
+    },
+    Snapshot(SnapshotPhase),
 }

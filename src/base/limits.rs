@@ -521,8 +521,9 @@ pub const TURN_REQUESTS_MAX: usize = 4096;
 /// persisted, sent and answered. The next turn takes the other events.
 pub const TURN_INBOX_EVENTS_MAX: usize = 16 * 1024;
 /// The share of a node's memory that the data may take, in percent. While a node writes a snapshot, it keeps the old value
-/// of each key that changes. So the data may take twice as much, and the node itself needs memory, too.
-pub const DATA_MEMORY_PERCENT: u64 = 40;
+/// of each key that changes before the snapshot has reached it. At the snapshot's pace, that is about a third of the data
+/// at most. The node itself needs memory, too.
+pub const DATA_MEMORY_PERCENT: u64 = 60;
 /// The leader counts the memory of each write only while the data are within this distance of their limit. All writes in
 /// the log that are not applied yet need less: [`UNCOMMITTED_BYTES_MAX`], and ten times as much for the shortest keys.
 pub const DATA_NEAR_BYTES: u64 = 512 * 1024 * 1024;
@@ -535,10 +536,17 @@ pub const DATA_WARNING_PERCENT: u64 = 80;
 pub const DATA_REPORT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// How often a node compares its memory with its limit.
 pub const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// From this share of its memory limit on, a node hurries with its snapshot and defragments for small gains, in percent.
+pub const MEMORY_TIGHT_PERCENT: u64 = 80;
 /// From this share of its memory limit on, a node lets the data grow no more, in percent.
 pub const MEMORY_SHORT_PERCENT: u64 = 90;
 /// From this share of its memory limit on, a node lets nobody put anything, in percent.
 pub const MEMORY_FULL_PERCENT: u64 = 95;
+/// Smaller holes in a node's memory are worth no defragmentation, unless the memory is tight.
+pub const HOLES_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// One step of a defragmentation moves at most this many records, or values of this size and one more. Reads wait meanwhile.
+pub const DEFRAGMENTATION_STEP_RECORDS: usize = 128;
+pub const DEFRAGMENTATION_STEP_BYTES: usize = 128 * 1024;
 /// After applying this many bytes of entries, consensus lets the readers on other threads read the store.
 pub const APPLY_SLICE_BYTES: usize = 256 * 1024;
 /// The size of an entry does not show the work for its ranges, or for large stored values. A turn applies entries until this
@@ -614,6 +622,10 @@ pub const DESCRIPTORS_RESERVED: u64 = 64;
 
 /// The default of `MoreSettings::snapshot_log_bytes_min`: the log of two snapshots stays below the size of a few segments.
 pub const SNAPSHOT_LOG_BYTES: u64 = 32 * 1024 * 1024;
+
+/// A snapshot waits for those of other nodes until the log has this share of the size at which it was due, in percent. Three
+/// nodes that begin together need 167 % to spread their snapshots evenly.
+pub const SNAPSHOT_OVERDUE_PERCENT: u64 = 175;
 
 /// Size of a log segment, in bytes. It is the default of a setting; the header of a segment has the segment's own size.
 pub const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;

@@ -1,22 +1,26 @@
 //! The record that is stored under a key, and a value as clients get it.
 
+mod layout;
+
 use std::fmt;
 use std::ops::Deref;
 
 use bytes::Bytes;
 use triomphe::{Arc, ThinArc};
 
+pub use self::layout::allocation_bytes;
+use self::layout::{ABOUT_BYTES, About, Header, is_kept_apart};
 use super::Revision;
-use super::limits::{FOUND_OVERHEAD_BYTES, KEY_BYTES_MAX, OLD_VALUE_BYTES_MAX};
+use super::limits::{FOUND_OVERHEAD_BYTES, OLD_VALUE_BYTES_MAX};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch};
 
-/// A key with its value and revisions. Clones share one allocation, and shared memory never changes.
+/// A key with its value and revisions. Clones share their memory, and shared memory never changes.
 ///
-/// A record is one word, which points to a single allocation with the revisions, lengths, key and value. Tree nodes
-/// keep these words side by side, so that many of them fit into a cache line. From there, the whole record is one
-/// memory access away.
+/// A record is one word, which points to an allocation with the revisions, lengths, key and value. Tree nodes keep
+/// these words side by side, so that many of them fit into a cache line. From there, the whole record is one memory
+/// access away. Only some long values have an allocation of their own: see `layout`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Record(ThinArc<About, u8>);
+pub struct Record(ThinArc<Header, u8>);
 
 /// What a record consists of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,38 +38,6 @@ impl RecordParts<'_> {
     pub fn found_with(self, value: Value) -> Found {
         let RecordParts { create_revision, mod_revision, version, .. } = self;
         Found { value, create_revision, mod_revision, version }
-    }
-}
-
-/// The header of a record, in three words. With a fourth word, the program's allocator (mimalloc) would take 32 bytes
-/// more for a key of 16 bytes with a value of 128 bytes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct About {
-    create_revision: Revision,
-    mod_revision: Revision,
-    /// The version, and in the lowest [`KEY_BYTES_BITS`] the length of the key.
-    version_and_key_bytes: u64,
-}
-
-/// Enough bits for the length of the longest key.
-const KEY_BYTES_BITS: u32 = usize::BITS - KEY_BYTES_MAX.leading_zeros();
-
-impl About {
-    /// Panics if the key is longer than [`KEY_BYTES_MAX`], or the version greater than [`Record::VERSION_MAX`].
-    fn new(create_revision: Revision, mod_revision: Revision, version: u64, key: &[u8]) -> About {
-        assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes passed all checks", key.len());
-        assert!(version <= Record::VERSION_MAX, "a key of version {version}");
-        let version_and_key_bytes = version << KEY_BYTES_BITS | key.len() as u64;
-        About { create_revision, mod_revision, version_and_key_bytes }
-    }
-
-    fn version(self) -> u64 {
-        self.version_and_key_bytes >> KEY_BYTES_BITS
-    }
-
-    /// The first bytes of the record are the key, the others the value.
-    fn key_bytes(self) -> usize {
-        (self.version_and_key_bytes & ((1 << KEY_BYTES_BITS) - 1)) as usize
     }
 }
 
@@ -103,10 +75,10 @@ impl RecordMaker {
     }
 
     fn make(&mut self, about: About, key: &[u8], value: &[u8]) -> Record {
-        self.buffer.clear();
-        self.buffer.extend_from_slice(key);
-        self.buffer.extend_from_slice(value);
-        let record = Record(ThinArc::from_header_and_slice(about, &self.buffer));
+        if is_kept_apart(key.len(), value.len()) {
+            return self.make_apart(about, key, value);
+        }
+        let record = self.join(Header::Together(about), key, value);
         if self.buffer.capacity() > KEPT_BYTES {
             self.buffer = Vec::new();
             self.has_exceeded_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
@@ -114,15 +86,34 @@ impl RecordMaker {
         record
     }
 
+    #[inline(never)]
+    fn make_apart(&mut self, about: About, key: &[u8], value: &[u8]) -> Record {
+        self.has_exceeded_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
+        self.join(Header::Apart(value.into()), &about.to_bytes(), key)
+    }
+
+    #[inline(always)]
+    fn join(&mut self, header: Header, first: &[u8], second: &[u8]) -> Record {
+        self.buffer.clear();
+        self.buffer.extend_from_slice(first);
+        self.buffer.extend_from_slice(second);
+        Record(ThinArc::from_header_and_slice(header, &self.buffer))
+    }
+
     /// Whether it has ever made a value above [`OLD_VALUE_BYTES_MAX`].
     pub fn has_exceeded_old_limit(&self) -> bool {
         self.has_exceeded_old_limit
+    }
+
+    /// Counts the records of `other` as its own.
+    pub fn take_over(&mut self, other: &RecordMaker) {
+        self.has_exceeded_old_limit |= other.has_exceeded_old_limit;
     }
 }
 
 impl Record {
     /// The greatest version. At a million puts per second, a key reaches it after 70 years.
-    pub const VERSION_MAX: u64 = u64::MAX >> KEY_BYTES_BITS;
+    pub const VERSION_MAX: u64 = About::VERSION_MAX;
 
     /// Prefetches as many bytes as most records have. The exact size is in the record itself, so it would have to be
     /// fetched first.
@@ -138,38 +129,46 @@ impl Record {
 
     #[inline]
     pub fn key(&self) -> &[u8] {
-        &self.0.slice[..self.about().key_bytes()]
+        match &self.0.header.header {
+            Header::Together(about) => &self.0.slice[..about.key_bytes()],
+            Header::Apart(_) => &self.0.slice[ABOUT_BYTES..],
+        }
     }
 
     #[inline]
     pub fn value(&self) -> &[u8] {
-        &self.0.slice[self.about().key_bytes()..]
+        match &self.0.header.header {
+            Header::Together(about) => &self.0.slice[about.key_bytes()..],
+            Header::Apart(value) => value,
+        }
     }
 
     /// The revision at which the key was last created.
+    #[inline]
     pub fn create_revision(&self) -> Revision {
         self.about().create_revision
     }
 
     /// The revision at which the value was last put.
+    #[inline]
     pub fn mod_revision(&self) -> Revision {
         self.about().mod_revision
     }
 
     /// 1 when the key is created. Each later put adds 1.
+    #[inline]
     pub fn version(&self) -> u64 {
         self.about().version()
     }
 
     #[inline]
     pub fn parts(&self) -> RecordParts<'_> {
-        RecordParts {
-            key: self.key(),
-            value: self.value(),
-            create_revision: self.create_revision(),
-            mod_revision: self.mod_revision(),
-            version: self.version(),
-        }
+        let (about, (key, value)) = match &self.0.header.header {
+            Header::Together(about) => (*about, self.0.slice.split_at(about.key_bytes())),
+            Header::Apart(value) => (About::from_bytes(&self.0.slice), (&self.0.slice[ABOUT_BYTES..], &value[..])),
+        };
+        let About { create_revision, mod_revision, .. } = about;
+        RecordParts { key, value, create_revision, mod_revision, version: about.version() }
     }
 
     /// The record as a client gets it. The value shares the record's memory.
@@ -187,21 +186,36 @@ impl Record {
         self.parts().found_with(value)
     }
 
+    #[inline]
     fn about(&self) -> About {
-        self.0.header.header
+        match &self.0.header.header {
+            Header::Together(about) => *about,
+            Header::Apart(_) => About::from_bytes(&self.0.slice),
+        }
     }
 
     /// Returns false if the record is shared or its value has another length.
     fn overwrite(&mut self, about: About, value: &[u8]) -> bool {
         self.0.with_arc_mut(|record| {
             let Some(record) = Arc::get_mut(record) else { return false };
-            let old = &mut record.slice_mut()[about.key_bytes()..];
-            let fits = old.len() == value.len();
-            if fits {
-                old.copy_from_slice(value);
-                *record.header_mut() = about;
+            match record.header_mut() {
+                Header::Together(_) => {
+                    let old = &mut record.slice_mut()[about.key_bytes()..];
+                    if old.len() != value.len() {
+                        return false;
+                    }
+                    old.copy_from_slice(value);
+                    if let Header::Together(old) = record.header_mut() {
+                        *old = about;
+                    }
+                }
+                Header::Apart(old) if old.len() == value.len() => {
+                    old.copy_from_slice(value);
+                    record.slice_mut()[..ABOUT_BYTES].copy_from_slice(&about.to_bytes());
+                }
+                Header::Apart(_) => return false,
             }
-            fits
+            true
         })
     }
 }
@@ -248,7 +262,7 @@ impl Value {
     pub fn held_bytes(&self) -> usize {
         match &self.0 {
             Source::Message(bytes) => bytes.len(),
-            Source::Record(record) => record.key().len() + record.value().len() + size_of::<About>(),
+            Source::Record(record) => record.key().len() + record.value().len() + ABOUT_BYTES,
         }
     }
 }
@@ -333,6 +347,7 @@ impl<T: AsRef<[u8]> + ?Sized> PartialEq<T> for Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::KEY_BYTES_MAX;
 
     fn about(record: &Record) -> (u64, u64, u64) {
         (record.create_revision().0, record.mod_revision().0, record.version())
@@ -393,6 +408,41 @@ mod tests {
     }
 
     #[test]
+    fn a_record_keeps_its_parts_while_its_value_moves_between_both_layouts() {
+        let mut maker = RecordMaker::default();
+        let mut record = maker.create(b"key", b"", Revision(1));
+        let lengths = [1024, 1024, 1000, 900, 1024, 5, 4096];
+        assert_eq!(lengths.map(|bytes| is_kept_apart(3, bytes)), [true, true, true, false, true, false, true]);
+        for (version, bytes) in (2..).zip(lengths) {
+            let (value, place) = (vec![version as u8; bytes], record.value().as_ptr());
+            let stays = record.value().len() == bytes;
+            maker.change(&mut record, &value, Revision(10 * version));
+            let (create_revision, mod_revision) = (Revision(1), Revision(10 * version));
+            let parts = RecordParts { key: b"key", value: &value, create_revision, mod_revision, version };
+            assert_eq!(record.parts(), parts);
+            assert_eq!(
+                (record.key(), record.value(), about(&record)),
+                (parts.key, parts.value, (1, 10 * version, version))
+            );
+            assert_eq!(record.value().as_ptr() == place, stays);
+        }
+        let answered = Value::from(record.clone());
+        maker.change(&mut record, &[0; 4096], Revision(100));
+        assert_eq!(answered, [8; 4096], "a value that was read must not change");
+    }
+
+    #[test]
+    fn a_value_above_the_old_limit_is_noted_in_both_layouts() {
+        for bytes in [OLD_VALUE_BYTES_MAX + 1, OLD_VALUE_BYTES_MAX / 4 * 5] {
+            let mut maker = RecordMaker::default();
+            maker.create(b"key", &vec![0; OLD_VALUE_BYTES_MAX], Revision(1));
+            assert!(!maker.has_exceeded_old_limit());
+            maker.create(b"key", &vec![0; bytes], Revision(2));
+            assert!(maker.has_exceeded_old_limit(), "{bytes} bytes");
+        }
+    }
+
+    #[test]
     fn a_value_is_the_memory_that_it_came_in() {
         let record = RecordMaker::default().create(b"key", b"value", Revision(1));
         let value = Value::from(record.clone());
@@ -417,7 +467,7 @@ mod tests {
     #[test]
     fn what_a_large_record_was_made_in_is_given_back() {
         let mut maker = RecordMaker::default();
-        maker.create(b"key", &[0; 2 * KEPT_BYTES], Revision(1));
+        maker.create(b"key", &[0; 2 * KEPT_BYTES + 1], Revision(1));
         assert_eq!(maker.buffer.capacity(), 0);
         maker.create(b"key", b"value", Revision(2));
         assert!(maker.buffer.capacity() >= 8, "the next record needs no new buffer");

@@ -13,6 +13,8 @@ pub mod args;
 mod audit_log;
 pub mod config;
 pub(crate) mod http_args;
+#[cfg(target_os = "linux")]
+mod huge_pages;
 pub(crate) mod memory_args;
 pub(crate) mod signals;
 mod template;
@@ -99,6 +101,8 @@ fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditL
 
 fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
     let http = args.http.bind(&mut settings, args.net_threads)?;
+    #[cfg(target_os = "linux")]
+    let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir);
     let mut node = Node::start_when_room(&settings, &args.http.announced_in(&settings, more))?;
     if let Some(http) = http {
         http_args::serve(http, &mut node)?;

@@ -110,8 +110,8 @@ pub use recovery::{Cut, ReadSoFar, RecoveryReport, StoredLog};
 pub use repair::{Offered, RepairProgress, Repairer};
 pub use scrub::{Scrub, ScrubStep};
 pub use snapshot::{
-    ChunkContent, ChunkMaker, ExaminedSnapshot, Incoming, IncomingStep, LoadedState, Loading, LoadingStep, Snapshot,
-    SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots,
+    ChunkContent, ChunkMaker, ExaminedSnapshot, Incoming, IncomingStep, LoadedState, Loading, LoadingStep,
+    SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots,
 };
 pub use usage::log_bytes;
 pub use wal::{OpenedLog, SyncTimer, Wal, WalSettings};

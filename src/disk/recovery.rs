@@ -1,4 +1,4 @@
-//! Recovers the log at start, on the caller's thread.
+//! Recovers the log at start, on the caller's thread. Further threads load a large snapshot meanwhile.
 //!
 //! Recovery first reads and checks everything (`walk`, `replay`, `slots`). If it finds damage that can't be repaired,
 //! the start ends there, and nothing on disk has changed. Then `settle` makes the checked data durable again. It
@@ -35,7 +35,7 @@ use super::scan::{Corruption, rest_is_zero};
 use super::sector::Stamp;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, segment_name};
 use super::slots::{SlotsFound, TERM_FILE, TermSlots};
-use super::snapshot::{FoundSnapshots, LoadedState, load_state};
+use super::snapshot::{FoundSnapshots, LoadedState, Loading};
 use super::wal::WalSettings;
 use super::walk::{LogEnd, Walk, WalkStep};
 use super::window::Window;
@@ -158,6 +158,7 @@ impl Found {
         let mut snapshots = FoundSnapshots::list(&**disk, cluster)?;
         let slots = SlotsFound::read(&**disk)?;
         let mark = Mark::read(&**disk)?;
+        let mut ahead = snapshots.load_ahead(&**disk);
         let progress = &mut Progress::new(report, settings.segment_bytes);
         let (names, judged) = snapshots.find_log(|snapshots| {
             let names = Names::list(&**disk, snapshots.first_segment())?;
@@ -170,7 +171,13 @@ impl Found {
         let log = match (judged, &slots) {
             (Some(mut judged), Some(slots)) => {
                 judged.check(slots, cluster, &snapshots)?;
-                let load = |name: &str, last| load_state(&**disk, name, last, &mut |read| progress.on_snapshot(read));
+                let load = |name: &str, last| {
+                    let loading = match ahead.take().filter(|ahead| ahead.is_of(name)) {
+                        Some(loading) => loading,
+                        None => Loading::begin(&**disk, name.to_string(), last)?.on_all_cores(),
+                    };
+                    loading.finish(&mut |read| progress.on_snapshot(read))
+                };
                 let state = judged.load(&mut snapshots, load)?;
                 Some((judged, state))
             }

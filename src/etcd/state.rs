@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftkv_base::access::Power;
 use raftkv_base::api::{ErrorCode, KeyRange, Outcome, Request, WatchPoll};
 use raftkv_base::{Moment, Revision, Role, SetId};
@@ -19,9 +18,9 @@ const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// A call may gather this much even while the port is short of memory.
 const GATHERED_BYTES_SMALL: usize = 256 * 1024;
 
-/// A linearizable read whose answer matters only for its revision. All such reads of a turn share one request.
+/// Asks for the current revision. All such reads of a turn share one request.
 pub(crate) fn confirmation(then: impl Continuation<Answer>) -> Flow {
-    Ok(Step::AskAsNode(Request::Get { key: Bytes::from_static(b"\0revision"), revision: None }, Box::new(then)))
+    Ok(Step::AskAsNode(Request::for_revision(), Box::new(then)))
 }
 
 /// The revision in the answer to a [`confirmation`]. It includes every write that was acknowledged before the question.

@@ -69,7 +69,7 @@ pub fn slow() -> Handled {
 pub fn node(request: &HttpRequest, site: &Site) -> Handled {
     let id = Query::parse(&request.query, &["id"])?.number("id")?.and_then(|id| NodeId::new(id.try_into().ok()?));
     let node = id.ok_or_else(|| HttpError::bad("name a member: /v1/node?id=2"))?;
-    let is_own = site.roster.get().own == Some(node);
+    let is_own = site.roster.own() == Some(node);
     let of_node =
         move |question: MemberQuestion| if is_own { question.request() } else { Request::OfMember { node, question } };
     ask(of_node(MemberQuestion::Slow), move |slow, _| {

@@ -4,10 +4,10 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use raftkv_base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
-use raftkv_base::{Record, RecordParts, Revision};
+use raftkv_base::{Record, RecordMaker, RecordParts, Revision};
 
 use super::annex::{Counters, Item};
-use super::digest;
+use super::digest::{self, Digest};
 use super::expiry::tables::KeyEnd;
 use super::history::History;
 use super::size::record_bytes;
@@ -21,6 +21,17 @@ pub struct StoreBuilder {
     records: TreeBuilder<Record>,
     /// The store without its records.
     store: Box<Store>,
+}
+
+/// Consecutive records of a state, checked and ready for [`StoreBuilder::append`]. Several threads can each make one.
+#[derive(Debug)]
+pub struct RecordBatch {
+    /// The revision of the whole state.
+    revision: Revision,
+    records: Vec<Record>,
+    maker: RecordMaker,
+    digest: Digest,
+    bytes: u64,
 }
 
 /// Why a record can't be part of the state. Only a damaged or foreign source has such a record.
@@ -62,6 +73,28 @@ impl BadRecord {
     }
 }
 
+impl RecordBatch {
+    /// `revision` is the revision of the whole state.
+    pub fn new(revision: Revision) -> RecordBatch {
+        let (records, maker, digest) = Default::default();
+        RecordBatch { revision, records, maker, digest, bytes: 0 }
+    }
+
+    /// Adds a record. After an error, the batch is as it was before.
+    pub fn push(&mut self, parts: RecordParts<'_>) -> Result<(), BadRecord> {
+        BadRecord::check(parts, self.revision, self.records.last().map(Record::key))?;
+        let record = self.maker.restore(parts);
+        self.digest.add(record.parts());
+        self.records.push(record);
+        self.bytes += record_bytes(parts.key.len(), parts.value.len());
+        Ok(())
+    }
+
+    pub fn records(&self) -> u64 {
+        self.records.len() as u64
+    }
+}
+
 impl StoreBuilder {
     /// `revision` is the revision of the whole state.
     pub fn new(revision: Revision) -> StoreBuilder {
@@ -91,6 +124,19 @@ impl StoreBuilder {
         self.store.digest.add(record.parts());
         self.records.push(record);
         self.store.bytes += record_bytes(parts.key.len(), parts.value.len());
+        Ok(())
+    }
+
+    /// Adds the next records. After an error, the builder is as it was before.
+    pub fn append(&mut self, batch: RecordBatch) -> Result<(), BadRecord> {
+        assert_eq!(batch.revision, self.store.revision, "the batch was checked for another state");
+        if self.records.last().zip(batch.records.first()).is_some_and(|(last, first)| last.key() >= first.key()) {
+            return Err(BadRecord::Order);
+        }
+        self.store.maker.take_over(&batch.maker);
+        self.store.digest = self.store.digest.plus(batch.digest);
+        self.store.bytes += batch.bytes;
+        batch.records.into_iter().for_each(|record| self.records.push(record));
         Ok(())
     }
 

@@ -4,12 +4,13 @@
 //! The copy and the store share all tree nodes and records at first. A write copies the nodes on its way before it
 //! changes them. So the memory of a copy grows with the part of the tree that is written while the copy exists. After a
 //! freeze of 1,000,000 keys, the first 20,000 puts take about twice as long as usual, and need 16 MB. So a copy should
-//! not live longer than its reader needs.
+//! not live longer than its reader needs. A reader that uses [`Frozen::take_records`] frees the copy while it reads.
 
 use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_base::{Record, Revision};
 
 use super::annex::{Annex, AnnexCursor};
@@ -27,8 +28,10 @@ pub struct Frozen {
     readable_from: Revision,
     digest: u64,
     annex: Box<Annex>,
-    /// The nodes that [`Frozen::free_some`] has not visited yet.
-    remains: Remains<Record>,
+    /// The records that [`Frozen::take_records`] has not passed on yet.
+    untaken: Remains<Record>,
+    /// The records before the start of [`Frozen::begin_taking`].
+    skipped: Remains<Record>,
     /// See [`Store::has_copies`].
     _counted: Arc<()>,
 }
@@ -41,7 +44,8 @@ impl Frozen {
             readable_from: store.readable_from,
             digest: store.digest.plus(annex.digest).at(store.revision),
             annex: Box::new(annex),
-            remains: Remains::default(),
+            untaken: Remains::default(),
+            skipped: Remains::default(),
             _counted: counted,
         }
     }
@@ -72,12 +76,19 @@ impl Frozen {
     /// The records with keys greater than `after`, ascending. A reader that works in steps continues after its last
     /// key.
     pub fn records_after<'a>(&'a self, after: Option<&[u8]>) -> impl Iterator<Item = &'a Record> + use<'a> {
-        self.records_from(after.map_or(Bound::Unbounded, Bound::Excluded))
+        self.records.iter_from(after.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
-    /// The records from `start` on, ascending.
-    pub fn records_from<'a>(&'a self, start: Bound<&[u8]>) -> impl Iterator<Item = &'a Record> + use<'a> {
-        self.records.iter_from(start)
+    /// Hands the records from `start` on to [`Frozen::take_records`]. The copy is empty for all other readers from then on.
+    pub fn begin_taking(&mut self, start: &[u8]) {
+        (self.skipped, self.untaken) = Remains::split_at(mem::take(&mut self.records), start);
+    }
+
+    /// Passes the next records to `take`, until `take` returns false. The next call begins with the declined record. The
+    /// copy lets go of each record that it has passed on, so a later write to that key needs no additional memory.
+    pub fn take_records(&mut self, take: impl FnMut(&Record) -> bool) {
+        self.skipped.free_some(FREED_NODES_MAX);
+        self.untaken.take_while(take);
     }
 
     /// Passes the items of the annex to `take`, from `cursor` on, until `take` returns false. The next call begins with the
@@ -90,10 +101,10 @@ impl Frozen {
     /// The first call takes all records away from the copy: it is empty from then on.
     pub fn free_some(&mut self, nodes: usize) -> bool {
         if !self.records.is_empty() {
-            self.remains = mem::take(&mut self.records).into();
+            self.untaken = mem::take(&mut self.records).into();
         }
         self.annex.versions.drop_front(nodes.saturating_mul(KEYS_MAX));
-        self.remains.free_some(nodes) && self.annex.versions.is_empty()
+        self.skipped.free_some(nodes) && self.untaken.free_some(nodes) && self.annex.versions.is_empty()
     }
 }
 
@@ -154,6 +165,27 @@ mod tests {
             assert_eq!(store.view().digest(), digest);
             assert!(!store.has_copies());
         }
+    }
+
+    #[test]
+    fn a_copy_passes_on_its_old_records_while_the_store_goes_on() {
+        let (mut random, mut store) = (Random::new(2), Store::new());
+        (0..5_000).for_each(|_| write(&mut store, &mut random));
+        let mut frozen = store.freeze();
+        let expected = copied(frozen.records_after(Some(b"key2")));
+        frozen.begin_taking(b"key2\0");
+        let mut found = Vec::new();
+        for _ in 0..expected.len() {
+            let end = found.len() + 7;
+            frozen.take_records(|record| {
+                let has_room = found.len() < end;
+                found.extend(has_room.then(|| format!("{record:?}")));
+                has_room
+            });
+            (0..10).for_each(|_| write(&mut store, &mut random));
+        }
+        assert_eq!(found, expected);
+        assert!(frozen.free_some(0), "the reader has left nothing to free");
     }
 
     #[test]

@@ -24,6 +24,7 @@
 
 mod blocks;
 pub(super) mod labels;
+mod moving;
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -26,6 +26,7 @@
 //! | `sessions`, `fingerprint` | recognize a repeated write |
 //! | `frozen`, `builder`, `annex` | the way into a snapshot, and back |
 //! | `digest`, `size` | the checksum and the memory of the state |
+//! | `defragmentation` | moves the records, so that the allocator can return memory |
 //! | `tree`, `keys`, `lists` | the ordered map |
 
 mod access;
@@ -34,6 +35,7 @@ mod backlog;
 mod builder;
 mod changes;
 mod cursors;
+mod defragmentation;
 mod digest;
 mod draft;
 mod expiry;
@@ -64,7 +66,8 @@ mod view;
 pub mod watch_groups;
 
 pub use annex::{AnnexCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
-pub use builder::{BadRecord, StoreBuilder};
+pub use builder::{BadRecord, RecordBatch, StoreBuilder};
+pub use defragmentation::Defragmentation;
 pub use digest::Digest;
 pub use frozen::Frozen;
 pub use history::{History, KeyChange};

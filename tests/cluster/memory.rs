@@ -1,11 +1,13 @@
 //! Real nodes whose data reach the limit. They refuse more data, keep everything across restarts, accept deletes, and stay
-//! within their memory while they write and receive snapshots.
+//! within their memory while they write and receive snapshots. After deletes, they give memory back.
 
 use std::time::{Duration, Instant};
 
 use raftkv::api::{ErrorCode, Status};
+use raftkv::base::Operation;
 use raftkv::client::{Client, Error};
 
+use crate::common::site::eventually;
 use crate::common::{PATIENCE, Processes, report};
 
 const VALUE_BYTES: usize = 100_000;
@@ -81,7 +83,7 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
     let options = ["--memory-mib", &MEMORY_MIB.to_string(), "--snapshot-log-mib", "1"];
     let mut cluster = Processes::start_with(3, &options);
     let keys = fill(&cluster);
-    assert_eq!(keys as u64, MEMORY_MIB * 1024 * 40 / 100 / 112, "the data get 40 % of the memory");
+    assert_eq!(keys as u64, MEMORY_MIB * 1024 * 60 / 100 / 112, "the data get 60 % of the memory");
     cluster.converge();
     cluster.kill(3);
     let nodes = [1, 2];
@@ -101,4 +103,33 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
     let peaks = [1, 2, 3].map(|node| cluster.memory_bytes(node, "VmHWM") >> 20);
     report(&format!("memory: full nodes with {MEMORY_MIB} MiB used at most {peaks:?} MiB in {puts} overwrites"));
     assert!(peaks.iter().all(|peak| *peak < MEMORY_MIB), "{peaks:?} MiB");
+}
+
+/// Each page of the allocator keeps a few values, so only a defragmentation frees it. Longer values can't use the holes.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_node_gives_back_the_memory_of_scattered_deletes_and_has_room_for_other_sizes() {
+    const KEYS: usize = 60_000;
+    let mut cluster =
+        Processes::start_with(1, &["--memory-mib", "400", "--history-mib", "4", "--snapshot-log-mib", "0"]);
+    let mut client = cluster.client();
+    let put =
+        |key: usize, bytes| Operation::Put { key: format!("k{key}").into(), value: vec![key as u8; bytes].into() };
+    let mut write = |operations: Vec<Operation>| {
+        for list in operations.chunks(100) {
+            client.write_all(list).unwrap();
+        }
+    };
+    write((0..KEYS).map(|key| put(key, 3000)).collect());
+    let full = cluster.memory_bytes(1, "VmRSS");
+    write(
+        (0..KEYS).filter(|key| key % 10 > 0).map(|key| Operation::Delete { key: format!("k{key}").into() }).collect(),
+    );
+    cluster.await_log(1, "defragmented the memory", 1);
+    eventually("the memory is back", || cluster.memory_bytes(1, "VmRSS") < full / 2);
+    write((KEYS..KEYS + 25_000).map(|key| put(key, 8000)).collect());
+    for key in (0..KEYS).step_by(1000) {
+        assert_eq!(client.get(format!("k{key}")).unwrap().unwrap().value, vec![key as u8; 3000]);
+    }
+    cluster.converge();
 }

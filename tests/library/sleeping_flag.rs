@@ -69,6 +69,39 @@ fn no_wake_of_two_senders_is_lost() {
     model(2, 1, Some(2), as_the_loop_does);
 }
 
+/// With `--net-threads`, each loop has its own flag. Consensus puts the letters for all loops before it wakes any. The first loop
+/// passes a connection on to the further loop, and gets a letter back.
+#[test]
+fn no_wake_between_consensus_and_two_loops_is_lost() {
+    fn receive(own: &Shared, letters: usize) {
+        let mut taken = 0;
+        while taken < letters {
+            if as_the_loop_does(own, taken) {
+                own.poll.wait();
+            }
+            own.sleeper.awake();
+            taken = own.pushed.load(Relaxed);
+        }
+    }
+    let mut builder = loom::model::Builder::new();
+    builder.preemption_bound = Some(2);
+    builder.check(|| {
+        let new = |_| Shared { sleeper: Sleeper::default(), pushed: AtomicUsize::new(0), poll: Notify::new() };
+        let loops = Arc::new([0, 1].map(new));
+        let (of_consensus, of_further) = (loops.clone(), loops.clone());
+        thread::spawn(move || {
+            of_consensus.iter().for_each(|shared| _ = shared.pushed.fetch_add(1, Relaxed));
+            of_consensus.iter().filter(|shared| shared.sleeper.must_wake()).for_each(|shared| shared.poll.notify());
+        });
+        thread::spawn(move || {
+            receive(&of_further[1], 2);
+            send(&of_further[0]);
+        });
+        send(&loops[1]);
+        receive(&loops[0], 2);
+    });
+}
+
 /// Proves that the model finds a fault: here the thread looks at the channel before it sets the flag.
 #[test]
 #[should_panic(expected = "deadlock")]

@@ -7,6 +7,7 @@ use raftkv_base::{Moment, Random};
 use raftkv_server::net::{ConnectionId, FromNet, Origin, Requester};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits as _;
+use raftkv_server::node::replica::MemoryUse;
 
 use super::chance::Chance;
 use super::checkers::Verdict;
@@ -122,7 +123,10 @@ impl World {
                 let lasts = self.random.skewed(SECOND, 10 * SECOND);
                 self.fill_disk(at, free, lasts);
             }
-            Nemesis::Memory => self.spoil_memory(at),
+            Nemesis::Memory => {
+                self.spoil_memory(at);
+                self.show_holes();
+            }
             Nemesis::BitFlip
             | Nemesis::BadSector
             | Nemesis::Rot
@@ -243,6 +247,15 @@ impl World {
             let (if_not_leading, handed_on) = (IfNotLeading::Refuse, Moment::ZERO);
             let request = FromNet::Request { origin, request, if_not_leading, handed_on };
             self.tell_consensus(at, ConsensusEvent::FromNet(request));
+        }
+    }
+
+    /// Each node sees its memory grow far beyond its data, and so defragments it.
+    fn show_holes(&mut self) {
+        for at in 0..self.plan.nodes {
+            for resident in [0, 0, 1 << 40] {
+                self.tell_consensus(at, ConsensusEvent::Memory(MemoryUse { resident, limit: u64::MAX }));
+            }
         }
     }
 

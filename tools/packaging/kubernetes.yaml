@@ -116,7 +116,7 @@ spec:
             httpGet: { path: /ready, port: http }
             periodSeconds: 2
             timeoutSeconds: 2
-          # The data may take 40 % of the memory.
+          # The data may take 60 % of the memory.
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }

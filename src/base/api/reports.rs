@@ -22,13 +22,34 @@ pub struct StoredData {
     pub data_bytes_max: u64,
     /// The time at which the node's certificate expires, in ms since 1970. `None`: the node has no TLS.
     pub certificate_expires_ms: Option<u64>,
+    pub progress: Progress,
 }
 
-impl StoredData {
-    /// Adds the figures that only the consensus thread knows.
+/// How far each long operation of a node is, in percent. `None`: the operation does not run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The node writes a snapshot, and reads it back.
+    pub snapshot: Option<u32>,
+    /// A client reads an image of all keys. With several images, this is the one that is least far.
+    pub backup: Option<u32>,
+    /// The node gets its data from another node.
+    pub install: Option<u32>,
+    /// The node moves its data, so that the system gets unused memory back.
+    pub defragmentation: Option<u32>,
+}
+
+impl Progress {
+    /// The name and the progress of each operation.
+    pub fn by_name(&self) -> [(&'static str, Option<u32>); 4] {
+        let Progress { snapshot, backup, install, defragmentation } = *self;
+        [("snapshot", snapshot), ("backup", backup), ("install", install), ("defragmentation", defragmentation)]
+    }
+
+    /// The share of `total` that is `done`, in percent.
     #[doc(hidden)]
-    pub fn with_data(self, data_bytes: u64, data_bytes_max: u64) -> StoredData {
-        StoredData { data_bytes, data_bytes_max, ..self }
+    pub fn percent(done: u64, total: u64) -> u32 {
+        (100 * u128::from(done.min(total)) / u128::from(total.max(1))) as u32
     }
 }
 

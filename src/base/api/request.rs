@@ -132,6 +132,12 @@ impl From<Instruction> for Request {
 }
 
 impl Request {
+    /// A linearizable read whose answer matters only for its revision.
+    #[doc(hidden)]
+    pub fn for_revision() -> Request {
+        Request::Get { key: Bytes::from_static(b"\0revision"), revision: None }
+    }
+
     /// Whether the request changes the state. A client may repeat any read. It must not repeat a write with an unknown
     /// outcome, except for [`Request::Once`].
     #[inline]

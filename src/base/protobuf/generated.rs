@@ -956,6 +956,20 @@ pub struct Storage {
     pub data_bytes_max: u64,
     #[prost(uint64, optional, tag = "8")]
     pub certificate_expires_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "9")]
+    pub progress: ::core::option::Option<Progress>,
+}
+/// How far each long operation of a node is, in percent. Absent: the operation does not run.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Progress {
+    #[prost(uint32, optional, tag = "1")]
+    pub snapshot: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "2")]
+    pub backup: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "3")]
+    pub install: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "4")]
+    pub defragmentation: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredSnapshot {
@@ -1436,7 +1450,7 @@ pub mod peer_frame {
 /// Evidence about slow and traced requests. It decides nothing.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNote {
-    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3")]
+    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3, 4")]
     pub note: ::core::option::Option<peer_note::Note>,
 }
 /// Nested message and enum types in `PeerNote`.
@@ -1450,7 +1464,18 @@ pub mod peer_note {
         Trace(u64),
         #[prost(message, tag = "3")]
         Traced(super::Traced),
+        #[prost(message, tag = "4")]
+        Snapshot(super::SnapshotPhase),
     }
+}
+/// Nodes take turns with their snapshots. With neither field, the sender needs no turn.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotPhase {
+    #[prost(bool, tag = "1")]
+    pub is_writing: bool,
+    /// The sender waits for its turn, and its newest snapshot ends with this entry.
+    #[prost(uint64, optional, tag = "2")]
+    pub waiting_after: ::core::option::Option<u64>,
 }
 /// All times are on the sender's clock.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -6,8 +6,8 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::api::{
-    Latency, Leader, PeerStatus, Percentiles, Report, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot,
-    TakenBackup,
+    Latency, Leader, PeerStatus, Percentiles, Progress, Report, ScrubStatus, StageLatency, Status, StoredData,
+    StoredSnapshot, TakenBackup,
 };
 use crate::{LogIndex, NodeId, Revision, Role, Stage, Term};
 
@@ -175,7 +175,9 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         data_bytes,
         data_bytes_max,
         certificate_expires_ms,
+        progress: Progress { snapshot: writing, backup: reading, install, defragmentation },
     } = *storage;
+    let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
         index: index.0,
         revision: revision.0,
@@ -197,6 +199,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         data_bytes,
         data_bytes_max,
         certificate_expires_ms,
+        progress,
     }
 }
 
@@ -210,7 +213,12 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         data_bytes,
         data_bytes_max,
         certificate_expires_ms,
+        progress,
     } = *said;
+    let progress =
+        progress.map_or_else(Progress::default, |proto::Progress { snapshot, backup, install, defragmentation }| {
+            Progress { snapshot, backup, install, defragmentation }
+        });
     let snapshot = snapshot.map(|proto::StoredSnapshot { index, revision, keys, bytes, taken_ms }| StoredSnapshot {
         index: LogIndex(index),
         revision: Revision(revision),
@@ -232,6 +240,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         data_bytes,
         data_bytes_max,
         certificate_expires_ms,
+        progress,
     }
 }
 

@@ -7,8 +7,9 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use super::generated::peer_note::Note;
+use crate::LogIndex;
 use crate::api::{Batch, Cause, SlowList, SlowRequest, Span, SpanKind, Timeline};
-use crate::incident::{Incident, IncidentKind, PeerNote};
+use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
 use crate::{Moment, NodeId};
 
 fn nanos(time: Duration) -> u64 {
@@ -108,6 +109,10 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
             Note::Incidents(proto::Incidents { sent_ns: sent.0, incidents: incidents.iter().map(incident).collect() })
         }
         PeerNote::Trace { id } => Note::Trace(*id),
+        PeerNote::Snapshot(phase) => Note::Snapshot(proto::SnapshotPhase {
+            is_writing: *phase == SnapshotPhase::Writing,
+            waiting_after: if let SnapshotPhase::Waiting { newest } = phase { Some(newest.0) } else { None },
+        }),
         PeerNote::Traced { id, timeline } => {
             Note::Traced(proto::Traced { id: *id, timeline: Some(timeline_to_proto(timeline)) })
         }
@@ -126,6 +131,11 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
             incidents: incidents.into_iter().filter_map(incident).collect(),
         },
         Note::Trace(id) => PeerNote::Trace { id },
+        Note::Snapshot(proto::SnapshotPhase { is_writing, waiting_after }) => PeerNote::Snapshot(match waiting_after {
+            _ if is_writing => SnapshotPhase::Writing,
+            Some(newest) => SnapshotPhase::Waiting { newest: LogIndex(newest) },
+            None => SnapshotPhase::Idle,
+        }),
         Note::Traced(proto::Traced { id, timeline }) => {
             PeerNote::Traced { id, timeline: Box::new(timeline.map(timeline_from_proto).unwrap_or_default()) }
         }

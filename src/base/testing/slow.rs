@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::{any_node, bytes, flag, maybe, number, several, text};
+use crate::LogIndex;
 use crate::api::{Batch, Cause, SlowList, SlowRequest, Span, SpanKind, Timeline};
-use crate::incident::{Incident, IncidentKind, PeerNote};
+use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
 use crate::{Moment, Random};
 
 fn time(random: &mut Random) -> Duration {
@@ -57,9 +58,12 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         to: Moment(number(random)),
         figure: number(random),
     };
-    match random.below(3) {
+    match random.below(6) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
+        2 => PeerNote::Snapshot(SnapshotPhase::Idle),
+        3 => PeerNote::Snapshot(SnapshotPhase::Waiting { newest: LogIndex(number(random)) }),
+        4 => PeerNote::Snapshot(SnapshotPhase::Writing),
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

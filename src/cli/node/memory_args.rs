@@ -8,6 +8,8 @@ use raftkv_server::node::settings::MoreSettings;
 const MIB: u64 = 1024 * 1024;
 /// A limit on the memory above this share of the present memory is a mistake, in percent.
 const MEMORY_EXCESS_PERCENT: u64 = 110;
+/// A limit on the data above this share of the memory gets a warning, in percent.
+const DATA_DOUBTFUL_PERCENT: u64 = 65;
 
 /// Refuses options that ask for more memory than there is. Returns warnings about doubtful ones.
 pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
@@ -37,9 +39,10 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
     if data > memory {
         return Err(format!("{what} the memory of this node, {}; {room}", mebibytes(memory)));
     }
-    if data > memory / 2 {
+    if data > memory / 100 * DATA_DOUBTFUL_PERCENT {
         warnings.push(format!(
-            "{what} half of this node's memory, {}: while the node writes a snapshot, it may refuse all puts; {room}",
+            "{what} {DATA_DOUBTFUL_PERCENT} % of this node's memory, {}: while the node writes a snapshot, it may refuse all \
+             puts; {room}",
             mebibytes(memory)
         ));
     }
@@ -67,7 +70,7 @@ mod tests {
         };
         for (memory, data, refused) in [
             (Some(1200), None, "--memory-mib 1200 is more than the 1000 MiB that the machine or the control group has"),
-            (Some(500), Some(501), "--data-mib 501 is more than the memory of this node, 500 MiB; 200 MiB (40 %)"),
+            (Some(500), Some(501), "--data-mib 501 is more than the memory of this node, 500 MiB; 300 MiB (60 %)"),
             (None, Some(1001), "--data-mib 1001 is more than the memory of this node, 1000 MiB"),
         ] {
             let why = compared(memory, data, Some(1000)).unwrap_err();
@@ -75,12 +78,12 @@ mod tests {
         }
         for (memory, data, warned) in [
             (Some(1001), None, "--memory-mib 1001 is more than the 1000 MiB"),
-            (Some(800), Some(401), "--data-mib 401 is more than half of this node's memory, 800 MiB"),
+            (Some(800), Some(521), "--data-mib 521 is more than 65 % of this node's memory, 800 MiB"),
         ] {
             let warnings = compared(memory, data, Some(1000)).unwrap();
             assert!(warnings.len() == 1 && warnings[0].starts_with(warned), "{warnings:?}");
         }
-        assert_eq!(compared(Some(1000), Some(500), Some(1000)), Ok(Vec::new()));
+        assert_eq!(compared(Some(1000), Some(649), Some(1000)), Ok(Vec::new()));
         assert_eq!(compared(Some(1 << 20), Some(500), None), Ok(Vec::new()), "this system does not say what it has");
     }
 }

@@ -1,7 +1,5 @@
 //! Makes the chunks of a state, one after the other. A snapshot file and an image for a client have the same format.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 use raftkv_kv::{AnnexCursor, Frozen};
@@ -11,14 +9,12 @@ use super::format::{
     CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, put_item, put_record, record_bytes, seal_chunk,
 };
 
-/// A state of which the next chunks are still to be made.
+/// A state of which the next chunks are still to be made. Each chunk frees its records.
 #[derive(Debug)]
 pub struct ChunkMaker {
     state: Frozen,
     /// Only records with this prefix get into the chunks.
     prefix: Bytes,
-    /// The last key that is in a chunk.
-    after: Option<Vec<u8>>,
     annex: AnnexCursor,
     /// The number of chunks so far.
     chunks: u32,
@@ -33,16 +29,9 @@ impl ChunkMaker {
     }
 
     /// Only the records with this prefix get into the chunks. So the digest of the state is not that of the records.
-    pub fn with_prefix(state: Frozen, prefix: Bytes) -> ChunkMaker {
-        ChunkMaker {
-            state,
-            prefix,
-            after: None,
-            annex: AnnexCursor::default(),
-            chunks: 0,
-            records: 0,
-            is_complete: false,
-        }
+    pub fn with_prefix(mut state: Frozen, prefix: Bytes) -> ChunkMaker {
+        state.begin_taking(&prefix);
+        ChunkMaker { state, prefix, annex: AnnexCursor::default(), chunks: 0, records: 0, is_complete: false }
     }
 
     /// Makes the next chunk. `about` describes the state, and is the first chunk.
@@ -70,21 +59,23 @@ impl ChunkMaker {
 
     /// Appends the next records. Returns false if there are none.
     fn put_records(&mut self, chunk: &mut Vec<u8>) -> bool {
-        let start = self.after.as_deref().map_or(Bound::Included(&self.prefix[..]), Bound::Excluded);
-        let with_prefix = self.state.records_from(start).take_while(|record| record.key().starts_with(&self.prefix));
-        let mut last = None;
-        for record in with_prefix {
-            if last.is_some() && chunk.len() + record_bytes(record.parts()) > SNAPSHOT_CHUNK_BYTES {
-                break;
+        self.state.take_records(|record| {
+            let record = record.parts();
+            let is_first = chunk.len() == CHUNK_HEADER_BYTES;
+            let fits = is_first || chunk.len() + record_bytes(record) <= SNAPSHOT_CHUNK_BYTES;
+            let is_taken = fits && record.key.starts_with(&self.prefix);
+            if is_taken {
+                put_record(chunk, record);
+                self.records += 1;
             }
-            put_record(chunk, record.parts());
-            self.records += 1;
-            last = Some(record);
-        }
-        let after = last.map(|last| last.key().to_vec());
-        let has_some = after.is_some();
-        self.after = after.or(self.after.take());
-        has_some
+            is_taken
+        });
+        chunk.len() > CHUNK_HEADER_BYTES
+    }
+
+    /// The number of records in the chunks so far.
+    pub fn records(&self) -> u64 {
+        self.records
     }
 
     /// Appends the next items of the annex. Returns false if there are none.

@@ -278,14 +278,17 @@ impl ChunkSequence {
             *records += 1;
             on_record(record)
         })?;
-        if let ChunkContent::End { records } = content
-            && records != self.records
-        {
-            return damaged(format!("it has {} records, and its end says {records}", self.records));
+        if let ChunkContent::End { records } = content {
+            check_count(self.records, records)?;
         }
         self.number += 1;
         Ok(content)
     }
+}
+
+/// Compares the records in all chunks with the number in the last chunk.
+pub(super) fn check_count(found: u64, said: u64) -> Result<(), Unreadable> {
+    if found == said { Ok(()) } else { damaged(format!("it has {found} records, and its end says {said}")) }
 }
 
 // ---- what a snapshot holds ---------------------------------------------------------------------------------

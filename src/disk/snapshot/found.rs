@@ -13,6 +13,7 @@ use super::super::map::LogOrigin;
 use super::super::segment::{FIRST_SEQUENCE, WAL_DIR};
 use super::SNAPSHOT_DIR;
 use super::format::{HEAD_OFFSETS, Head, SnapshotAbout};
+use super::load::Loading;
 use super::names::{NamedSnapshot, snapshot_name};
 use super::read::{ChunkReader, read_about, read_head};
 use super::remake::{remake_head, segments_on_disk};
@@ -168,6 +169,13 @@ impl FoundSnapshots {
     /// The head and the size of each snapshot, ascending.
     pub fn counted(&self) -> impl Iterator<Item = (Head, u64)> {
         self.counted.iter().map(|found| (found.head, found.bytes))
+    }
+
+    /// Begins to load the newest snapshot if it is large, so that other cores work while the caller reads the log. After
+    /// an error, [`FoundSnapshots::load`] meets that error again.
+    pub fn load_ahead(&self, disk: &dyn Disk) -> Option<Loading> {
+        let newest = self.counted.last().filter(|newest| Loading::is_large(newest.bytes))?;
+        Loading::begin(disk, newest.name.clone(), newest.head.last).ok().map(Loading::on_all_cores)
     }
 
     /// The log can't be used. If that may be because of missing or damaged snapshots, the returned error names them.

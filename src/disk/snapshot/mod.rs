@@ -17,6 +17,7 @@
 //! | `scrub` | checks the files while the node runs |
 //! | `found` | the snapshots that a start finds, and which of them count |
 //! | `remake` | makes a damaged head again |
+//! | `load` | makes the state from a file |
 //! | `sink` | writes the chunks of a state that is not in memory |
 //! | `examine` | checks one file for `raftkv inspect` |
 
@@ -24,6 +25,7 @@ mod chunks;
 mod examine;
 mod format;
 mod found;
+mod load;
 mod names;
 mod read;
 mod receive;
@@ -43,16 +45,16 @@ use format::HEAD_BYTES;
 pub(super) use format::{CHUNK_HEADER_BYTES, ChunkSequence, Head, Unreadable, chunk_extent, payload_bytes, read_chunk};
 pub use format::{ChunkContent, SnapshotAbout};
 pub(super) use found::FoundSnapshots;
+pub use load::{Loading, LoadingStep};
 use names::snapshot_name;
 use parking_lot::Mutex;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{SNAPSHOT_PART_BYTES, SNAPSHOTS_MAX};
+use raftkv_base::limits::{SNAPSHOT_OVERDUE_PERCENT, SNAPSHOT_PART_BYTES, SNAPSHOTS_MAX};
 use raftkv_base::{EntryId, LogIndex, NodeId};
 use raftkv_kv::{Frozen, Store};
 use raftkv_raft::{SnapshotPart, SnapshotRead};
+pub(super) use read::WRONG_DIGEST;
 use read::{ChunkReader, read_about};
-pub use read::{Loading, LoadingStep};
-pub(super) use read::{WRONG_DIGEST, load_state};
 pub use receive::{Incoming, IncomingStep};
 pub(super) use receive::{publish, received_level};
 pub(super) use remake::segments_on_disk;
@@ -67,7 +69,7 @@ use super::obsolete::ObsoleteFiles;
 use super::segment::{WAL_DIR, segment_name};
 use super::window::unreadable;
 
-pub(super) const SNAPSHOT_DIR: &str = "snapshot";
+pub const SNAPSHOT_DIR: &str = "snapshot";
 
 /// Creates the folder of the snapshots. Its name is durable when this returns.
 fn create_folder(disk: &dyn Disk) -> io::Result<()> {
@@ -166,8 +168,18 @@ impl Snapshots {
     /// snapshots together at most double the bytes that a node writes. The caller looks once for each new segment, and a
     /// segment has a little less room than its size. Without the tolerance, every second look would find nothing to do.
     pub fn is_due(&self, bytes_min: u64) -> bool {
+        self.has_grown(bytes_min, 100)
+    }
+
+    /// Whether the next snapshot must no longer wait for those of other nodes.
+    pub fn is_overdue(&self, bytes_min: u64) -> bool {
+        self.has_grown(bytes_min, SNAPSHOT_OVERDUE_PERCENT)
+    }
+
+    fn has_grown(&self, bytes_min: u64, percent: u64) -> bool {
         let (bytes, since) = self.kept.last().map_or((0, 0), |last| (last.bytes, last.log_bytes));
-        self.map.lock().bytes_written() - since > bytes.max(bytes_min / 4 * 3)
+        let grown = self.map.lock().bytes_written() - since;
+        u128::from(grown) * 100 > u128::from(bytes.max(bytes_min / 4 * 3)) * u128::from(percent)
     }
 
     /// The last entry of the newest sound snapshot. `None`: there is none.
@@ -239,6 +251,11 @@ impl Snapshots {
     /// Reads a part for another node. If the node has begun with a snapshot that is gone, this is the first part of the
     /// newest one, if possible of those that are confirmed. `None`: all snapshots end too early.
     pub fn read(&mut self, wanted: &SnapshotRead) -> io::Result<Option<SnapshotPart>> {
+        self.read_at_most(wanted, u64::MAX)
+    }
+
+    /// Like [`Snapshots::read`], for a part of at most `bytes_max` bytes. Whole blocks keep the receiver's writes aligned.
+    pub fn read_at_most(&mut self, wanted: &SnapshotRead, bytes_max: u64) -> io::Result<Option<SnapshotPart>> {
         loop {
             let begun = self.sound().find(|kept| kept.last() == wanted.last);
             let newest_until =
@@ -250,7 +267,7 @@ impl Snapshots {
                 (None, None) => return Ok(None),
             };
             let (last, bytes_total) = (snapshot.last(), snapshot.bytes.saturating_sub(HEAD_BYTES));
-            let length = bytes_total.saturating_sub(offset).min(self.part_bytes as u64);
+            let length = bytes_total.saturating_sub(offset).min(self.part_bytes as u64).min(bytes_max);
             let mut data = vec![0; length as usize];
             let name = snapshot.name();
             let Err(error) = self.disk.open(&name)?.read_at(HEAD_BYTES + offset, &mut data) else {

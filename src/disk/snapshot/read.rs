@@ -4,15 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 use raftkv_base::{EntryId, RecordParts};
-use raftkv_kv::{Digest, StoreBuilder};
+use raftkv_kv::Digest;
 
 use super::super::disk::{Disk, DiskFile};
 use super::super::error::{Damage, OpenError};
 use super::super::sector::BLOCK_BYTES;
 use super::super::window::unreadable;
-use super::LoadedState;
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkContent, ChunkSequence, HEAD_BYTES, HEAD_OFFSETS, Head, SnapshotAbout, Unreadable,
     chunk_extent, payload_bytes,
@@ -30,15 +28,17 @@ pub(super) struct ChunkReader {
     /// Where the next chunk begins.
     at: u64,
     chunks: ChunkSequence,
-    /// The bytes from `start` on.
-    window: Vec<u8>,
-    start: u64,
+    /// The last chunk. The next one uses its memory again.
+    chunk: Vec<u8>,
 }
 
 impl ChunkReader {
     pub fn new(file: Arc<dyn DiskFile>, name: String, bytes: u64) -> ChunkReader {
-        let (chunks, window) = (ChunkSequence::default(), Vec::new());
-        ChunkReader { file, name, bytes, at: HEAD_BYTES, chunks, window, start: 0 }
+        ChunkReader { file, name, bytes, at: HEAD_BYTES, chunks: ChunkSequence::default(), chunk: Vec::new() }
+    }
+
+    pub fn file_bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Where the next chunk begins.
@@ -58,33 +58,37 @@ impl ChunkReader {
         &mut self,
         on_record: impl FnMut(RecordParts<'_>) -> Result<(), String>,
     ) -> Result<ChunkContent, OpenError> {
-        let at = self.at;
-        let length = payload_bytes(self.get(at, CHUNK_HEADER_BYTES)?).map_err(|what| self.refuse(what))?;
-        let extent = chunk_extent(length);
-        let mut chunks = self.chunks;
-        let content = chunks.read(self.get(at, extent as usize)?, on_record).map_err(|what| self.refuse(what))?;
+        let (mut chunk, mut chunks) = (std::mem::take(&mut self.chunk), self.chunks);
+        self.read_chunk(&mut chunk)?;
+        let content = chunks.read(&chunk, on_record).map_err(|what| self.refuse(what))?;
+        self.at += chunk.len() as u64;
         self.chunks = chunks;
-        self.at += extent;
+        self.chunk = chunk;
         Ok(content)
     }
 
-    /// Returns `length` bytes at `offset`.
-    fn get(&mut self, offset: u64, length: usize) -> Result<&[u8], OpenError> {
-        let end = offset + length as u64;
-        if end > self.bytes {
-            return Err(Damage::at(&self.name, offset, "it ends early").into());
+    /// Reads the next chunk into `chunk`, and leaves its check to the caller. After this, `next` must not be called.
+    pub fn next_unchecked(&mut self, chunk: &mut Vec<u8>) -> Result<(), OpenError> {
+        self.read_chunk(chunk)?;
+        self.at += chunk.len() as u64;
+        Ok(())
+    }
+
+    fn read_chunk(&self, chunk: &mut Vec<u8>) -> Result<(), OpenError> {
+        let mut header = [0; CHUNK_HEADER_BYTES];
+        self.read(&mut header)?;
+        let extent = chunk_extent(payload_bytes(&header).map_err(|what| self.refuse(what))?);
+        chunk.resize(usize::try_from(extent).expect("a chunk is bounded"), 0);
+        self.read(chunk)
+    }
+
+    /// Fills `buffer` from the start of the next chunk on.
+    fn read(&self, buffer: &mut [u8]) -> Result<(), OpenError> {
+        if self.at + buffer.len() as u64 > self.bytes {
+            return Err(Damage::at(&self.name, self.at, "it ends early").into());
         }
-        if offset < self.start || end > self.start + self.window.len() as u64 {
-            let wanted = (length.max(2 * SNAPSHOT_CHUNK_BYTES) as u64).min(self.bytes - offset);
-            self.window.resize(usize::try_from(wanted).expect("a chunk is bounded"), 0);
-            self.start = offset;
-            if let Err(error) = self.file.read_at(offset, &mut self.window) {
-                self.window.clear();
-                return Err(Damage::at(&self.name, offset, unreadable(error)?).into());
-            }
-        }
-        let at = (offset - self.start) as usize;
-        Ok(&self.window[at..at + length])
+        let Err(error) = self.file.read_at(self.at, buffer) else { return Ok(()) };
+        Err(Damage::at(&self.name, self.at, unreadable(error)?).into())
     }
 
     fn refuse(&self, what: Unreadable) -> OpenError {
@@ -92,7 +96,7 @@ impl ChunkReader {
     }
 }
 
-fn refusal(name: &str, offset: u64, what: Unreadable) -> OpenError {
+pub(super) fn refusal(name: &str, offset: u64, what: Unreadable) -> OpenError {
     match what {
         Unreadable::Damaged(what) => Damage::at(name, offset, what).into(),
         Unreadable::Unknown(what) => {
@@ -178,70 +182,5 @@ impl Check {
         }
         let is_sound = || self.digest.at(self.about.revision) == self.about.digest;
         Ok(matches!(read, ChunkContent::End { .. }).then(is_sound))
-    }
-}
-
-/// Makes the state from a file in steps.
-pub struct Loading {
-    reader: ChunkReader,
-    about: SnapshotAbout,
-    builder: StoreBuilder,
-}
-
-impl Loading {
-    /// `last` is the last entry that the snapshot must include.
-    pub(super) fn begin(disk: &dyn Disk, name: String, last: EntryId) -> Result<Loading, OpenError> {
-        let mut reader = ChunkReader::open(disk, name)?;
-        let about = read_about(&mut reader, last)?;
-        let builder = StoreBuilder::new(about.revision)
-            .readable_from(about.readable_from)
-            .level_and_time(about.level, about.cluster_time_ms);
-        Ok(Loading { reader, about, builder })
-    }
-
-    /// The bytes of the file that are loaded, and all its bytes.
-    pub fn progress(&self) -> (u64, u64) {
-        (self.reader.at(), self.reader.bytes)
-    }
-
-    /// Reads the next chunk. Returns the state after the last one.
-    pub fn step(mut self) -> Result<LoadingStep, OpenError> {
-        let builder = &mut self.builder;
-        let read = self.reader.next(|record| builder.push(record).map_err(|error| error.to_string()))?;
-        if let ChunkContent::Annex(items) = &read {
-            let pushed = items.try_for_each(|item| builder.push_item(item));
-            pushed.map_err(|error| Damage::new(&self.reader.name, error.to_string()))?;
-        }
-        if !matches!(read, ChunkContent::End { .. }) {
-            return Ok(LoadingStep::More(Box::new(self)));
-        }
-        let Loading { reader, about, builder } = self;
-        let store = builder.finish();
-        if store.view().digest() != about.digest {
-            return Err(Damage::new(reader.name, WRONG_DIGEST).into());
-        }
-        Ok(LoadingStep::Done(Box::new(LoadedState { about, store })))
-    }
-}
-
-pub enum LoadingStep {
-    More(Box<Loading>),
-    Done(Box<LoadedState>),
-}
-
-/// Loads the state from a file while the caller waits.
-pub(in super::super) fn load_state(
-    disk: &dyn Disk,
-    name: &str,
-    last: EntryId,
-    progress: &mut dyn FnMut((u64, u64)),
-) -> Result<LoadedState, OpenError> {
-    let mut loading = Loading::begin(disk, name.to_string(), last)?;
-    loop {
-        progress(loading.progress());
-        match loading.step()? {
-            LoadingStep::More(more) => loading = *more,
-            LoadingStep::Done(state) => return Ok(*state),
-        }
     }
 }

@@ -1,8 +1,8 @@
 //! Writes a snapshot of the state, in small steps, while the node goes on. It runs on the background thread, and the
 //! caller sets the pace.
 //!
-//! 1. The records go to a file under a temporary name. The frozen copy of the state is freed after that, also in steps,
-//!    because every write to a tree node that a copy shares copies the node.
+//! 1. The records go to a file under a temporary name. Each chunk frees its part of the frozen copy, because the copy
+//!    keeps the old value of each key that changes. The history's copy is freed last, also in steps.
 //! 2. The log must be durable up to the snapshot's last entry. The head of the file then says where the log goes on.
 //! 3. The file is synced, and read back. The digest of the records in it must be the digest of the state. The state's
 //!    own digest is kept up to date with each write, so a record that changed in memory by itself shows here.
@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raftkv_base::LogIndex;
+use raftkv_base::api::Progress;
 use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_kv::Frozen;
 
@@ -123,6 +124,17 @@ impl SnapshotJob {
         let grown = self.map.lock().bytes_written() - self.log_bytes;
         let is_idle = std::mem::replace(&mut self.log_grown, grown) == grown;
         is_idle || grown > done / 2
+    }
+
+    /// How far the job is. To write the records is the first half, and to read the file back is the second.
+    pub fn percent(&self) -> u32 {
+        match &self.stage {
+            Stage::Begin(_) => 0,
+            Stage::Write(writer) => Progress::percent(writer.chunks.records(), self.about.records) / 2,
+            Stage::Free(..) | Stage::Place(_) => 50,
+            Stage::Check(snapshot, check) => 50 + Progress::percent(check.bytes_read(), snapshot.bytes) / 2,
+            Stage::Over => 100,
+        }
     }
 
     /// Ends the job early. Returns the state if the job still holds it.

@@ -85,6 +85,7 @@ pub fn storage_json(storage: &StoredData) -> Value {
         "disk_total": storage.disk_total,
         "data_bytes": storage.data_bytes,
         "data_bytes_max": Some(storage.data_bytes_max).filter(|bytes| *bytes > 0),
+        "progress": Value::from_iter(storage.progress.by_name()),
     })
 }
 

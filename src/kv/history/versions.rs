@@ -6,13 +6,13 @@
 //!
 //! Each slot holds running sums, so a trim needs only the slot at which it ends.
 
+use raftkv_base::record::allocation_bytes;
 use raftkv_base::{ChunkedQueue, LeaseId, Record, RecordParts, Revision};
 
 use super::blocks::Blocks;
 use crate::annex;
 use crate::digest::Digest;
 use crate::expiry::tables::KeyEnd;
-use crate::size::allocation_bytes;
 use crate::stored::{StoredRecord, Version};
 
 /// The longest key and value that are copied.
@@ -175,6 +175,14 @@ impl PastVersions {
 
     pub fn get(&self, at: usize) -> Option<PastVersion<'_>> {
         self.slots.get(at).map(|slot| self.version_of(slot))
+    }
+
+    /// The record at position `at`, if the queue shares it. The caller may only replace it with an equal record.
+    pub fn shared_mut(&mut self, at: usize) -> Option<&mut Record> {
+        match &mut self.slots.get_mut(at)?.content {
+            Content::Shared(record) => Some(record),
+            Content::Copied { .. } => None,
+        }
     }
 
     pub fn last(&self) -> Option<PastVersion<'_>> {

@@ -181,6 +181,26 @@ fn leaves_of(node: &Node<Row>) -> u64 {
 }
 
 #[test]
+fn a_reader_gets_all_items_from_its_start_and_holds_only_the_nodes_that_it_has_not_read() {
+    for start in [0, 1, 63, 64, 7_777, 19_999, 20_000] {
+        let (mut before, mut rest) = Remains::split_at(numbered(shuffled(20_000)), &number(start));
+        while !before.free_some(5) {}
+        let mut next = start;
+        while !rest.nodes.is_empty() {
+            let end = next + 1_000;
+            rest.take_while(|row| {
+                assert_eq!(row.value, next);
+                next += u64::from(next < end);
+                row.value < end
+            });
+            let held: usize = rest.nodes.iter().map(|node| node.len()).sum();
+            assert!(held <= (20_000 - next) as usize + KEYS_MAX, "{held} items are held after {next}");
+        }
+        assert_eq!(next, 20_000);
+    }
+}
+
+#[test]
 fn a_tree_is_freed_in_bounded_steps_without_the_nodes_that_another_tree_shares() {
     const STEP: usize = 7;
     let mut tree = numbered(shuffled(20_000));
@@ -189,9 +209,9 @@ fn a_tree_is_freed_in_bounded_steps_without_the_nodes_that_another_tree_shares()
         put(&mut tree, &number(at), 0);
     }
     let of_tree = addresses_below(slice::from_ref(&tree.root));
-    let unshared = |remains: &Remains<Row>| addresses_below(&remains.0).difference(&of_tree).count();
+    let unshared = |remains: &Remains<Row>| addresses_below(&remains.nodes).difference(&of_tree).count();
     let mut remains = Remains::from(frozen);
-    let (all, mut before) = (addresses_below(&remains.0).len(), unshared(&remains));
+    let (all, mut before) = (addresses_below(&remains.nodes).len(), unshared(&remains));
     assert!(before > 50 && all - before > 100, "{before} of {all} nodes are not shared");
     while !remains.free_some(STEP) {
         let after = unshared(&remains);

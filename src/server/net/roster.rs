@@ -14,7 +14,6 @@ use super::{KnownMembers, Me};
 
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
-    pub own: Option<NodeId>,
     pub known: KnownMembers,
     /// An empty URL stands for a node without an HTTP port.
     pub http_urls: BTreeMap<NodeId, String>,
@@ -34,8 +33,8 @@ pub struct SharedRoster {
 impl SharedRoster {
     pub(super) fn of(me: &Me) -> SharedRoster {
         let http_urls = [(me.id, me.http_url.clone())].into();
-        let roster = Roster { own: Some(me.id), known: me.known.clone(), http_urls, plain_links: BTreeSet::new() };
-        let shared = SharedRoster { own: roster.own, ..SharedRoster::default() };
+        let roster = Roster { known: me.known.clone(), http_urls, plain_links: BTreeSet::new() };
+        let shared = SharedRoster { own: Some(me.id), ..SharedRoster::default() };
         shared.change(|empty| *empty = roster);
         shared
     }

@@ -6,6 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
+//! | `sending` | the pace of the snapshots that other nodes get |
 //! | `scrubbing` | the schedule of the scrub |
 //! | `images`, `log_pages` | give clients images of the state, and old entries of the log |
 //! | `slow_log` | the slow requests of this node, and their causes |
@@ -18,6 +19,7 @@ pub(crate) mod log_pages;
 pub mod report;
 #[doc(hidden)]
 pub mod scrubbing;
+mod sending;
 pub(crate) mod slow_log;
 #[doc(hidden)]
 pub mod snapshotting;
@@ -39,8 +41,9 @@ use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
 use report::Reporter;
 use scrubbing::Scrubbing;
+use sending::Sending;
 use slow_log::SlowLog;
-use snapshotting::{FrozenState, Snapshotting};
+use snapshotting::{AWAITED_RESTS, FrozenState, Snapshotting};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, Ender};
@@ -103,6 +106,8 @@ pub enum BackgroundEvent {
     },
     /// Write a snapshot of this state.
     WriteSnapshot(Box<FrozenState>),
+    /// Another node waits for the end of this node's snapshot.
+    SnapshotAwaited,
     /// Remove the log up to `last`, and the snapshots that end before it.
     DropLog {
         last: EntryId,
@@ -143,6 +148,7 @@ pub struct Background {
     repairer: Repairer,
     scrubbing: Scrubbing,
     snapshotting: Snapshotting,
+    sending: Sending,
     installing: Installing,
     images: Images,
     reporter: Reporter,
@@ -187,6 +193,7 @@ impl Background {
             repairer,
             scrubbing,
             snapshotting,
+            sending: Sending::default(),
             installing: Installing::default(),
             images: Images::default(),
             reporter: Reporter::default(),
@@ -243,8 +250,12 @@ impl Background {
             BackgroundEvent::Scrub => self.scrubbing.begin_now(now),
             BackgroundEvent::SnapshotWanted { at_least } => self.snapshotting.on_wanted(now, at_least, exits)?,
             BackgroundEvent::WriteSnapshot(state) => self.snapshotting.begin(now, *state),
+            BackgroundEvent::SnapshotAwaited => self.snapshotting.rest_at_most(AWAITED_RESTS),
             BackgroundEvent::DropLog { last } => self.snapshotting.drop_before(now, last)?,
-            BackgroundEvent::ReadSnapshot(wanted) => self.snapshotting.read(&wanted, exits),
+            BackgroundEvent::ReadSnapshot(wanted) => match self.pace {
+                Pace::AtOnce => self.snapshotting.read(&wanted, u64::MAX, exits),
+                Pace::WithRests => self.sending.ask(wanted),
+            },
             BackgroundEvent::StorePart { transfer, part } => {
                 self.installing.store(now, transfer, &part, &self.snapshotting.snapshots, exits)?;
             }
@@ -283,9 +294,9 @@ impl Background {
                 };
             }
             NodeRequest::Storage(known) => {
-                let StoredData { data_bytes, data_bytes_max, .. } = *known;
-                let stored = storage::describe(now, &*self.disk, &mut self.snapshotting, exits)?;
-                Outcome::Storage(Box::new(stored.with_data(data_bytes, data_bytes_max)))
+                let mut stored = storage::describe(now, *known, &*self.disk, &mut self.snapshotting, exits)?;
+                stored.progress.backup = self.images.percent();
+                Outcome::Storage(Box::new(stored))
             }
             NodeRequest::Log(read) => Outcome::Log(read.run(&self.reader)),
             NodeRequest::Slow { command, caller } => {
@@ -316,6 +327,7 @@ impl Background {
             unrecorded,
             write,
             self.repairs_at,
+            self.sending.due_at(),
             self.memory.due_at(),
             self.slow_log.as_ref().map(SlowLog::due_at),
         ];
@@ -348,18 +360,28 @@ impl Background {
         if let Some(slow_log) = self.slow_log.as_mut().filter(|slow_log| slow_log.due_at() <= now) {
             slow_log.step();
         }
+        if self.sending.due_at().is_some()
+            && let Some((wanted, bytes_max)) =
+                self.sending.take_due(now, self.snapshotting.snapshots.log_bytes_written())
+        {
+            self.snapshotting.read(&wanted, bytes_max, exits);
+        }
         if self.installing.due_at().is_some_and(|at| at <= now) {
             self.installing.step(now, self.pace, exits)?;
         }
         if self.memory.due_at().is_some_and(|at| at <= now) {
             self.memory.step(now, exits);
             self.images.on_memory(self.memory.is_scarce(), exits);
+            if self.memory.is_tight() {
+                self.snapshotting.rest_at_most(0);
+            }
         }
         if self.images.due_at().is_some_and(|at| at <= now) {
             self.images.step(now, self.pace, self.snapshotting.snapshots.log_bytes_written(), exits);
         }
         self.free_images(now);
         self.plan_repair(now);
+        self.snapshotting.tell_writing(exits);
         Ok(())
     }
 

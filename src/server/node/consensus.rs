@@ -20,7 +20,7 @@ use raftkv_auth::logins::JobResult;
 use raftkv_base::api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
-use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Shortage};
+use raftkv_base::{Entry, LogIndex, Moment, NodeId, PersistSeq, Shortage};
 use raftkv_disk::LoadedState;
 use raftkv_raft::{Body, DiskEvent};
 
@@ -50,15 +50,21 @@ pub enum ConsensusEvent {
     },
     /// Why the disk can't take the next data of the log, after the reason has changed. `None`: the disk can take it.
     Shortage(Option<Shortage>),
-    /// The memory of this process is near its limit. `None`: no longer.
-    Memory(Option<MemoryUse>),
+    /// The result of a regular look at the memory of this process.
+    Memory(MemoryUse),
     /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
     Scrubbed {
         status: ScrubStatus,
         beyond_repair: Option<String>,
     },
-    /// The log has grown so much that it is time for a snapshot.
+    /// A snapshot must begin now.
     SnapshotDue,
+    /// The log has grown enough for a snapshot, which may wait for those of other nodes. The last one ends with `newest`.
+    SnapshotNeedsTurn {
+        newest: LogIndex,
+    },
+    /// Whether the background thread is writing a snapshot.
+    SnapshotWriting(bool),
     /// A snapshot for which clients may wait.
     SnapshotEnded(Box<EndedSnapshot>),
     /// The answer to a [`BackgroundEvent::Request`].
@@ -220,9 +226,11 @@ impl Consensus {
                 self.observe_commit(now, self.replica.id());
             }
             ConsensusEvent::Shortage(shortage) => self.replica.on_shortage(shortage),
-            ConsensusEvent::Memory(memory) => self.replica.on_memory(memory),
+            ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory),
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
+            ConsensusEvent::SnapshotNeedsTurn { newest } => self.replica.await_turn(now, newest, &mut self.effects),
+            ConsensusEvent::SnapshotWriting(is_writing) => self.replica.on_writing(now, is_writing, &mut self.effects),
             ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
             ConsensusEvent::Answered { request, result } => {
                 self.replica.on_answered(request, result, &mut self.effects);
@@ -430,6 +438,9 @@ impl Consensus {
         }
         if let Some(state) = effects.frozen.take() {
             exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
+        }
+        if std::mem::take(&mut effects.is_snapshot_awaited) {
+            exits.to_background(BackgroundEvent::SnapshotAwaited);
         }
         if let Some(last) = effects.raft.log_begins_after.take() {
             exits.to_background(BackgroundEvent::DropLog { last });

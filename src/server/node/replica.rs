@@ -17,10 +17,12 @@
 //! | `scripts`, `notices` | Redis's scripts; the notices for its subscribers |
 //! | `time` | cluster time, expiry, and trims of the history |
 //! | `members` | changes of the members, their connections, the feature level, and the hand-over |
-//! | `snapshots` | clients' requests for a snapshot; the state for a snapshot |
+//! | `snapshots` | clients' requests for a snapshot; the state for a snapshot; the turns of the nodes |
+//! | `defragmenting` | when the node closes the holes in its memory |
 //! | `problems` | sentences about the problems of this node |
 
 mod access;
+mod defragmenting;
 mod members;
 mod notices;
 pub(super) mod problems;
@@ -43,6 +45,7 @@ use std::time::Duration;
 
 use access::AccessControl;
 pub use access::AccessSettings;
+use defragmenting::Defragmenting;
 use members::PendingChange;
 use members::handover::{PendingTransfer, Stopping};
 use members::levels::Levels;
@@ -52,6 +55,7 @@ pub(crate) use members::wrong_cluster::PEERS_AWAITED;
 use raftkv_auth::logins::PasswordJob;
 use raftkv_base::api::{ErrorCode, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::incident::PeerNote;
 use raftkv_base::{
     ClusterId, EntryId, EntryKind, LogIndex, Members, Moment, NodeId, Random, Role, Shortage, Space, Term,
 };
@@ -61,6 +65,7 @@ use raftkv_raft::{DiskEvent, Health, Input, Outputs, Raft, StateDigest};
 use requests::about_node::NodeRequests;
 use scripts::Scripts;
 use snapshots::SnapshotRequests;
+use snapshots::turns::Turns;
 use time::calendar::Calendar;
 use time::cluster_clock::ClusterClock;
 use time::expiry::Expiring;
@@ -125,6 +130,8 @@ pub struct Effects {
     pub audit: Vec<AuditEvent>,
     /// The state for a snapshot.
     pub frozen: Option<FrozenState>,
+    /// Another node waits for the end of this node's snapshot.
+    pub is_snapshot_awaited: bool,
     /// The old state, which a snapshot of another node replaces.
     pub replaced: Option<Frozen>,
     /// The new members of the cluster, from an applied entry.
@@ -166,6 +173,7 @@ pub struct Replica {
     /// The leader for which the waiting requests are prepared, and its term.
     served_by: (Term, Option<NodeId>),
     snapshot_requests: SnapshotRequests,
+    turns: Turns,
     node_requests: NodeRequests,
     /// The last node that has sent its data, and how much of that is installed, in percent.
     state_from: Option<(NodeId, u64)>,
@@ -185,6 +193,7 @@ pub struct Replica {
     /// Since when the admitted writes wait until this leader knows the feature level.
     level_awaited_since: Option<Moment>,
     budget: Budget,
+    defragmenting: Defragmenting,
     copies: UnappliedCopies,
     trimming: Trimming,
     expiring: Expiring,
@@ -244,6 +253,7 @@ impl Replica {
             release_due: false,
             served_by: (Term::ZERO, None),
             snapshot_requests: SnapshotRequests::default(),
+            turns: Turns::default(),
             node_requests: NodeRequests::default(),
             state_from: None,
             snapshot_is_damaged: false,
@@ -256,6 +266,7 @@ impl Replica {
             levels: Levels::new(config.level),
             level_awaited_since: None,
             budget: Budget::default(),
+            defragmenting: Defragmenting::default(),
             copies: UnappliedCopies::default(),
             trimming: Trimming::default(),
             expiring: Expiring::default(),
@@ -471,7 +482,8 @@ impl Replica {
 
     /// See [`Raft::wakes_at`].
     pub fn wakes_at(&self, now: Moment) -> Option<Moment> {
-        self.raft.wakes_at(now)
+        let Some(step_at) = self.defragmenting.step_at() else { return self.raft.wakes_at(now) };
+        Some(self.raft.wakes_at(now).map_or(step_at, |at| at.min(step_at)))
     }
 
     pub fn has_leader(&self) -> bool {
@@ -520,7 +532,8 @@ impl Replica {
                 self.on_forwarded(now, Waiter::Peer { from, id, caller }, term, request, effects);
             }
             FromNet::ForwardReply { from, id, reply } => self.on_forward_reply(now, (from, id), reply, effects),
-            FromNet::Told { .. } => {} // only the thread's witness and tracer read notes
+            FromNet::Told { from, note: PeerNote::Snapshot(phase) } => self.on_peer_phase(now, from, phase, effects),
+            FromNet::Told { .. } => {} // the thread's witness and tracer read the other notes
             FromNet::Unsent { to, id, reply } => self.on_unsent((to, id), reply, effects),
             FromNet::LinkDown { peer, why } => self.on_link_down(now, peer, why, effects),
             FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new } => {
@@ -544,6 +557,8 @@ impl Replica {
         self.maybe_raise_level(now, effects);
         self.tend_members(now, effects);
         self.update_budget(now);
+        self.maybe_defragment(now);
+        self.tend_turns(now, effects);
         self.maybe_trim(now, effects);
         self.maybe_expire(now, effects);
         self.maybe_note_urls(now, effects);

@@ -1,5 +1,5 @@
-//! The lines of `raftkv status` about stored data: the snapshot, the log, the data and the disk of each node, and the last
-//! backup of the cluster.
+//! The lines of `raftkv status` about stored data: the snapshot, the log, the data, the disk and the long operations of each
+//! node, and the last backup of the cluster.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -91,7 +91,8 @@ impl Stored<'_> {
                 Utc::of_unix_ms(storage.certificate_expires_ms?)
             ))
         };
-        format!("\n{}\nlast backup: {backup}\n{}", aligned(&rows), self.known().filter_map(expiry).collect::<String>())
+        let notes: String = self.known().filter_map(expiry).chain(self.known().filter_map(progress)).collect();
+        format!("\n{}\nlast backup: {backup}\n{notes}", aligned(&rows))
     }
 
     /// Adds the same facts to the JSON of the census.
@@ -110,6 +111,14 @@ impl Stored<'_> {
         });
         census["last_backup"] = json!(last);
     }
+}
+
+/// The line about a node's long operations. `None`: none of them runs.
+fn progress((seen, storage): (&Seen, &StoredData)) -> Option<String> {
+    let shown = |(name, percent): (&str, Option<u32>)| Some(format!("{name} {} %", percent?));
+    let running: Vec<String> = storage.progress.by_name().into_iter().filter_map(shown).collect();
+    let node = seen.id.filter(|_| !running.is_empty())?;
+    Some(format!("in progress on node {node}: {}\n", running.join(", ")))
 }
 
 fn row(seen: &Seen, storage: &StoredData, now: SystemTime) -> [String; 6] {
@@ -174,6 +183,22 @@ mod tests {
             stored.data_bytes_max = 3 * GIB;
             stored
         }
+    }
+
+    #[test]
+    fn a_node_with_long_operations_has_a_line_about_them() {
+        let seen = [node(1, Role::Leader, 4), node(2, Role::Follower, 4)];
+        let mut busy = storage(None);
+        busy.progress.snapshot = Some(0);
+        busy.progress.defragmentation = Some(75);
+        let nodes = vec![(&seen[0], Some(storage(None))), (&seen[1], Some(busy))];
+        let stored = Stored { nodes, is_denied: false };
+        let lines = stored.lines(at_ms(0));
+        assert!(lines.ends_with("none\nin progress on node 2: snapshot 0 %, defragmentation 75 %\n"), "{lines}");
+        let mut census = json!({ "nodes": [{}, {}] });
+        stored.add_to(&mut census);
+        let progress = json!({ "snapshot": 0, "backup": null, "install": null, "defragmentation": 75 });
+        assert_eq!(census["nodes"][1]["storage"]["progress"], progress);
     }
 
     #[test]

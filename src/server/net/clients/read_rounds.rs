@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use raftkv_base::access::Caller;
 use raftkv_base::api::{ErrorCode, IfNotLeading, Leader, Outcome, Reply, Request};
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, Revision};
 
 use crate::net::{ConnectionId, FromNet, LoopId, Origin, Requester};
@@ -64,7 +64,7 @@ impl<Held> ReadRounds<Held> {
         self.closed.push_back((std::mem::take(&mut self.open), None));
         Some(FromNet::Request {
             origin: Origin { requester: Requester::local(Caller::NODE), ..Origin::single(self.asker, number) },
-            request: Request::Get { key: Bytes::from_static(b"\0revision"), revision: None },
+            request: Request::for_revision(),
             if_not_leading: IfNotLeading::Read,
             handed_on: Moment::ZERO,
         })
@@ -73,6 +73,7 @@ impl<Held> ReadRounds<Held> {
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
         let confirmation = match &reply.result {
             Ok(Outcome::Value { revision, .. }) => Confirmation::Given { revision: *revision, leader: reply.leader },
+            Err(_) if !holds(Guard::RoundConfirmed) => Confirmation::Given { revision: Revision::ZERO, leader: None },
             Err(error) if error.code != ErrorCode::NotLeader => Confirmation::Failed(reply),
             _ => Confirmation::Declined,
         };
@@ -93,5 +94,31 @@ impl<Held> ReadRounds<Held> {
     pub fn take_all(&mut self) -> Vec<Held> {
         self.first_number += self.closed.len() as u64;
         self.closed.drain(..).flat_map(|(held, _)| held).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn close(rounds: &mut ReadRounds<u8>, held: u8) -> Origin {
+        rounds.add(held);
+        let Some(FromNet::Request { origin, .. }) = rounds.close_round() else { panic!("the round has a read") };
+        origin
+    }
+
+    #[test]
+    fn each_round_gets_the_result_of_its_own_confirmation_and_in_order() {
+        let mut rounds = ReadRounds::new(0);
+        let [first, second, third] = [1, 2, 3].map(|held| close(&mut rounds, held));
+        let value = Outcome::Value { revision: Revision(7), found: None };
+        rounds.on_reply(&third, Reply { result: Ok(value), leader: None });
+        rounds.on_reply(&second, Reply::refused(ErrorCode::NotLeader, "its state is wrong", None));
+        assert!(rounds.take_answered().is_none());
+        rounds.on_reply(&first, Reply::refused(ErrorCode::Timeout, "no leader answers", None));
+        let (held, results): (Vec<_>, Vec<_>) = std::iter::from_fn(|| rounds.take_answered()).unzip();
+        assert_eq!(held, [[1], [2], [3]]);
+        use Confirmation::{Declined, Failed, Given};
+        assert!(matches!(results[..], [Failed(_), Declined, Given { revision: Revision(7), .. }]), "{results:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Takes snapshots of the state on the background thread, and drops the log that they replace.
 //!
-//! When the log has grown enough, this thread asks consensus for a frozen copy of the state. It writes the copy in small
-//! steps. Between two steps it rests, and does its other work.
+//! When the log has grown enough, this thread asks consensus for a frozen copy of the state. Consensus may first wait for
+//! this node's turn. The thread writes the copy in small steps. Between two steps it rests, and does its other work.
 //!
 //! A client may ask for a snapshot although nothing has changed since the last one. The thread then reads the snapshots
 //! again before it answers, because the disk may have damaged them.
@@ -27,6 +27,9 @@ const DURABLE_RETRY: Duration = Duration::from_millis(10);
 /// While clients write, the thread rests this many times as long as a step took. With three nodes on one disk and two
 /// cores, the 99th percentile of the writes is then 1.2 times that without a snapshot. With one rest it is 2.7 times that.
 pub(crate) const RESTS: u32 = 7;
+
+/// Like [`RESTS`], while another node waits for its turn. One such node works as much as three nodes that don't take turns.
+pub(super) const AWAITED_RESTS: u32 = 2;
 
 /// Like [`RESTS`], for the steps that free the dropped files.
 const FREEING_RESTS: u32 = 3;
@@ -75,6 +78,10 @@ pub struct Snapshotting {
     log_bytes_min: Option<u64>,
     pace: Pace,
     job: Option<SnapshotJob>,
+    /// The most rests after a step of the job.
+    rests: u32,
+    /// Consensus knows that there is a job.
+    is_job_told: bool,
     /// The time at which the job began.
     begun: Moment,
     due_at: Option<Moment>,
@@ -98,6 +105,8 @@ impl Snapshotting {
             log_bytes_min,
             pace,
             job: None,
+            rests: RESTS,
+            is_job_told: false,
             begun: Moment::ZERO,
             due_at: None,
             check: None,
@@ -111,6 +120,24 @@ impl Snapshotting {
     /// The time at which the snapshot in progress began.
     pub fn writing_since(&self) -> Option<Moment> {
         self.job.as_ref().map(|_| self.begun)
+    }
+
+    /// How far the snapshot in progress is.
+    pub fn percent(&self) -> Option<u32> {
+        self.job.as_ref().map(SnapshotJob::percent)
+    }
+
+    /// Hurries the snapshot in progress.
+    pub fn rest_at_most(&mut self, rests: u32) {
+        self.rests = self.rests.min(rests);
+    }
+
+    /// Tells consensus when a snapshot has begun or ended, for whatever reason.
+    pub fn tell_writing(&mut self, exits: &mut impl Exits) {
+        if self.is_job_told != self.job.is_some() {
+            self.is_job_told = self.job.is_some();
+            exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
+        }
     }
 
     pub fn due_at(&self) -> Option<Moment> {
@@ -165,9 +192,12 @@ impl Snapshotting {
 
     /// The log has taken another segment into use.
     pub fn on_growth(&self, exits: &mut impl Exits) {
-        let is_due = self.log_bytes_min.is_some_and(|bytes_min| self.snapshots.is_due(bytes_min));
-        if self.job.is_none() && is_due {
+        let Some(bytes_min) = self.log_bytes_min.filter(|_| self.job.is_none()) else { return };
+        if self.snapshots.is_overdue(bytes_min) {
             exits.to_consensus(ConsensusEvent::SnapshotDue);
+        } else if self.snapshots.is_due(bytes_min) {
+            let newest = self.snapshots.newest().unwrap_or_default().index;
+            exits.to_consensus(ConsensusEvent::SnapshotNeedsTurn { newest });
         }
     }
 
@@ -255,6 +285,7 @@ impl Snapshotting {
         if self.job.is_none() && is_new {
             self.job = Some(self.snapshots.begin(state.about, state.records));
             (self.begun, self.due_at) = (now, Some(now));
+            self.rests = RESTS;
         }
     }
 
@@ -279,7 +310,7 @@ impl Snapshotting {
         };
         match step {
             SnapshotStep::More => {
-                let rests = if job.may_hurry() { 1 } else { RESTS };
+                let rests = if job.may_hurry() { self.rests.min(1) } else { self.rests };
                 self.due_at = Some(now + self.pace.interval(begun, rests));
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
@@ -318,8 +349,8 @@ impl Snapshotting {
     }
 
     /// Reads a part of a snapshot for another node. Without a snapshot that helps the node, asks for a new one.
-    pub fn read(&mut self, wanted: &SnapshotRead, exits: &mut impl Exits) {
-        let (newest, read) = (self.snapshots.newest(), self.snapshots.read(wanted));
+    pub fn read(&mut self, wanted: &SnapshotRead, bytes_max: u64, exits: &mut impl Exits) {
+        let (newest, read) = (self.snapshots.newest(), self.snapshots.read_at_most(wanted, bytes_max));
         if self.snapshots.newest() != newest {
             self.tell_newest(exits);
         }

@@ -13,10 +13,11 @@ use super::snapshotting::Snapshotting;
 use crate::node::end::End;
 use crate::node::exits::Exits;
 
-/// Returns all figures except those of the data in memory, which consensus knows. A file that can't be read costs only its
-/// own figure. This is no line in the log, because clients could fill the log with it.
+/// Adds the figures about files to those that consensus knows. A file that can't be read costs only its own figure.
+/// This is no line in the log, because clients could fill the log with it.
 pub fn describe(
     now: Moment,
+    mut stored: StoredData,
     disk: &dyn Disk,
     snapshotting: &mut Snapshotting,
     exits: &mut impl Exits,
@@ -32,7 +33,7 @@ pub fn describe(
         snapshot.taken_ms = taken_ms;
         snapshot
     });
-    let mut stored = StoredData::default();
+    stored.progress.snapshot = snapshotting.percent();
     stored.snapshot = snapshot;
     stored.backup = read_last_backup(disk).ok().flatten();
     stored.log_bytes = log_bytes(disk).unwrap_or(0);
@@ -92,7 +93,8 @@ mod tests {
         let disk = memory.attach();
         let opened = Wal::open(disk.clone(), WalSettings::default(), None).unwrap();
         let mut snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
-        let mut describe = || describe(Moment::ZERO, &*disk, &mut snapshotting, &mut Nowhere).unwrap();
+        let mut describe =
+            || describe(Moment::ZERO, StoredData::default(), &*disk, &mut snapshotting, &mut Nowhere).unwrap();
         let storage = describe();
         assert_eq!((storage.snapshot, storage.backup), (None, None));
         assert!(storage.log_bytes >= WalSettings::default().segment_bytes, "{storage:?}");
@@ -126,7 +128,9 @@ mod tests {
     fn a_snapshot_that_can_not_be_opened_costs_only_its_own_figures() {
         let memory = MemoryDisk::new();
         let mut snapshotting = with_snapshot(&memory);
-        let mut describe = || describe(Moment::ZERO, &*memory.attach(), &mut snapshotting, &mut Nowhere).unwrap();
+        let mut describe = || {
+            describe(Moment::ZERO, StoredData::default(), &*memory.attach(), &mut snapshotting, &mut Nowhere).unwrap()
+        };
         memory.fail_nth(DiskOperation::Read, 1);
         let storage = describe();
         assert!(storage.snapshot.is_none() && storage.log_bytes > 0, "{storage:?}");

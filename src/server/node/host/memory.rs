@@ -1,13 +1,13 @@
 //! The memory that this process may use, and the memory that it uses. Reads `/proc` and the files of the control groups,
 //! so only Linux has these figures.
 //!
-//! The background thread looks at the memory regularly. When the process comes near its limit, consensus learns this, and
-//! the data stop to grow.
+//! The background thread looks at the memory regularly. Consensus then stops the growth of the data if the process is near
+//! its limit, and defragments the memory if it has large holes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use raftkv_base::limits::{DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL, MEMORY_SHORT_PERCENT};
+use raftkv_base::limits::{DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL};
 use raftkv_base::{Moment, mebibytes};
 
 use crate::node::consensus::ConsensusEvent;
@@ -89,7 +89,7 @@ fn folders(mount: &str, groups: &str, controller: &str) -> Option<Vec<PathBuf>> 
     Some(folder.ancestors().take_while(|above| above.starts_with(mounted_at)).map(Path::to_path_buf).collect())
 }
 
-/// Tells consensus while the process is near its limit.
+/// Tells consensus how much memory the process uses.
 #[derive(Default)]
 pub struct MemoryWatch {
     /// `None`: the watch does nothing.
@@ -110,17 +110,19 @@ impl MemoryWatch {
 
     /// Whether the process is near its limit.
     pub fn is_scarce(&self) -> bool {
-        self.told.is_some()
+        self.told.is_some_and(MemoryUse::is_short)
+    }
+
+    pub fn is_tight(&self) -> bool {
+        self.told.is_some_and(MemoryUse::is_tight)
     }
 
     pub fn step(&mut self, now: Moment, exits: &mut impl Exits) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         let (Some(limit), Some(resident)) = (self.limit, resident()) else { return };
-        let is_short = resident >= limit / 100 * MEMORY_SHORT_PERCENT;
-        let short = is_short.then_some(MemoryUse { resident, limit });
-        if short != std::mem::replace(&mut self.told, short) {
-            exits.to_consensus(ConsensusEvent::Memory(short));
-        }
+        let memory = MemoryUse { resident, limit };
+        self.told = Some(memory);
+        exits.to_consensus(ConsensusEvent::Memory(memory));
     }
 }
 
@@ -181,7 +183,7 @@ mod tests {
             let MoreSettings { memory_bytes_max, data_bytes_max, .. } = with_limits(&settings);
             (memory_bytes_max, data_bytes_max)
         };
-        assert_eq!(with(Some(1000), None), (Some(1000), Some(400)));
+        assert_eq!(with(Some(1000), None), (Some(1000), Some(600)));
         assert_eq!(with(Some(1000), Some(900)), (Some(1000), Some(900)));
         if cfg!(target_os = "linux") {
             let (Some(memory), Some(data)) = with(None, None) else { panic!("no limit was found") };

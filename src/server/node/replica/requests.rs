@@ -106,6 +106,35 @@ impl Replica {
         }
     }
 
+    /// What this node does with the request if it does not lead. `wish` is the client's.
+    #[inline]
+    fn rule_for_follower(&self, origin: &Origin, request: &Request, wish: IfNotLeading) -> Result<IfNotLeading, Error> {
+        if request.is_for_backup() || matches!(request, Request::Login(_)) {
+            return Ok(IfNotLeading::Read);
+        }
+        if wish != IfNotLeading::Read {
+            return Ok(wish);
+        }
+        // Reads must not see a state that is known to be wrong, nor wait for one that comes from another node. While the
+        // leader has earlier reads, this node's answers could be older than theirs.
+        let may_read = !request.is_write()
+            && self.raft.diverged().is_none()
+            && !self.awaits_data()
+            && !self.waiting.has_forwarded_reads_here();
+        if may_read {
+            return Ok(if request.describe().is_about_members() { IfNotLeading::Forward } else { IfNotLeading::Read });
+        }
+        // No other node can answer the next two.
+        if is_confirmation(origin) {
+            return Err(Error::new(ErrorCode::NotLeader, "this node's state serves no reads"));
+        }
+        if matches!(request, Request::WatchSet(_)) {
+            let message = format!("the state of node {} serves no watches now; ask another node", self.id);
+            return Err(Error::new(ErrorCode::NoLeader, message));
+        }
+        Ok(IfNotLeading::Forward)
+    }
+
     /// Like `admit`, for a request that comes before all held ones of its connection.
     pub(super) fn dispatch(
         &mut self,
@@ -136,27 +165,9 @@ impl Replica {
         if if_not_leading == IfNotLeading::Read && self.awaits_data() {
             self.forward_reads_here(now, effects);
         }
-        // Reads must not see a state that is known to be wrong, nor wait for one that comes from another node. While the
-        // leader has earlier reads, this node's answers could be older than theirs.
-        let may_read = !request.is_write()
-            && self.raft.diverged().is_none()
-            && !self.awaits_data()
-            && !self.waiting.has_forwarded_reads_here();
-        let if_not_leading = match if_not_leading {
-            _ if request.is_for_backup() || matches!(request, Request::Login(_)) => IfNotLeading::Read,
-            IfNotLeading::Read if !may_read && is_confirmation(&origin) => {
-                return self.refuse(
-                    waiter,
-                    Error::new(ErrorCode::NotLeader, "this node's state serves no reads"),
-                    effects,
-                );
-            }
-            IfNotLeading::Read if !may_read && matches!(request, Request::WatchSet(_)) => {
-                let message = format!("the state of node {} serves no watches now; ask another node", self.id);
-                return self.refuse(waiter, Error::new(ErrorCode::NoLeader, message), effects);
-            }
-            IfNotLeading::Read if !may_read || request.describe().is_about_members() => IfNotLeading::Forward,
-            otherwise => otherwise,
+        let if_not_leading = match self.rule_for_follower(&origin, &request, if_not_leading) {
+            Ok(rule) => rule,
+            Err(error) => return self.refuse(waiter, error, effects),
         };
         match admit::judge(view.role, self.leader_in(&view), if_not_leading) {
             Decision::Take if request.describe().is_about_members() => {

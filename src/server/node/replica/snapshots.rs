@@ -10,6 +10,7 @@
 //! a client that gives up leaves nothing behind for longer than that time.
 
 pub(crate) mod freeze;
+pub(super) mod turns;
 
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::limits::SNAPSHOTS_LEVEL;

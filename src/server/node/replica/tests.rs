@@ -13,6 +13,7 @@ mod scripts;
 mod snapshot_requests;
 mod snapshots;
 mod transactions;
+mod turns;
 mod watches;
 
 use std::time::Duration;

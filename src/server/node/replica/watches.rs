@@ -27,30 +27,28 @@ use crate::net::Origin;
 
 impl Replica {
     pub(super) fn on_waiting_poll(&mut self, now: Moment, origin: Origin, poll: Box<WatchPoll>, effects: &mut Effects) {
-        match self.why_no_changes(now) {
-            Some(refusal) => reply::answer(Waiter::Client(origin, IfNotLeading::Read), refusal, &mut effects.net),
-            None => self.polls.add(PendingPoll {
-                origin,
-                until: now + poll.wait.min(POLL_WAIT_MAX),
-                poll,
-                is_of_connection_set: false,
-            }),
-        }
+        let until = now + poll.wait.min(POLL_WAIT_MAX);
+        self.add_poll(now, PendingPoll { origin, until, poll, is_of_connection_set: false }, effects);
     }
 
     pub(super) fn on_set_poll(&mut self, now: Moment, origin: Origin, call: &WatchSetCall, effects: &mut Effects) {
-        let waiter = Waiter::Client(origin, IfNotLeading::Read);
-        if let Some(refusal) = self.why_no_changes(now) {
-            return reply::answer(waiter, refusal, &mut effects.net);
-        }
         match self.polls.sets.place(&origin, call.number) {
-            Err(error) => self.refuse(waiter, error, effects),
+            Err(error) => self.refuse(Waiter::Client(origin, IfNotLeading::Read), error, effects),
             Ok((set, from)) => {
                 let mut poll = Box::new(WatchPoll::signal(KeyRange::default(), from, call.wait));
                 poll.set = Some(set);
                 let until = now + call.wait.min(POLL_WAIT_MAX);
-                self.polls.add(PendingPoll { origin, until, poll, is_of_connection_set: true });
+                self.add_poll(now, PendingPoll { origin, until, poll, is_of_connection_set: true }, effects);
             }
+        }
+    }
+
+    fn add_poll(&mut self, now: Moment, pending: PendingPoll, effects: &mut Effects) {
+        match self.why_no_changes(now) {
+            Some(refusal) => {
+                reply::answer(Waiter::Client(pending.origin, IfNotLeading::Read), refusal, &mut effects.net)
+            }
+            None => self.polls.add(pending),
         }
     }
 

@@ -90,7 +90,10 @@ impl Net {
 
     /// Sends a note to the peer `to`, or to all peers. A note about a forwarded request shares its queue, and so keeps its place.
     pub(in crate::net) fn on_tell(&mut self, to: Option<NodeId>, note: PeerNote) {
-        let urgency = if matches!(note, PeerNote::Incidents { .. }) { Urgency::Control } else { Urgency::Data };
+        let urgency = match note {
+            PeerNote::Incidents { .. } | PeerNote::Snapshot(_) => Urgency::Control,
+            PeerNote::Trace { .. } | PeerNote::Traced { .. } => Urgency::Data,
+        };
         let frame = PeerFrame::Note(note);
         let receivers =
             self.links.iter().filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(LABELS_LEVEL));

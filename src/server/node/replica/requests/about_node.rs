@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use raftkv_base::Moment;
 use raftkv_base::access::Caller;
-use raftkv_base::api::{Error, ErrorCode, Outcome, Reply, Request, StoredData};
+use raftkv_base::api::{Error, ErrorCode, Outcome, Progress, Reply, Request, StoredData};
 
 use super::in_progress::Waiter;
 use super::of_members::MemberQuestions;
@@ -43,8 +43,12 @@ impl Replica {
     }
 
     fn data_in_memory(&self) -> StoredData {
-        let (data_bytes, data_bytes_max) = (self.data_bytes(), self.data_bytes_max());
-        StoredData::default().with_data(data_bytes, data_bytes_max)
+        let mut stored = StoredData::default();
+        stored.data_bytes = self.data_bytes();
+        stored.data_bytes_max = self.data_bytes_max();
+        stored.progress.install = self.incomplete_state().map(|(_, percent)| Progress::percent(percent, 100));
+        stored.progress.defragmentation = self.defragmented_percent();
+        stored
     }
 
     pub(crate) fn ask_background(&mut self, now: Moment, waiter: Waiter, request: NodeRequest, effects: &mut Effects) {

@@ -1,5 +1,6 @@
 //! When the polls of watches get their answers.
 
+use raftkv_base::WatchSetCall;
 use raftkv_base::api::{Watch, WatchCursor, WatchPoll};
 use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX};
 use raftkv_kv::Store;
@@ -93,4 +94,42 @@ fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
     assert_eq!(token_after(3, "other"), None);
     let token = token_after(4, "k").expect("the follower asks");
     assert_eq!(pages(&rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(4) })), [[2]]);
+}
+
+/// Adds a watch to the set. Returns the error codes of all answers that this causes.
+fn add_to_set(rig: &mut Rig, number: u64, watch: Watch) -> Vec<Option<ErrorCode>> {
+    let call = WatchSetCall { number, add: vec![(number + 1, watch)], ..WatchSetCall::default() };
+    let mut turns = vec![rig.ask_with(Request::WatchSet(Box::new(call)), IfNotLeading::Read)];
+    let heartbeats = turns[0].net.iter().filter_map(|event| match event {
+        ToNet::Send { message: Message { body: Body::Heartbeat { round, .. }, .. } } => Some(*round),
+        _ => None,
+    });
+    let round = heartbeats.max().expect("a change of a set is confirmed like a read");
+    for voter in [2, 3] {
+        let (space, memory) = (Space::Plenty, Space::Plenty);
+        turns.push(rig.receive(voter, 2, Body::HeartbeatReply { round, digest: None, space, promise_ms: 0, memory }));
+    }
+    turns.iter().flat_map(replies).map(|(_, reply)| code(reply)).collect()
+}
+
+#[test]
+fn a_change_of_a_set_ends_its_waiting_poll() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    assert_eq!(add_to_set(&mut rig, 0, Watch::key("a")), [None]);
+    let poll = WatchSetCall { number: 1, wait: POLL_WAIT_MAX, ..WatchSetCall::default() };
+    assert!(replies(&rig.ask_with(Request::WatchSet(Box::new(poll)), IfNotLeading::Read)).is_empty());
+    assert_eq!(add_to_set(&mut rig, 1, Watch::key("b")).len(), 2, "the poll would sleep through a change of b");
+}
+
+#[test]
+fn a_set_takes_a_bounded_number_of_old_watches_before_its_client_reads() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    for _ in 0..100 {
+        rig.ask(put());
+        commit(&mut rig);
+    }
+    let old = |number: u64| Watch::key("k").from_revision(Revision(number + 1));
+    let refused = (0..100).find(|number| add_to_set(&mut rig, *number, old(*number)) == [Some(ErrorCode::Busy)]);
+    assert_eq!(refused, Some(64));
+    assert_eq!(add_to_set(&mut rig, 64, Watch::key("k")), [None], "a watch from now on is no burden");
 }

@@ -27,16 +27,32 @@ pub(crate) use growth::Reserved;
 use growth::{Growth, Room};
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT};
+use raftkv_base::limits::{
+    DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_SHORT_PERCENT, MEMORY_TIGHT_PERCENT,
+};
 use raftkv_base::{Command, LogIndex, Members, Moment, NodeId, Space, mebibytes};
 
 use crate::node::replica::{Effects, Replica};
 
-/// The memory of a process that is near its limit, in bytes.
+/// The memory of this process, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryUse {
     pub resident: u64,
     pub limit: u64,
+}
+
+impl MemoryUse {
+    pub(crate) fn is_tight(self) -> bool {
+        self.has_reached(MEMORY_TIGHT_PERCENT)
+    }
+
+    pub(crate) fn is_short(self) -> bool {
+        self.has_reached(MEMORY_SHORT_PERCENT)
+    }
+
+    fn has_reached(self, percent: u64) -> bool {
+        self.resident >= self.limit / 100 * percent
+    }
 }
 
 #[derive(Debug, Default)]
@@ -74,17 +90,6 @@ impl Budget {
         let (bytes, node) = members.voting().filter_map(|member| Some((of(member.id)?, member.id))).min()?;
         Some(Smallest { bytes, node, is_shared: members.voting().all(|member| of(member.id) == Some(bytes)) })
     }
-
-    /// This node's free memory. Every put needs memory while a frozen copy keeps the old record.
-    fn free_memory(&self, has_copies: bool) -> Space {
-        match self.memory {
-            None => Space::Plenty,
-            Some(MemoryUse { resident, limit }) if has_copies || resident >= limit / 100 * MEMORY_FULL_PERCENT => {
-                Space::Exhausted
-            }
-            Some(_) => Space::Low,
-        }
-    }
 }
 
 impl Replica {
@@ -109,6 +114,16 @@ impl Replica {
         self.budget.announced.insert(peer, data_bytes_max);
     }
 
+    /// This node's free memory. Every put needs memory while a frozen copy keeps the old record. Holes limit nobody,
+    /// unless the process would be killed before it has closed them.
+    fn free_memory(&self, has_copies: bool) -> Space {
+        match self.budget.memory {
+            Some(memory) if has_copies || memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
+            Some(_) if !self.defragmenting.is_under_way() => Space::Low,
+            _ => Space::Plenty,
+        }
+    }
+
     /// Takes in the announcements and the memory of the members. Runs with every tick, so that writes cost nothing more
     /// while the data are far from the limit.
     pub(crate) fn update_budget(&mut self, now: Moment) {
@@ -117,7 +132,7 @@ impl Replica {
             let store = self.served.store();
             (store.view().bytes(), store.has_copies())
         };
-        self.raft.note_memory(self.budget.free_memory(has_copies));
+        self.raft.note_memory(self.free_memory(has_copies));
         let worst = self.raft.short_of_memory(now).map(|(_, memory)| memory).max();
         self.budget.is_exhausted = worst == Some(Space::Exhausted);
         self.budget.grown_to = worst.map(|_| self.budget.grown_to.unwrap_or(bytes));
@@ -322,6 +337,26 @@ mod tests {
         assert!(!is_taken(&mut rig, put("c", 128)), "the delete is not applied yet");
         commit(&mut rig);
         assert!(is_taken(&mut rig, put("c", 128)));
+    }
+
+    #[test]
+    fn holes_in_the_memory_refuse_no_write_before_a_defragmentation_has_failed_to_close_them() {
+        let mut rig = leader(1000);
+        let see = |rig: &mut Rig, resident: u64| {
+            rig.replica.on_resident(rig.now, MemoryUse { resident, limit: 1_000_000 });
+            (0..3).for_each(|_| {
+                rig.now = rig.now + std::time::Duration::from_millis(1);
+                rig.tick();
+            });
+        };
+        see(&mut rig, 1000);
+        see(&mut rig, 910_000);
+        assert!(is_taken(&mut rig, put("a", 128)));
+        commit(&mut rig);
+        let later = rig.now + std::time::Duration::from_secs(5);
+        rig.replica.on_resident(later, MemoryUse { resident: 910_000, limit: 1_000_000 });
+        see(&mut rig, 910_000);
+        assert!(!is_taken(&mut rig, put("b", 128)));
     }
 
     #[test]

@@ -1,0 +1,276 @@
+//! Makes the state from a snapshot file, in steps. Changes nothing on disk.
+//!
+//! Most of the work is to check the chunks, and to allocate and hash their records. A start gives this work to a thread
+//! on each core, if the file is large. The threads read the file in turns, so the disk sees one sequential reader. The
+//! caller adds their results to the state in the order of the file.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, JoinHandle};
+
+use parking_lot::Mutex;
+use raftkv_base::{EntryId, Revision};
+use raftkv_kv::{RecordBatch, StoreBuilder};
+
+use super::super::disk::Disk;
+use super::super::error::{Damage, OpenError};
+use super::LoadedState;
+use super::format::{ChunkContent, SnapshotAbout, Unreadable, check_count, read_chunk};
+use super::read::{ChunkReader, WRONG_DIGEST, read_about, refusal};
+
+/// A file gets a thread for each part of this size. A smaller file needs less time than an election.
+const THREAD_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// More threads would only wait for their turn to read.
+const THREADS_MAX: usize = 8;
+
+/// Makes the state from a file in steps.
+pub struct Loading {
+    chunks: Arc<Chunks>,
+    /// `None`: each step decodes its own chunk.
+    decoders: Option<Decoders>,
+    buffer: Vec<u8>,
+    about: SnapshotAbout,
+    builder: StoreBuilder,
+    /// The records in `builder`, and the end of their last chunk in the file.
+    records: u64,
+    loaded_bytes: u64,
+    file_bytes: u64,
+}
+
+pub enum LoadingStep {
+    More(Box<Loading>),
+    Done(Box<LoadedState>),
+}
+
+/// The chunks after the first one.
+struct Chunks {
+    name: String,
+    revision: Revision,
+    /// With the number of the next chunk.
+    reader: Mutex<(ChunkReader, u32)>,
+}
+
+/// A sound chunk.
+struct DecodedChunk {
+    /// Its place in the file.
+    start: u64,
+    end: u64,
+    content: ChunkContent,
+    records: RecordBatch,
+}
+
+type NumberedChunk = (u32, Result<DecodedChunk, OpenError>);
+
+impl Chunks {
+    fn decode_next(&self, buffer: &mut Vec<u8>) -> NumberedChunk {
+        let (number, start, read) = {
+            let (reader, next) = &mut *self.reader.lock();
+            (std::mem::replace(next, *next + 1), reader.at(), reader.next_unchecked(buffer))
+        };
+        let decoded = read.and_then(|()| {
+            let mut records = RecordBatch::new(self.revision);
+            let content = read_chunk(buffer, number, |record| records.push(record).map_err(|error| error.to_string()));
+            let content = content.map_err(|what| refusal(&self.name, start, what))?;
+            Ok(DecodedChunk { start, end: start + buffer.len() as u64, content, records })
+        });
+        (number, decoded)
+    }
+
+    /// The work of one thread. It ends with an error, at the latest for a read after the end of the file.
+    fn decode_all(&self, results: &Sender<NumberedChunk>) {
+        let mut buffer = Vec::new();
+        loop {
+            let (number, decoded) = self.decode_next(&mut buffer);
+            let is_last = decoded.is_err();
+            if results.send((number, decoded)).is_err() || is_last {
+                return;
+            }
+        }
+    }
+}
+
+/// Threads that decode all chunks. The results need no bound, because they hold the state itself.
+struct Decoders {
+    results: Receiver<NumberedChunk>,
+    /// Results that have overtaken the chunk `next`.
+    early: BTreeMap<u32, Result<DecodedChunk, OpenError>>,
+    next: u32,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Decoders {
+    /// `None`: the system starts no thread.
+    fn start(chunks: &Arc<Chunks>, count: usize) -> Option<Decoders> {
+        let (next, (sender, results)) = (chunks.reader.lock().1, channel());
+        let spawn = |number: usize| {
+            let (chunks, sender) = (Arc::clone(chunks), sender.clone());
+            thread::Builder::new().name(format!("load-{number}")).spawn(move || chunks.decode_all(&sender)).ok()
+        };
+        let threads: Vec<_> = (0..count).map_while(spawn).collect();
+        (!threads.is_empty()).then(|| Decoders { results, early: BTreeMap::new(), next, threads })
+    }
+
+    fn take_next(&mut self) -> Result<DecodedChunk, OpenError> {
+        loop {
+            if let Some(decoded) = self.early.remove(&self.next) {
+                self.next += 1;
+                return decoded;
+            }
+            let (number, decoded) = self.results.recv().expect("a thread ends only after it has sent an error");
+            self.early.insert(number, decoded);
+        }
+    }
+}
+
+impl Drop for Decoders {
+    fn drop(&mut self) {
+        // Each thread ends when its next result finds no receiver.
+        self.results = channel().1;
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+impl Loading {
+    /// `last` is the last entry that the snapshot must include.
+    pub(in super::super) fn begin(disk: &dyn Disk, name: String, last: EntryId) -> Result<Loading, OpenError> {
+        let mut reader = ChunkReader::open(disk, name.clone())?;
+        let about = read_about(&mut reader, last)?;
+        let builder = StoreBuilder::new(about.revision)
+            .readable_from(about.readable_from)
+            .level_and_time(about.level, about.cluster_time_ms);
+        let (loaded_bytes, file_bytes) = (reader.at(), reader.file_bytes());
+        let chunks = Arc::new(Chunks { name, revision: about.revision, reader: Mutex::new((reader, 1)) });
+        Ok(Loading { chunks, decoders: None, buffer: Vec::new(), about, builder, records: 0, loaded_bytes, file_bytes })
+    }
+
+    /// Whether a file of this size is worth further threads.
+    pub(in super::super) fn is_large(file_bytes: u64) -> bool {
+        file_bytes >= THREAD_BYTES_MIN
+    }
+
+    /// Lets threads decode a large file from now on, without rests.
+    pub(in super::super) fn on_all_cores(self) -> Loading {
+        let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let parts = usize::try_from(self.file_bytes / THREAD_BYTES_MIN).unwrap_or(usize::MAX);
+        self.on_threads(parts.min(cores).min(THREADS_MAX))
+    }
+
+    fn on_threads(self, count: usize) -> Loading {
+        Loading { decoders: Decoders::start(&self.chunks, count), ..self }
+    }
+
+    pub(in super::super) fn is_of(&self, name: &str) -> bool {
+        self.chunks.name == name
+    }
+
+    /// The bytes of the file that are loaded, and all its bytes.
+    pub fn progress(&self) -> (u64, u64) {
+        (self.loaded_bytes, self.file_bytes)
+    }
+
+    /// Adds the next chunk. Returns the state after the last one.
+    pub fn step(mut self) -> Result<LoadingStep, OpenError> {
+        let DecodedChunk { start, end, content, records } = match &mut self.decoders {
+            Some(decoders) => decoders.take_next()?,
+            None => self.chunks.decode_next(&mut self.buffer).1?,
+        };
+        let name = &self.chunks.name;
+        self.loaded_bytes = end;
+        self.records += records.records();
+        self.builder.append(records).map_err(|error| refusal(name, start, Unreadable::Damaged(error.to_string())))?;
+        if let ChunkContent::Annex(items) = &content {
+            let pushed = items.try_for_each(|item| self.builder.push_item(item));
+            pushed.map_err(|error| Damage::new(name, error.to_string()))?;
+        }
+        let ChunkContent::End { records } = content else { return Ok(LoadingStep::More(Box::new(self))) };
+        check_count(self.records, records).map_err(|what| refusal(name, start, what))?;
+        let store = self.builder.finish();
+        if store.view().digest() != self.about.digest {
+            return Err(Damage::new(name, WRONG_DIGEST).into());
+        }
+        Ok(LoadingStep::Done(Box::new(LoadedState { about: self.about, store })))
+    }
+
+    /// Loads the rest while the caller waits.
+    pub(in super::super) fn finish(mut self, progress: &mut dyn FnMut((u64, u64))) -> Result<LoadedState, OpenError> {
+        loop {
+            progress(self.progress());
+            match self.step()? {
+                LoadingStep::More(more) => self = *more,
+                LoadingStep::Done(state) => return Ok(*state),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::limits::{OLD_VALUE_BYTES_MAX, PEER_PROTOCOL_LEVEL};
+    use raftkv_base::{ClusterId, Command, LogIndex, Members, Operation};
+    use raftkv_kv::Store;
+    use smallvec::smallvec;
+
+    use super::super::ChunkMaker;
+    use super::super::format::HEAD_BYTES;
+    use super::*;
+    use crate::MemoryDisk;
+
+    /// A state with a history, and a file of more than 20 chunks with it.
+    fn state_and_file() -> (Store, Vec<u8>) {
+        let mut store = Store::new();
+        store.on_level(PEER_PROTOCOL_LEVEL);
+        for put in 0..5_000 {
+            let value_bytes = if put == 3_000 { OLD_VALUE_BYTES_MAX + 1 } else { 1_024 };
+            let key = format!("key{}", put % 4_000).into();
+            let operation = Operation::Put { key, value: vec![put as u8; value_bytes].into() };
+            store.apply(&Command { operations: smallvec![operation], ..Command::default() });
+        }
+        let (state, members) = (store.freeze(), Members::of(ClusterId(1), vec![]));
+        let about =
+            SnapshotAbout::of(&state, EntryId::default(), PEER_PROTOCOL_LEVEL, 0, (LogIndex(1), members.into()));
+        let (mut chunks, mut file) = (ChunkMaker::new(state), vec![0; HEAD_BYTES as usize]);
+        while !chunks.is_complete() {
+            file.extend(chunks.next(&about));
+        }
+        (store, file)
+    }
+
+    fn begin(file: &[u8], threads: usize) -> Loading {
+        let disk = MemoryDisk::new().attach();
+        disk.create("file").unwrap().write_at(0, file).unwrap();
+        Loading::begin(&*disk, "file".to_string(), EntryId::default()).unwrap().on_threads(threads)
+    }
+
+    #[test]
+    fn any_number_of_threads_loads_the_same_state() {
+        let (store, file) = state_and_file();
+        for threads in [0, 1, 2, 5] {
+            let loaded = begin(&file, threads).finish(&mut |_| ()).unwrap().store;
+            let facts = |store: &Store| (store.view().digest(), store.view().len(), store.view().bytes());
+            assert_eq!(facts(&loaded), facts(&store), "{threads} threads");
+            assert!(loaded.may_exceed_old_limit());
+        }
+    }
+
+    #[test]
+    fn threads_report_the_first_damage_of_a_file() {
+        let (_, sound) = state_and_file();
+        let mut flipped = sound.clone();
+        [1_000_000, 1_300_000, 5_000_000].into_iter().for_each(|at| flipped[at] ^= 1);
+        for (file, said) in [(&flipped[..], "chunk 4 fails its checksum"), (&sound[..3_000_000], "it ends early")] {
+            let error = |threads| begin(file, threads).finish(&mut |_| ()).err().expect("it is damaged").to_string();
+            assert!(error(0).contains(said), "{}", error(0));
+            assert_eq!(error(5), error(0));
+        }
+    }
+
+    #[test]
+    fn a_dropped_loading_leaves_no_thread() {
+        let loading = begin(&state_and_file().1, 3);
+        let chunks = Arc::clone(&loading.chunks);
+        drop(loading);
+        assert_eq!(Arc::strong_count(&chunks), 1);
+    }
+}

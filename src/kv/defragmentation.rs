@@ -1,0 +1,170 @@
+//! Moves all records to new memory, in steps. Pure. The state does not change, so each node decides by itself.
+//!
+//! An allocator can return a page to the system only when the page is empty. After many deletes, each page keeps a few
+//! records. New records fill one page after the other, so a copy of each record empties all other pages.
+//!
+//! A pass first copies the current records with the nodes of their tree, and then the records that the history shares.
+
+use std::ops::Bound;
+
+use raftkv_base::Revision;
+use raftkv_base::api::Progress;
+use raftkv_base::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
+
+use super::store::Store;
+
+/// The place at which a pass goes on. Writes between two steps don't disturb it.
+#[derive(Debug)]
+pub enum Defragmentation {
+    Records {
+        from: Vec<u8>,
+    },
+    /// The versions that `revision` has replaced follow from `key` on. The pass ends after the revision `until`.
+    History {
+        revision: Revision,
+        key: Vec<u8>,
+        until: Revision,
+    },
+    Done,
+}
+
+impl Default for Defragmentation {
+    fn default() -> Defragmentation {
+        Defragmentation::Records { from: Vec::new() }
+    }
+}
+
+/// The work that is left for one step.
+pub(super) struct Allowance {
+    records: usize,
+    bytes: usize,
+}
+
+impl Allowance {
+    /// Returns false if the step is over. The first record always fits.
+    pub fn take(&mut self, value_bytes: usize) -> bool {
+        let has_room = self.records > 0 && self.bytes > 0;
+        self.records = self.records.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(value_bytes);
+        has_room
+    }
+}
+
+impl Store {
+    /// Does the next step of `pass`. Call it only while no frozen copy exists, because the copy keeps the old records.
+    pub fn defragment(&mut self, pass: &mut Defragmentation) {
+        let allowance = &mut Allowance { records: DEFRAGMENTATION_STEP_RECORDS, bytes: DEFRAGMENTATION_STEP_BYTES };
+        *pass = match pass {
+            Defragmentation::Records { from } => match self.move_records(from, allowance) {
+                Some(from) => Defragmentation::Records { from },
+                None => Defragmentation::History { revision: Revision::ZERO, key: Vec::new(), until: self.revision },
+            },
+            Defragmentation::History { revision, key, until } => {
+                let history = self.history.as_mut();
+                match history.and_then(|history| history.move_versions(*revision, key, allowance, &mut self.maker)) {
+                    Some((revision, key)) if revision <= *until => {
+                        Defragmentation::History { revision, key, until: *until }
+                    }
+                    _ => Defragmentation::Done,
+                }
+            }
+            Defragmentation::Done => Defragmentation::Done,
+        };
+    }
+
+    /// The share of the current records that `pass` has moved, in percent.
+    pub fn defragmented_percent(&self, pass: &Defragmentation) -> u32 {
+        let Defragmentation::Records { from } = pass else { return 100 };
+        Progress::percent(self.records.count_below(from) as u64, self.records.len() as u64)
+    }
+
+    /// Returns the first key that is left.
+    fn move_records(&mut self, from: &[u8], allowance: &mut Allowance) -> Option<Vec<u8>> {
+        // While this clone lives, each write copies the nodes on its way. So the nodes move, too.
+        let old = self.records.clone();
+        for record in old.iter_from(Bound::Included(from)) {
+            if !allowance.take(record.value().len()) {
+                return Some(record.key().to_vec());
+            }
+            let moved = self.maker.restore(record.parts());
+            if let Some(history) = &mut self.history {
+                history.share_creation(&moved);
+            }
+            self.records.insert(&moved);
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+    use raftkv_base::{Command, Operation, Random, Record};
+    use smallvec::smallvec;
+
+    use super::*;
+
+    fn write(store: &mut Store, random: &mut Random) {
+        let key = format!("key{}", random.below(3_000)).into();
+        let operation = match random.below(5) as usize {
+            0 => Operation::Delete { key },
+            size => Operation::Put { key, value: vec![size as u8; [0, 10, 1024, 2000, 9000][size]].into() },
+        };
+        store.apply(&Command { operations: smallvec![operation], ..Command::default() });
+    }
+
+    fn filled(seed: u64) -> (Store, Random) {
+        let (mut store, mut random) = (Store::new(), Random::new(seed));
+        store.on_level(PEER_PROTOCOL_LEVEL);
+        (0..6_000).for_each(|_| write(&mut store, &mut random));
+        (store, random)
+    }
+
+    /// Each record that the tree or the history holds, as often as they hold it.
+    fn held(store: &Store) -> Vec<Record> {
+        let history = store.history.as_ref().unwrap();
+        store.records.iter_from(Bound::Unbounded).chain(history.shared_records()).cloned().collect()
+    }
+
+    fn places(records: &[Record]) -> BTreeSet<*const u8> {
+        records.iter().map(|record| record.key().as_ptr()).collect()
+    }
+
+    #[test]
+    fn a_pass_moves_every_record_once_in_bounded_steps() {
+        let (mut store, _) = filled(1);
+        let (before, mut pass) = (held(&store), Defragmentation::default());
+        let (old, mut left, mut percent) = (places(&before), places(&before).len(), 0);
+        while !matches!(pass, Defragmentation::Done) {
+            store.defragment(&mut pass);
+            let unmoved = places(&held(&store)).intersection(&old).count();
+            assert!(left - unmoved <= DEFRAGMENTATION_STEP_RECORDS, "one step moved {} records", left - unmoved);
+            assert!(store.defragmented_percent(&pass) >= percent);
+            (left, percent) = (unmoved, store.defragmented_percent(&pass));
+        }
+        assert_eq!((left, percent), (0, 100));
+        assert_eq!(held(&store), before);
+        assert_eq!(places(&held(&store)).len(), old.len(), "records that shared their memory still do");
+    }
+
+    #[test]
+    fn writes_and_trims_between_the_steps_give_the_state_of_a_store_without_a_pass() {
+        let ((mut store, mut random), (mut control, mut same)) = (filled(2), filled(2));
+        let (before, mut pass) = (held(&store), Defragmentation::default());
+        let mut oldest = Revision::ZERO;
+        while !matches!(pass, Defragmentation::Done) {
+            store.defragment(&mut pass);
+            oldest.0 += 20;
+            for (store, random) in [(&mut store, &mut random), (&mut control, &mut same)] {
+                (0..30).for_each(|_| write(store, random));
+                store.trim(oldest);
+                store.settle();
+            }
+        }
+        assert_eq!(held(&store), held(&control));
+        assert_eq!((store.view().digest(), store.view().bytes()), (control.view().digest(), control.view().bytes()));
+        assert!(places(&held(&store)).is_disjoint(&places(&before)), "a record has escaped the pass");
+    }
+}

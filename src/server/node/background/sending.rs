@@ -1,0 +1,97 @@
+//! Paces the snapshots that this node sends to other nodes. It only keeps the requests and the time; it reads no file.
+//!
+//! While clients write, all transfers together get [`BYTES_PER_SECOND`], and twice the growth of the log in addition. So a
+//! receiver always gains on the log. A slow link gets larger parts, because a receiver asks for one part at a time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raftkv_base::Moment;
+use raftkv_raft::SnapshotRead;
+
+const BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
+/// The size of a paced part, on a fast link. The net thread serves nobody else while it copies a part.
+const PART_BYTES: u64 = 128 * 1024;
+/// The time in which a transfer earns one such part.
+const PART_INTERVAL: Duration = Duration::from_nanos(PART_BYTES * 1_000_000_000 / BYTES_PER_SECOND);
+/// Transfers run at full speed after the log has not grown for this time.
+const QUIET_AFTER: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+pub(super) struct Sending {
+    /// At most one request of each node.
+    asked: VecDeque<SnapshotRead>,
+    sent_at: Moment,
+    /// The size of the log at the last part.
+    log_bytes: u64,
+    /// Until then, clients count as writing.
+    paced_until: Moment,
+}
+
+impl Sending {
+    pub fn ask(&mut self, wanted: SnapshotRead) {
+        self.asked.retain(|earlier| earlier.to != wanted.to);
+        self.asked.push_back(wanted);
+    }
+
+    pub fn due_at(&self) -> Option<Moment> {
+        let interval = if self.sent_at < self.paced_until { PART_INTERVAL } else { Duration::ZERO };
+        self.asked.front().map(|_| self.sent_at + interval)
+    }
+
+    /// The next request whose time has come, and the most bytes for its part: whole blocks.
+    pub fn take_due(&mut self, now: Moment, log_bytes: u64) -> Option<(SnapshotRead, u64)> {
+        self.due_at().filter(|at| *at <= now)?;
+        let grown = log_bytes.saturating_sub(std::mem::replace(&mut self.log_bytes, log_bytes));
+        let elapsed = now.since(std::mem::replace(&mut self.sent_at, now));
+        if grown > 0 {
+            self.paced_until = now + QUIET_AFTER;
+        }
+        let earned = PART_BYTES * elapsed.div_duration_f64(PART_INTERVAL).max(1.0) as u64;
+        let bytes_max = if now < self.paced_until { earned + (2 * grown).next_multiple_of(4096) } else { u64::MAX };
+        Some((self.asked.pop_front()?, bytes_max))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::limits::SNAPSHOT_PART_BYTES;
+    use raftkv_base::{EntryId, LogIndex};
+
+    use super::*;
+    use crate::node::replica::testing::node;
+
+    fn request(to: u32) -> SnapshotRead {
+        let (at_least, confirmed) = (LogIndex(1), LogIndex(1));
+        SnapshotRead { to: node(to), at_least, confirmed, last: EntryId::default(), offset: 0 }
+    }
+
+    /// The MiB that a receiver gets in 1 s, if it needs `round_trip` to ask for the next part.
+    fn mebibytes_sent(round_trip: Duration, log_mib_per_second: u64) -> u64 {
+        let (mut sending, mut now, mut sent) = (Sending::default(), Moment::ZERO, 0);
+        while now < Moment::ZERO + Duration::from_secs(1) {
+            sending.ask(request(2));
+            now = sending.due_at().unwrap().max(now + round_trip);
+            let log_bytes = (log_mib_per_second << 20) * now.0 / 1_000_000_000;
+            sent += sending.take_due(now, log_bytes).unwrap().1.min(SNAPSHOT_PART_BYTES as u64);
+        }
+        sent >> 20
+    }
+
+    #[test]
+    fn only_writes_limit_a_transfer_and_it_stays_faster_than_the_log() {
+        let [fast, slow] = [1, 40].map(Duration::from_millis);
+        assert_eq!([fast, slow].map(|round_trip| mebibytes_sent(round_trip, 0)), [1000, 25]);
+        assert_eq!([fast, slow].map(|round_trip| mebibytes_sent(round_trip, 1)), [66, 25]);
+        assert!((264..268).contains(&mebibytes_sent(fast, 100)));
+    }
+
+    #[test]
+    fn receivers_take_turns_and_a_repeated_request_replaces_the_first() {
+        let mut sending = Sending::default();
+        [2, 3, 3].map(request).into_iter().for_each(|wanted| sending.ask(wanted));
+        let mut next = |now| sending.take_due(now, 1).map(|(wanted, _)| wanted.to.get());
+        let times = [0, 0, 1, 2].map(|parts| Moment::ZERO + parts * PART_INTERVAL);
+        assert_eq!(times.map(&mut next), [Some(2), None, Some(3), None]);
+    }
+}
