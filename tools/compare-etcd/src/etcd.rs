@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::grpc::{Connection, Failure, Responses};
+use crate::grpc::{Connection, Failure, Responses, WINDOW_BYTES};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct RangeRequest {
@@ -168,6 +168,8 @@ struct WatchCreateRequest {
 pub struct WatchResponse {
     #[prost(bool, tag = "3")]
     created: bool,
+    #[prost(bool, tag = "4")]
+    canceled: bool,
     #[prost(message, repeated, tag = "11")]
     events: Vec<Event>,
 }
@@ -191,7 +193,12 @@ pub struct Etcd(Connection);
 impl Etcd {
     /// `endpoint` is `HOST:PORT`.
     pub async fn connect(endpoint: &str) -> Result<Etcd, Failure> {
-        Ok(Etcd(Connection::open(endpoint).await.map_err(|error| format!("{endpoint}: {error}"))?))
+        Etcd::connect_with_window(endpoint, WINDOW_BYTES).await
+    }
+
+    /// The server may send `window_bytes` that the client has not read.
+    pub async fn connect_with_window(endpoint: &str, window_bytes: u32) -> Result<Etcd, Failure> {
+        Ok(Etcd(Connection::open(endpoint, window_bytes).await.map_err(|error| format!("{endpoint}: {error}"))?))
     }
 
     /// Returns the revision of the write.
@@ -200,16 +207,18 @@ impl Etcd {
         Ok(response.header.unwrap_or_default().revision)
     }
 
-    /// Returns a stream of [`WatchResponse`], after the watch has begun.
-    pub async fn watch(&mut self, key: Bytes) -> Result<Responses, Failure> {
+    /// Returns one stream of [`WatchResponse`] for all `keys`, after all watches have begun.
+    pub async fn watch(&mut self, keys: impl Iterator<Item = Bytes>) -> Result<Responses, Failure> {
         // A lagging member would deliver earlier writes. The linearizable read makes the member catch up first.
-        self.range(RangeRequest { key: key.clone(), ..RangeRequest::default() }).await?;
-        let create = WatchRequest { create: Some(WatchCreateRequest { key }) };
-        let mut responses = self.0.stream("/etcdserverpb.Watch/Watch", create).await?;
-        match responses.next().await? {
-            Some(WatchResponse { created: true, .. }) => Ok(responses),
-            _ => Err("etcd did not create the watch".into()),
+        self.range(RangeRequest { key: Bytes::from_static(b"any"), ..RangeRequest::default() }).await?;
+        let creations: Vec<_> = keys.map(|key| WatchRequest { create: Some(WatchCreateRequest { key }) }).collect();
+        let mut responses = self.0.stream("/etcdserverpb.Watch/Watch", &creations).await?;
+        for _ in &creations {
+            let Some(WatchResponse { created: true, canceled: false, .. }) = responses.next().await? else {
+                return Err("the server did not create a watch".into());
+            };
         }
+        Ok(responses)
     }
 
     pub async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Failure> {

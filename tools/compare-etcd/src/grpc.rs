@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 
 const PREFIX_BYTES: usize = 5;
 /// The windows of Go's gRPC grow to this size.
-const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+pub const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -34,11 +34,11 @@ pub struct Connection {
 
 impl Connection {
     /// `endpoint` is `HOST:PORT`.
-    pub async fn open(endpoint: &str) -> Result<Connection, Failure> {
+    pub async fn open(endpoint: &str, window_bytes: u32) -> Result<Connection, Failure> {
         let socket = TcpStream::connect(endpoint).await?;
         socket.set_nodelay(true)?;
         let mut builder = Builder::new();
-        builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+        builder.initial_window_size(window_bytes).initial_connection_window_size(window_bytes);
         let (requests, connection) = builder.handshake(BatchingSocket { socket, unsent: BytesMut::new() }).await?;
         tokio::spawn(connection);
         Ok(Connection { requests, authority: endpoint.parse()? })
@@ -58,10 +58,10 @@ impl Connection {
         Ok(message)
     }
 
-    /// Sends the first request of a stream, and leaves the stream open.
-    pub async fn stream(&mut self, path: &'static str, request: impl Message) -> Result<Responses, Failure> {
+    /// Sends the first requests of a stream, and leaves the stream open.
+    pub async fn stream(&mut self, path: &'static str, first: &[impl Message]) -> Result<Responses, Failure> {
         let (response, mut requests) = self.begin(path).await?;
-        requests.send_data(framed(&request), false)?;
+        requests.send_data(first.iter().flat_map(framed).collect(), false)?;
         Responses::receive(response, requests).await
     }
 

@@ -98,6 +98,15 @@ struct Arguments {
     /// Number of writes to the watched key
     #[arg(long, value_name = "COUNT", default_value_t = 100, requires = "watchers")]
     watched_writes: u32,
+    /// Number of watches on the stream of each watcher
+    #[arg(long, value_name = "COUNT", default_value_t = 1, requires = "watchers", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    watches_each: u32,
+    /// Beside the load: this many watches of keys that never change, on 100 connections to the leader
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=1_000_000))]
+    idle_watches: u64,
+    /// Beside the watchers: this many connections to the leader that watch the same key, and read nothing
+    #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "watchers")]
+    unread_watchers: u16,
 }
 
 impl Arguments {
@@ -145,6 +154,13 @@ async fn main() -> ExitCode {
     };
     // etcd's members forward writes to their leader. loadgen connects to raftkv's leader, and this program to etcd's.
     eprintln!("compare-etcd: all clients connect to the leader at {endpoint}");
+    let _bystanders = match watch::open_bystanders(&arguments, &endpoint).await {
+        Ok(streams) => streams,
+        Err(why) => {
+            eprintln!("compare-etcd: {why}");
+            return ExitCode::from(1);
+        }
+    };
     let done = match (arguments.watchers, arguments.list) {
         (Some(count), _) => watch::run(&arguments, count, endpoint).await.map(|()| true),
         (None, Some(page_keys)) => {

@@ -17,6 +17,7 @@ use crate::table::Spread;
 use crate::{Common, foreign, machine};
 
 mod goals;
+mod watches;
 
 const SYSTEMS: [System; 2] = [System::Raftkv, System::Etcd];
 /// The name of a load, its options for the client, and its part of the client's report.
@@ -41,7 +42,8 @@ const MIB: f64 = 1024.0 * 1024.0;
   compare grpc --rounds 1 --seconds 3 --only puts --only updates --only gets --only list
   compare grpc --only check
 
-Names for --only: puts, updates, gets, list, check perf. The check runs once, for 60 s on each system.")]
+Names for --only: puts, updates, gets, list, fan-out, idle watches, unread watchers, check perf.
+The check runs once, for 60 s on each system.")]
 pub struct Arguments {
     #[command(flatten)]
     common: Common,
@@ -58,7 +60,7 @@ pub struct Arguments {
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let Arguments { common, objects, page_objects, .. } = arguments;
-    common.check(&[&LOADS.map(|(name, ..)| name)[..], &[LIST, CHECK]].concat())?;
+    common.check(&[&LOADS.map(|(name, ..)| name)[..], &[LIST, CHECK], &watches::NAMES].concat())?;
     let etcd = arguments.etcd.clone().or_else(|| installed("etcd"));
     let etcd = existing(&etcd.ok_or_else(|| io::Error::other("etcd is not installed; name it with --etcd"))?)?;
     let etcdctl = common.wants(CHECK).then(|| find_etcdctl(&etcd)).transpose()?;
@@ -110,7 +112,17 @@ fn take_turn(system: System, arguments: &Arguments, programs: &Programs, directo
         cluster.fill(arguments.objects)?;
         figures[LIST] = cluster.list(arguments.objects, arguments.page_objects)?;
     }
+    for name in watches::NAMES.into_iter().filter(|name| common.wants(name)) {
+        figures[name] = Cluster::start(system, programs, directory)?.measure_watches(name, common.seconds)?;
+    }
     Ok(figures)
+}
+
+#[derive(Clone, Copy)]
+struct LeaderMemory {
+    before_bytes: f64,
+    /// The resident peak above `before_bytes`.
+    extra_bytes: f64,
 }
 
 /// Three nodes that serve gRPC. Dropping the cluster stops the nodes, and then removes their data.
@@ -180,19 +192,25 @@ impl<'a> Cluster<'a> {
 
     /// The median time of a list, and the peak of the leader's memory above its level before the first list.
     fn list(&self, objects: u64, page_objects: u32) -> io::Result<Value> {
+        let time_ms = |_| Ok(self.run_client(objects, &[&format!("--list={page_objects}")])?["elapsed_ms"].as_f64());
+        let (times_ms, memory) = self.weigh(|| (0..LISTS_PER_TURN).map(time_ms).collect::<io::Result<Vec<_>>>())?;
+        Ok(json!({
+            "elapsed_ms": Spread::of(times_ms.into_iter().flatten().collect()).map(|times| times.median),
+            "extra_mib": memory.map(|memory| memory.extra_bytes / MIB),
+            "before_mib": memory.map(|memory| memory.before_bytes / MIB),
+        }))
+    }
+
+    /// Runs `work`, and measures the leader's memory meanwhile. `None`: the system does not report it.
+    fn weigh<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<(T, Option<LeaderMemory>)> {
         let leader = self.running.process_ids().nth(self.leader()?).expect("each endpoint has a process");
         machine::reset_resident_peak(leader)?;
         let before_bytes = machine::resident_bytes(leader);
-        let mut times_ms = Vec::new();
-        for _ in 0..LISTS_PER_TURN {
-            times_ms.extend(self.run_client(objects, &[&format!("--list={page_objects}")])?["elapsed_ms"].as_f64());
-        }
-        let peak_bytes = machine::resident_peak_bytes(leader);
-        Ok(json!({
-            "elapsed_ms": Spread::of(times_ms).map(|times| times.median),
-            "extra_mib": peak_bytes.zip(before_bytes).map(|(peak, before)| (peak - before).max(0.0) / MIB),
-            "before_mib": before_bytes.map(|bytes| bytes / MIB),
-        }))
+        let result = work()?;
+        let memory = before_bytes.zip(machine::resident_peak_bytes(leader)).map(|(before_bytes, peak_bytes)| {
+            LeaderMemory { before_bytes, extra_bytes: (peak_bytes - before_bytes).max(0.0) }
+        });
+        Ok((result, memory))
     }
 
     /// Returns two cells: the result, and etcdctl's reasons.

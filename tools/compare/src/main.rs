@@ -2,7 +2,8 @@
 //! same load, round after round, so that a disturbance of the machine affects all of them. The results are medians,
 //! ranges and ratios within one run. Figures of two runs are not comparable.
 //!
-//! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `soak` compares the minutes of
+//! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `size` measures large data.
+//! `soak` compares the minutes of
 //! one long run with kills. `leader` measures what clients notice when the leader changes.
 //! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
 //! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `page` runs a selection
@@ -17,6 +18,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use limit::leftovers;
 use serde_json::json;
 
+mod commands;
 mod cost;
 mod following;
 mod foreign;
@@ -31,6 +33,7 @@ mod page;
 mod plot;
 mod programs;
 mod scripts;
+mod size;
 mod soak;
 mod systems;
 mod table;
@@ -56,6 +59,7 @@ Examples:
   compare --rounds 3 --seconds 3           a first look
   compare --only write --without redis     only loads with write in their names, without Redis
   compare grow --out results               what raftkv costs when keys, connections, nodes, values grow
+  compare size --nodes 3 --data-mib 3072   memory, snapshots, restarts, backups and replacements with large data
   compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
   compare leader --times 100               what clients notice when the leader is killed or hands over
   compare watch --out results              the delay of events, and the cost of idle watchers
@@ -81,6 +85,8 @@ struct Arguments {
 enum Command {
     /// What raftkv costs when one thing grows: keys, idle connections, nodes, values, a listing beside the writes
     Grow(grow::Arguments),
+    /// Large data: memory beside Redis, memory after deletes, and long operations beside writers
+    Size(size::Arguments),
     /// A long run at full rate with kills: rate, latency, memory and disk of each minute, and whether all writes are there
     Soak(soak::Arguments),
     /// What clients notice when the leader is killed or hands over
@@ -198,6 +204,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
     match &arguments.command {
         None => run(arguments),
         Some(Command::Grow(grow)) => grow::run(grow),
+        Some(Command::Size(size)) => size::run(size),
         Some(Command::Soak(soak)) => soak::run(soak),
         Some(Command::Leader(leader)) => leader::run(leader),
         Some(Command::Watch(watch)) => watch::run(watch),

@@ -56,13 +56,18 @@ impl Programs {
 
     /// Adds this etcd, and `compare-etcd`.
     pub fn with_etcd_at(self, etcd: PathBuf) -> io::Result<Programs> {
+        Ok(Programs { etcd: Some(etcd), ..self.with_grpc_client()? })
+    }
+
+    /// Adds `compare-etcd` alone.
+    pub fn with_grpc_client(self) -> io::Result<Programs> {
         if !self.is_prebuilt {
             cargo(
                 &repository().join("tools/compare-etcd"),
                 &["build", "--release", "--locked", "--target-dir", "target"],
             )?;
         }
-        Ok(Programs { etcd: Some(etcd), compare_etcd: existing(&self.compare_etcd)?, ..self })
+        Ok(Programs { compare_etcd: existing(&self.compare_etcd)?, ..self })
     }
 }
 

@@ -2,20 +2,24 @@
 //! did, and what it took in memory and on disk. At the end, every acknowledged write must be there, and all nodes must
 //! have the same data.
 //!
-//! `load` sends the requests on a thread of its own, and checks the data. `kills` draws the kills. `minutes` makes the
-//! table, and `chart` the picture.
+//! `load` sends the requests on a thread of its own, and checks the data. `features` adds leases, watches and gRPC. `kills`
+//! draws the kills. `minutes` makes the table, and `chart` the picture.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use loadgen::ledger::Ledger;
 
-use crate::systems::Running;
+use crate::programs::Programs;
+use crate::systems::{Running, free_ports};
 use crate::{Place, facts};
 
 mod chart;
+mod features;
 mod kills;
 mod load;
 mod minutes;
@@ -36,7 +40,7 @@ Examples:
                                               a first look
 
 The results are soak.md, soak.svg and the log of each node. The first two grow with each minute. The exit status is 1 if
-a write is lost, or if the nodes have different data.")]
+a write or an event is lost, or if the nodes have different data.")]
 pub struct Arguments {
     #[command(flatten)]
     place: Place,
@@ -63,19 +67,21 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let place = &arguments.place;
     place.check()?;
-    let programs = place.programs()?;
+    let programs = place.programs()?.with_grpc_client()?;
     let directory = place.data_directory()?;
-    let mut cluster = Running::cluster(&programs, directory.path(), NODES, &[])?;
+    let endpoints: Vec<String> = free_ports(NODES)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let options: Vec<_> = endpoints.iter().map(|endpoint| vec![format!("--http={endpoint}")]).collect();
+    let mut cluster = Running::cluster_of(&programs, directory.path(), &options, None)?;
     let kills = kills::draw(arguments.seed, arguments.minutes, arguments.kill_every, NODES);
     let settings = format!(
-        "{NODES} nodes; loopback; {} keys, values of {} bytes; {} connections at full rate",
+        "{NODES} nodes; loopback; {} keys, values of {} bytes; {} connections at full rate; beside them leases, watches and gRPC",
         crate::table::number(arguments.keys as f64),
         arguments.value_bytes,
         arguments.connections
     );
     let heading = facts(&[&programs.raftkv], directory.path(), &settings).join("\n");
     let minutes = Minutes::new(heading, kills);
-    let done = soak(arguments, &mut cluster, directory.path(), minutes);
+    let done = soak(arguments, (&programs, &endpoints), &mut cluster, directory.path(), minutes);
     save_logs(directory.path(), place.out.as_deref())?;
     done
 }
@@ -88,8 +94,37 @@ fn happen(event: Event, cluster: &mut Running) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs the load to its end, and checks the data.
-fn soak(arguments: &Arguments, cluster: &mut Running, directory: &Path, mut minutes: Minutes) -> io::Result<()> {
+/// Runs all loads to their end, and checks the data. `endpoints` serve gRPC.
+fn soak(
+    arguments: &Arguments,
+    (programs, endpoints): (&Programs, &[String]),
+    cluster: &mut Running,
+    directory: &Path,
+    mut minutes: Minutes,
+) -> io::Result<()> {
+    let (addresses, is_over) = (cluster.addresses.clone(), AtomicBool::new(false));
+    let (ledger, features) = std::thread::scope(|scope| {
+        let leases = scope.spawn(|| features::cycle_leases(&addresses, &is_over));
+        let grpc = scope.spawn(|| features::repeat_grpc(&programs.compare_etcd, endpoints, &is_over));
+        let ledger = load_and_kill(arguments, cluster, directory, &mut minutes);
+        is_over.store(true, Ordering::Relaxed);
+        (ledger, [leases, grpc].map(|thread| thread.join().expect("no load panics").map_err(|why| why.to_string())))
+    });
+    let results = [load::check(&addresses, &ledger?)].into_iter().chain(features);
+    let result = results.collect::<Result<Vec<_>, _>>().map(|sentences| sentences.join("; "));
+    minutes.end(&result);
+    minutes.write(arguments.place.out.as_deref())?;
+    println!("{}", minutes.markdown());
+    result.map(drop).map_err(io::Error::other)
+}
+
+/// Runs the main load and the kills, and records each minute.
+fn load_and_kill(
+    arguments: &Arguments,
+    cluster: &mut Running,
+    directory: &Path,
+    minutes: &mut Minutes,
+) -> io::Result<Ledger> {
     let out = arguments.place.out.as_deref();
     let load = Load::new(arguments, cluster.addresses.clone());
     let (to_here, from_load) = mpsc::channel();
@@ -114,12 +149,7 @@ fn soak(arguments: &Arguments, cluster: &mut Running, directory: &Path, mut minu
     for (_, event) in pending {
         happen(event, cluster)?;
     }
-    let ledger = load.join().expect("the load does not panic")?;
-    let result = load::check(&cluster.addresses, &ledger);
-    minutes.end(&result);
-    minutes.write(out)?;
-    println!("{}", minutes.markdown());
-    result.map(drop).map_err(io::Error::other)
+    load.join().expect("the load does not panic")
 }
 
 /// The data are removed with their directory, but the logs may explain the figures.

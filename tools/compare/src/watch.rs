@@ -22,7 +22,7 @@ use crate::workload::{self, VALUE_BYTES, closed};
 use crate::{Common, machine};
 
 mod sets;
-mod trace;
+pub mod trace;
 mod watchers;
 
 use trace::{Trace, Written};

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::watches::{FAN_OUT, IDLE, UNREAD};
 use super::{LIST, LOADS};
 use crate::page::markdown::table;
 use crate::table::{ratio, spread};
@@ -43,11 +44,22 @@ const LIST_FIGURES: &[Figure] = &[
     ("before_mib", "leader's memory before, MiB", None),
 ];
 
+const FAN_OUT_FIGURES: &[Figure] = &[("delay_us", "to the last of 10,000 events, us", Some(Goal::PartAtMost(2.0)))];
+const IDLE_FIGURES: &[Figure] = &[
+    ("bytes_each", "memory of a watch, bytes", Some(Goal::PartAtMost(2.0))),
+    ("p99_percent", "p99 of puts, % of that without watches", None),
+];
+const UNREAD_FIGURES: &[Figure] = &[
+    ("delay_percent", "delay of a reader, % of that without them", None),
+    ("extra_mib", "leader's extra memory, MiB", None),
+];
+
 /// One row for each measured figure. Without any figure, the text is empty.
 pub fn markdown(raftkv: &[Value], etcd: &[Value]) -> String {
     let loads = LOADS.map(|(name, _, part)| (name, if part == "writes" { WRITE_FIGURES } else { READ_FIGURES }));
     let mut rows = Vec::new();
-    for (load, figures) in loads.into_iter().chain([(LIST, LIST_FIGURES)]) {
+    let others = [(LIST, LIST_FIGURES), (FAN_OUT, FAN_OUT_FIGURES), (IDLE, IDLE_FIGURES), (UNREAD, UNREAD_FIGURES)];
+    for (load, figures) in loads.into_iter().chain(others) {
         rows.extend(figures.iter().filter_map(|figure| row(load, *figure, raftkv, etcd)));
     }
     if rows.is_empty() {

@@ -1,0 +1,88 @@
+//! Uses leases, watches, the history and gRPC beside the main load of a soak, each on a thread of its own.
+
+use std::io;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use limit::leftovers::Process;
+use raftkv_base::Lifetime;
+use raftkv_base::api::{Change, Watch};
+use raftkv_client::{Client, ClientSettings, WatchEvent, WatchSet};
+use serde_json::Value;
+
+use crate::table::number;
+
+const LEASE_TTL: Duration = Duration::from_secs(5);
+const KEYS_OF_LEASE: usize = 20;
+/// The longest wait for an answer or an event. An election needs far less.
+const PATIENCE: Duration = Duration::from_secs(30);
+const GRPC_OPTIONS: [&str; 6] =
+    ["--clients=8", "--rate=1000", "--read-share=0.5", "--idle-watches=10000", "--duration-s=10", "--json=-"];
+
+/// Puts keys under a lease, and lets it expire or ends it. A set of watches must report each put and each delete, and the
+/// history must have the values in between. Returns a sentence about the result.
+pub fn cycle_leases(addresses: &[String], is_over: &AtomicBool) -> io::Result<String> {
+    let mut client = Client::new(addresses.to_vec(), ClientSettings { timeout: PATIENCE, ..ClientSettings::default() });
+    let mut set = client.watch_set();
+    set.add(Watch::prefix("leased/")).map_err(io::Error::other)?;
+    let mut cycles = 0_u32;
+    while !is_over.load(Ordering::Relaxed) {
+        cycle(&mut client, &mut set, cycles).map_err(|why| io::Error::other(format!("lease {cycles}: {why}")))?;
+        cycles += 1;
+    }
+    Ok(format!("{} leases ended, and a watch saw each of their keys come and go", number(cycles.into())))
+}
+
+fn cycle(client: &mut Client, set: &mut WatchSet, number: u32) -> Result<(), Box<dyn std::error::Error>> {
+    let lease = client.grant_lease(LEASE_TTL)?;
+    let keys: Vec<String> = (0..KEYS_OF_LEASE).map(|key| format!("leased/{number}/{key:02}")).collect();
+    for key in &keys {
+        let revision = client.put_expiring(key.clone(), key.clone(), Lifetime::Lease(lease))?;
+        let changes = next_changes(set)?;
+        if !matches!(&changes[..], [Change { current: Some(found), .. }] if found.mod_revision == revision) {
+            return Err(format!("the put of {key} at revision {revision} gave the changes {changes:?}").into());
+        }
+        if client.get_at(key.clone(), revision)?.is_none_or(|found| found.value != *key) {
+            return Err(format!("the history lacks {key} at revision {revision}").into());
+        }
+    }
+    client.keep_lease(lease)?;
+    if number.is_multiple_of(2) {
+        client.end_lease(lease)?;
+    }
+    let changes = next_changes(set)?;
+    let deleted = changes.iter().filter(|change| change.current.is_none()).map(|change| &change.key[..]);
+    if !deleted.eq(keys.iter().map(String::as_bytes)) {
+        return Err(format!("its end gave the changes {changes:?}").into());
+    }
+    Ok(())
+}
+
+fn next_changes(set: &mut WatchSet) -> Result<Vec<Change>, Box<dyn std::error::Error>> {
+    match set.next_within(PATIENCE)? {
+        Some(WatchEvent::Changed { changes, .. }) => Ok(changes),
+        other => Err(format!("the watch gave {other:?} instead of a change").into()),
+    }
+}
+
+/// Runs short loads with new connections and watches. A kill fails the calls of one run, so only a failure of most runs is
+/// an error. Returns a sentence about the result.
+pub fn repeat_grpc(client: &Path, endpoints: &[String], is_over: &AtomicBool) -> io::Result<String> {
+    let (mut runs, mut clean_runs, mut answered) = (0, 0, 0.0);
+    while !is_over.load(Ordering::Relaxed) {
+        let output =
+            Process::output(Command::new(client).args(["--endpoints", &endpoints.join(",")]).args(GRPC_OPTIONS))?;
+        let Ok(report) = serde_json::from_slice::<Value>(&output.stdout) else {
+            // No node leads, and none reports the end of the election to this program.
+            std::thread::sleep(Duration::from_secs(1));
+            continue;
+        };
+        runs += 1;
+        clean_runs += u32::from(output.status.success());
+        answered += report["answered"].as_f64().unwrap_or_default();
+    }
+    let result = format!("gRPC answered {} calls, and {clean_runs} of its {runs} runs had no error", number(answered));
+    if 2 * clean_runs > runs { Ok(result) } else { Err(io::Error::other(result)) }
+}
