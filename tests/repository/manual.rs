@@ -79,6 +79,7 @@ fn the_table_of_limits_is_the_limits() {
         ("keys that expire in one revision", count(limits::EXPIRED_KEYS_MAX)),
         ("name of a lock or an election", bytes(limits::LOCK_NAME_BYTES_MAX as u64)),
         ("time that a watch's poll in a frame waits for a change", seconds(limits::POLL_WAIT_MAX)),
+        ("watches in one [set](watches.md#many-watches-on-one-connection)", count(limits::WATCH_SET_WATCHES_MAX)),
         ("watches in all sets of a node", bytes(limits::WATCH_SETS_BYTES_MAX as u64)),
         ("keys in one answer", count(limits::RESULT_KEYS_MAX)),
         ("connections", count(limits::CONNECTIONS_MAX)),

@@ -260,7 +260,7 @@ mod tests {
         let mut flipped = sound.clone();
         [1_000_000, 1_300_000, 5_000_000].into_iter().for_each(|at| flipped[at] ^= 1);
         for (file, said) in [(&flipped[..], "chunk 4 fails its checksum"), (&sound[..3_000_000], "it ends early")] {
-            let error = |threads| begin(file, threads).finish(&mut |_| ()).err().expect("it is damaged").to_string();
+            let error = |threads| begin(file, threads).finish(&mut |_| ()).unwrap_err().to_string();
             assert!(error(0).contains(said), "{}", error(0));
             assert_eq!(error(5), error(0));
         }

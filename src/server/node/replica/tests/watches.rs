@@ -121,15 +121,24 @@ fn a_change_of_a_set_ends_its_waiting_poll() {
     assert_eq!(add_to_set(&mut rig, 1, Watch::key("b")).len(), 2, "the poll would sleep through a change of b");
 }
 
+/// Old watches share a group until a poll has searched for them. The history is too long for any group to catch up.
 #[test]
-fn a_set_takes_a_bounded_number_of_old_watches_before_its_client_reads() {
+fn a_set_takes_a_bounded_number_of_old_watches_that_still_catch_up() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     for _ in 0..100 {
-        rig.ask(put());
+        rig.ask(Request::Write(Operation::Put { key: "k".into(), value: vec![0; 300_000].into() }));
         commit(&mut rig);
     }
-    let old = |number: u64| Watch::key("k").from_revision(Revision(number + 1));
-    let refused = (0..100).find(|number| add_to_set(&mut rig, *number, old(*number)) == [Some(ErrorCode::Busy)]);
-    assert_eq!(refused, Some(64));
-    assert_eq!(add_to_set(&mut rig, 64, Watch::key("k")), [None], "a watch from now on is no burden");
+    let is_refused = |number: &u64| {
+        if add_to_set(&mut rig, *number, Watch::key("k").from_revision(Revision(1))) == [Some(ErrorCode::Busy)] {
+            return true;
+        }
+        let poll = WatchSetCall { number: number + 1, ..WatchSetCall::default() };
+        let page = rig.ask_with(Request::WatchSet(Box::new(poll)), IfNotLeading::Read);
+        assert_eq!(Vec::from_iter(replies(&page).into_iter().map(|(_, reply)| code(reply))), [None]);
+        false
+    };
+    let refused = (0..1000).step_by(2).find(is_refused).expect("the number of groups has a limit");
+    assert!(refused / 2 >= 64, "only {} old watches were taken", refused / 2);
+    assert_eq!(add_to_set(&mut rig, refused, Watch::key("k")), [None], "a watch from now on is no burden");
 }
