@@ -268,7 +268,7 @@ pub const POLL_WAIT_MAX: Duration = Duration::from_secs(30);
 pub const CHANGE_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most watches that one request adds to a set of watches, and most that it removes.
 pub const WATCH_SET_CALL_WATCHES_MAX: usize = 1024;
-/// Most watches in one set. Reached: a request that adds more is refused.
+/// Most watches in one set, or in one stream of etcd's protocols. Reached: a request that adds more is refused.
 pub const WATCH_SET_WATCHES_MAX: usize = 100_000;
 /// The memory of all sets of watches in one node. Reached: a request that adds more gets `busy`.
 pub const WATCH_SETS_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -302,7 +302,7 @@ pub const TLS_FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 // ---- HTTP --------------------------------------------------------------------------------------------------
 
-/// Most connections to the HTTP port. Reached: the longest idle one closes, or further ones wait to be accepted.
+/// Most connections to the HTTP port, by default. Reached: the longest idle one closes, or further ones wait to be accepted.
 pub const HTTP_CONNECTIONS_MAX: usize = 1024;
 /// Longest head of a request. It has room for three of the longest keys in percent-encoding. Reached: status 431.
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -521,8 +521,7 @@ pub const TURN_REQUESTS_MAX: usize = 4096;
 /// persisted, sent and answered. The next turn takes the other events.
 pub const TURN_INBOX_EVENTS_MAX: usize = 16 * 1024;
 /// The share of a node's memory that the data may take, in percent. While a node writes a snapshot, it keeps the old value
-/// of each key that changes before the snapshot has reached it. At the snapshot's pace, that is about a third of the data
-/// at most. The node itself needs memory, too.
+/// of each key that changes before the snapshot has reached it. The node itself needs memory, too.
 pub const DATA_MEMORY_PERCENT: u64 = 60;
 /// The leader counts the memory of each write only while the data are within this distance of their limit. All writes in
 /// the log that are not applied yet need less: [`UNCOMMITTED_BYTES_MAX`], and ten times as much for the shortest keys.

@@ -15,6 +15,16 @@ use crate::KeyRange;
 /// consensus, and the later search of the history is bounded for each turn.
 const COMPARED_RANGES_MAX: usize = 256;
 
+/// Estimates of the memory of a watch, without its keys. Only a key or a prefix needs no maps of its own in two indexes.
+const WATCH_BYTES: usize = 512;
+const RANGE_WATCH_BYTES: usize = 3072;
+
+/// The memory that a watch of `range` counts as, in a set or a stream.
+pub fn watch_bytes(range: &KeyRange) -> usize {
+    let is_simple = range.only_key().is_some() || *range == KeyRange::prefix(&range.start[..]);
+    range.bytes() + if is_simple { WATCH_BYTES } else { RANGE_WATCH_BYTES }
+}
+
 /// A watcher can have the same range several times. Each [`RangeIndex::remove`] undoes one [`RangeIndex::add`].
 #[derive(Debug)]
 pub struct RangeIndex<Id> {

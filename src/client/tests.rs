@@ -19,6 +19,7 @@ mod places;
 mod script_writer;
 mod sessions;
 mod turned_away;
+mod watch_sets;
 
 fn id(id: u32) -> NodeId {
     NodeId::new(id).unwrap()

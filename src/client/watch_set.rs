@@ -15,6 +15,8 @@ use super::{Client, Error};
 
 /// How often one call builds the set again before it gives up, for example because the nodes keep failing.
 const REBUILDS_MAX: usize = 8;
+/// No watch has this id. A request that removes it changes nothing, but the node must confirm it.
+const UNUSED_ID: u64 = 0;
 
 /// Names a watch in its [`WatchSet`]. A set never uses an id twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,8 +56,10 @@ pub struct WatchSet {
     /// The events of pages that have ended within a revision.
     unfinished: Vec<(Change, Vec<u64>)>,
     ready: VecDeque<WatchEvent>,
-    /// The cluster of the watches, and the highest revision that a node has named.
-    cluster: (Option<String>, Revision),
+    /// The cluster of the watches.
+    cluster: Option<String>,
+    /// The highest revision that a node has named.
+    newest: Revision,
 }
 
 impl Client {
@@ -73,7 +77,8 @@ impl Client {
             complete: (0, Revision::ZERO),
             unfinished: Vec::new(),
             ready: VecDeque::new(),
-            cluster: (None, Revision::ZERO),
+            cluster: None,
+            newest: Revision::ZERO,
         }
     }
 }
@@ -223,14 +228,14 @@ impl WatchSet {
     /// Ends all watches that have begun, if the node of a new set belongs to another cluster. `revision` is confirmed.
     fn check_cluster(&mut self, revision: Revision) -> Result<(), Error> {
         let named = self.client.cluster().map(String::from);
-        let (known, newest) = &self.cluster;
-        let is_other =
-            revision < *newest || known.as_ref().zip(named.as_ref()).is_some_and(|(known, named)| known != named);
+        let is_other = revision < self.newest
+            || self.cluster.as_ref().zip(named.as_ref()).is_some_and(|(known, named)| known != named);
+        self.newest = revision;
         if !is_other {
-            self.cluster = (named.or(self.cluster.0.take()), revision);
+            self.cluster = named.or(self.cluster.take());
             return Ok(());
         }
-        self.cluster = (named, revision);
+        self.cluster = named;
         let message = "the nodes at these addresses belong to another cluster now; read the keys again";
         let error = api::Error::new(ErrorCode::RevisionCompacted, message);
         for id in Vec::from_iter(self.watches.range(..=self.begun_id).map(|(id, _)| *id)) {
@@ -260,11 +265,11 @@ impl WatchSet {
         let request = |wait| Request::WatchSet(Box::new(WatchSetCall { number, wait, ..WatchSetCall::default() }));
         let outcome = self.client.call_waiting(request, wait)?;
         let (revision, page) = self.page_in(&request(wait), outcome)?;
-        // A node that has stopped applying the log looks like an idle one. Only a confirmed request exposes it. No watch has the id 0.
-        if !wait.is_zero() && page.events.is_empty() && page.complete >= revision && revision <= self.cluster.1 {
-            self.removed.push(0);
+        // A node that has stopped applying the log looks like an idle one. Only a confirmed request exposes it.
+        if !wait.is_zero() && page.events.is_empty() && page.complete >= revision && revision <= self.newest {
+            self.removed.push(UNUSED_ID);
         }
-        self.cluster.1 = self.cluster.1.max(revision);
+        self.newest = self.newest.max(revision);
         page.ended.into_iter().for_each(|(id, error)| self.end(id, error));
         self.unfinished.extend(page.events);
         if page.is_unfinished {

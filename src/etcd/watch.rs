@@ -21,6 +21,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_base::access::{Caller, Home};
 use raftkv_base::api::{ErrorCode, KeyRange};
+use raftkv_base::limits::WATCH_SET_WATCHES_MAX;
+use raftkv_base::range_index::watch_bytes;
 use raftkv_base::{Instruction, Moment, Revision};
 use raftkv_kv::View;
 use raftkv_kv::watch_groups::Groups;
@@ -43,10 +45,6 @@ const NO_WATCH: i64 = -1;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The stream ends if it can't read the state of its node for this time.
 const STALL_MAX: Duration = Duration::from_secs(30);
-/// Most watches of one stream. Reached: a further watch is canceled at once.
-const WATCHES_MAX: usize = 100_000;
-/// An estimate of the memory of a watch, without its keys.
-const WATCH_OVERHEAD_BYTES: usize = 512;
 /// Most messages of the client that one step takes.
 const STEP_MESSAGES_MAX: usize = 1024;
 
@@ -65,7 +63,8 @@ pub(crate) struct Subscription {
     is_quiet: bool,
 }
 
-type Subscriptions = BTreeMap<i64, Subscription>;
+/// Ascending ids leave the nodes of the map half empty. With a box, an empty place is small.
+type Subscriptions = BTreeMap<i64, Box<Subscription>>;
 
 struct WatchStream {
     caller: Caller,
@@ -112,7 +111,12 @@ fn refuse(cancel_reason: String, revision: Revision, cx: &mut Context<'_>) {
 fn watched_by(asked: &WatchCreateRequest, home: &Home) -> KeyRange {
     // The copies let the message go.
     let [key, range_end] = [&asked.key, &asked.range_end].map(|bytes| Bytes::copy_from_slice(bytes));
-    selected_in(home, &key.max(Bytes::from_static(&[0])), &range_end)
+    let mut range = selected_in(home, &key.max(Bytes::from_static(&[0])), &range_end);
+    // The range of one key ends with that key and a zero, so both ends can share their memory.
+    if let Some(end) = range.end.as_ref().filter(|end| end.starts_with(&range.start)) {
+        range.start = end.slice(..range.start.len());
+    }
+    range
 }
 
 impl WatchStream {
@@ -255,7 +259,7 @@ impl WatchStream {
         if !range.contains(&range.start) {
             return Err("mvcc: watcher range is empty");
         }
-        if self.watches.len() >= WATCHES_MAX {
+        if self.watches.len() >= WATCH_SET_WATCHES_MAX {
             return Err("raftkv: a stream has at most 100000 watches; open another stream");
         }
         let id = if asked.watch_id == 0 { self.free_id() } else { asked.watch_id };
@@ -274,10 +278,10 @@ impl WatchStream {
             takes_fragments: asked.fragment || cx.is_gateway(),
             is_quiet: true,
         };
-        self.held_bytes += WATCH_OVERHEAD_BYTES + subscription.range.bytes();
+        self.held_bytes += watch_bytes(&subscription.range);
         self.groups.add(id, &subscription.range, subscription.from);
         self.ranges.add(&subscription.range);
-        self.watches.insert(id, subscription);
+        self.watches.insert(id, Box::new(subscription));
         Ok(id)
     }
 
@@ -290,7 +294,7 @@ impl WatchStream {
     /// Returns whether the watch existed.
     fn remove(&mut self, id: i64) -> bool {
         let Some(subscription) = self.watches.remove(&id) else { return false };
-        self.held_bytes -= WATCH_OVERHEAD_BYTES + subscription.range.bytes();
+        self.held_bytes -= watch_bytes(&subscription.range);
         self.groups.remove(id, &subscription.range);
         self.ranges.remove(&subscription.range);
         // A later watch may get the same id.

@@ -164,9 +164,10 @@ impl Store {
                 }
                 return Some(record);
             };
-            let hash = digest.remove(record.parts());
-            *bytes -= record_bytes(key.len(), record.value().len());
-            *hidden_work += (record.value().len() / KEY_WORK_BYTES) as u64;
+            let old_parts = record.parts();
+            let hash = digest.remove(old_parts);
+            *bytes -= record_bytes(key.len(), old_parts.value.len());
+            *hidden_work += (old_parts.value.len() / KEY_WORK_BYTES) as u64;
             if let Some(history) = history {
                 let old = Replaced { record, hash, end: noted_end(old_end, *level) };
                 history.add(old, Some(Lineage::of(record).next()), *revision, *time_ms);

@@ -207,3 +207,38 @@ impl ClientCertVerifier for Verifier {
         self.algorithms.supported_schemes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::contents::Contents;
+    use crate::files::TlsFiles;
+
+    #[test]
+    fn a_passed_chain_counts_only_for_its_use_and_its_second() {
+        let [authority_key, key] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+        let mut authority = rcgen::CertificateParams::default();
+        authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("ca.pem"), authority.self_signed(&authority_key).unwrap().pem()).unwrap();
+        let mut client = rcgen::CertificateParams::default();
+        client.distinguished_name.push(rcgen::DnType::CommonName, "client");
+        client.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
+        client.not_after = rcgen::date_time_ymd(2030, 1, 1);
+        let end = client.not_after.unix_timestamp().cast_unsigned();
+        let certificate = client.signed_by(&key, &rcgen::Issuer::new(authority, authority_key)).unwrap();
+
+        let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
+        let contents =
+            Contents::new(&TlsFiles::of_authority(folder.path().join("ca.pem")).read(None).unwrap()).unwrap();
+        let authorities = Arc::new(Authorities::new(&contents, algorithms.all).unwrap());
+        let verifier = Verifier::new(authorities, algorithms, Anonymous::Refused);
+        let passes = |(side, second)| {
+            let now = UnixTime::since_unix_epoch(Duration::from_secs(second));
+            verifier.verify_chain(certificate.der(), &[], side, now).is_ok()
+        };
+        let checks =
+            [(Side::Client, end - 1), (Side::Server, end - 1), (Side::Client, end + 1), (Side::Client, end + 1)];
+        assert_eq!(checks.map(passes), [true, false, false, false]);
+    }
+}

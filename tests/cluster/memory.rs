@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use raftkv::api::{ErrorCode, Status};
-use raftkv::base::Operation;
+use raftkv::base::{LogIndex, Operation};
 use raftkv::client::{Client, Error};
 
 use crate::common::site::eventually;
@@ -132,4 +132,29 @@ fn a_node_gives_back_the_memory_of_scattered_deletes_and_has_room_for_other_size
         assert_eq!(client.get(format!("k{key}")).unwrap().unwrap().value, vec![key as u8; 3000]);
     }
     cluster.converge();
+}
+
+/// A start loads a snapshot of this size on further threads, while it still reads the log.
+#[test]
+fn a_start_with_a_large_damaged_snapshot_uses_the_older_one() {
+    const KEYS: usize = 200;
+    let mut cluster = Processes::start_with(1, &["--snapshot-log-mib", "0"]);
+    let mut client = cluster.client();
+    for fill in [1, 2] {
+        (0..KEYS).for_each(|key| assert!(is_put(&mut client, key, fill)));
+        client.snapshot(&cluster.address(1), LogIndex::ZERO, PATIENCE).unwrap();
+    }
+    cluster.kill(1);
+    let files = cluster.data_dir(1).join("snapshot").read_dir().unwrap();
+    let newest = files.map(|file| file.unwrap().path()).max().unwrap();
+    let mut bytes = std::fs::read(&newest).unwrap();
+    assert!(bytes.len() > 16 << 20);
+    bytes[10 << 20] ^= 1;
+    std::fs::write(&newest, bytes).unwrap();
+    cluster.spawn(1);
+    cluster.await_log(1, "fails its checksum", 1);
+    let mut client = cluster.client();
+    for key in 0..KEYS {
+        assert!(client.get(format!("k{key}")).unwrap().unwrap().value == vec![2; VALUE_BYTES], "k{key}");
+    }
 }

@@ -38,7 +38,7 @@ const HISTORY_SECONDS: RangeInclusive<u64> = 0..=10 * 365 * 24 * 3600;
 const MEMORY_MIB: RangeInclusive<u64> = 64..=64 * 1024 * 1024;
 const SEGMENT_MIB: RangeInclusive<u64> = limits::SEGMENT_BYTES_MIN / MIB..=1024;
 const LOG_MEMORY_MIB: RangeInclusive<u64> = 1..=1024 * 1024;
-const CONNECTIONS: RangeInclusive<u64> = 1..=1_000_000;
+pub(super) const CONNECTIONS: RangeInclusive<u64> = 1..=1_000_000;
 const REQUESTS: RangeInclusive<u64> = 1..=10_000_000;
 /// The minimum has room for one connection with the largest frame and its answer.
 const BUFFERED_MIB: RangeInclusive<u64> = limits::CONNECTION_BUFFERED_BYTES_MAX as u64 * 2 / MIB..=1024 * 1024;

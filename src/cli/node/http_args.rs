@@ -9,6 +9,8 @@ use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::{Node, NodeError, listen};
 use raftkv_tls::TlsMode;
 
+use super::args::{CONNECTIONS, number};
+
 /// The HTTP port takes at most this part of the open files.
 const PARTS_OF_DESCRIPTORS: usize = 6;
 
@@ -25,6 +27,11 @@ pub struct HttpArgs {
     /// The address of the HTTP port that etcd's clients learn from each node [default: --http, or the host of --advertise]
     #[arg(long, value_name = "HOST:PORT")]
     http_advertise: Option<Address>,
+
+    /// Most connections to the HTTP port. They get a sixth of the limit on open files at most
+    #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
+    #[arg(default_value_t = HTTP_CONNECTIONS_MAX)]
+    http_connections_max: usize,
 }
 
 impl HttpArgs {
@@ -54,7 +61,14 @@ impl HttpArgs {
     pub fn bind(&self, settings: &mut Settings, net_threads: usize) -> Result<Option<HttpSettings>, NodeError> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
         let descriptors = effective_connections(usize::MAX, net_threads, &mut Vec::new())?;
-        let connections_max = (descriptors / PARTS_OF_DESCRIPTORS).clamp(1, HTTP_CONNECTIONS_MAX);
+        let connections_max = (descriptors / PARTS_OF_DESCRIPTORS).clamp(1, self.http_connections_max);
+        if connections_max < self.http_connections_max && self.http_connections_max != HTTP_CONNECTIONS_MAX {
+            settings.warnings.push(format!(
+                "the limit on open files allows only {connections_max} of the {} connections in --http-connections-max; raise \
+                 it (ulimit -n)",
+                self.http_connections_max
+            ));
+        }
         let left = descriptors.saturating_sub(connections_max);
         if left < settings.net.connections_max {
             settings.warnings.push(format!(

@@ -1,7 +1,7 @@
 //! Allows huge pages while a node loads a large snapshot. Page faults are a third of the work of such a start.
 //!
-//! The program turns huge pages off, because each new one stalls a thread for up to milliseconds. No client waits for a
-//! single request during the load. A small node would only waste the unused rest of its pages.
+//! The program turns huge pages off, because each new one stalls a thread for up to milliseconds. That does no harm
+//! during a start. But the unused rest of a huge page is resident, too. So a node needs a large snapshot, and much more memory.
 
 use std::path::Path;
 
@@ -9,16 +9,19 @@ use raftkv_disk::SNAPSHOT_DIR;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 const SNAPSHOT_BYTES_MIN: u64 = 128 * 1024 * 1024;
+/// The memory must hold this many snapshots.
+const MEMORY_PER_SNAPSHOT_MIN: u64 = 3;
 
 /// Turns huge pages off again when it is dropped.
 pub struct HugePages(());
 
 impl HugePages {
     /// `None`: the setting stays as it is.
-    pub fn allow_for(data_dir: &Path) -> Option<HugePages> {
+    pub fn allow_for(data_dir: &Path, memory_bytes: u64) -> Option<HugePages> {
         let files = data_dir.join(SNAPSHOT_DIR).read_dir().ok()?.flatten();
         let largest = files.filter_map(|file| Some(file.metadata().ok()?.len())).max()?;
-        if largest < SNAPSHOT_BYTES_MIN || !transparent_huge_pages_are_disabled().ok()? {
+        let is_worth = (SNAPSHOT_BYTES_MIN..=memory_bytes / MEMORY_PER_SNAPSHOT_MIN).contains(&largest);
+        if !is_worth || !transparent_huge_pages_are_disabled().ok()? {
             return None;
         }
         disable_transparent_huge_pages(false).ok().map(HugePages)

@@ -78,12 +78,12 @@ impl Chunks {
         (number, decoded)
     }
 
-    /// The work of one thread. It ends with an error, at the latest for a read after the end of the file.
+    /// The work of one thread. It ends with the first chunk that has no records.
     fn decode_all(&self, results: &Sender<NumberedChunk>) {
         let mut buffer = Vec::new();
         loop {
             let (number, decoded) = self.decode_next(&mut buffer);
-            let is_last = decoded.is_err();
+            let is_last = !decoded.as_ref().is_ok_and(|chunk| matches!(chunk.content, ChunkContent::Records));
             if results.send((number, decoded)).is_err() || is_last {
                 return;
             }
@@ -91,7 +91,8 @@ impl Chunks {
     }
 }
 
-/// Threads that decode all chunks. The results need no bound, because they hold the state itself.
+/// Threads that decode the records. The results need no bound, because they hold the state itself. The chunks of the annex
+/// would be a second copy, so the caller reads them one by one.
 struct Decoders {
     results: Receiver<NumberedChunk>,
     /// Results that have overtaken the chunk `next`.
@@ -112,13 +113,14 @@ impl Decoders {
         (!threads.is_empty()).then(|| Decoders { results, early: BTreeMap::new(), next, threads })
     }
 
-    fn take_next(&mut self) -> Result<DecodedChunk, OpenError> {
+    /// `None`: the threads have ended, and the next chunk is still in the file.
+    fn take_next(&mut self) -> Option<Result<DecodedChunk, OpenError>> {
         loop {
             if let Some(decoded) = self.early.remove(&self.next) {
                 self.next += 1;
-                return decoded;
+                return Some(decoded);
             }
-            let (number, decoded) = self.results.recv().expect("a thread ends only after it has sent an error");
+            let (number, decoded) = self.results.recv().ok()?;
             self.early.insert(number, decoded);
         }
     }
@@ -172,8 +174,8 @@ impl Loading {
 
     /// Adds the next chunk. Returns the state after the last one.
     pub fn step(mut self) -> Result<LoadingStep, OpenError> {
-        let DecodedChunk { start, end, content, records } = match &mut self.decoders {
-            Some(decoders) => decoders.take_next()?,
+        let DecodedChunk { start, end, content, records } = match self.decoders.as_mut().and_then(Decoders::take_next) {
+            Some(decoded) => decoded?,
             None => self.chunks.decode_next(&mut self.buffer).1?,
         };
         let name = &self.chunks.name;

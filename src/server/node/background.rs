@@ -371,7 +371,7 @@ impl Background {
         }
         if self.memory.due_at().is_some_and(|at| at <= now) {
             self.memory.step(now, exits);
-            self.images.on_memory(self.memory.is_scarce(), exits);
+            self.images.on_memory(self.memory.is_short(), exits);
             if self.memory.is_tight() {
                 self.snapshotting.rest_at_most(0);
             }

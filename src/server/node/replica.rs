@@ -65,7 +65,7 @@ use raftkv_raft::{DiskEvent, Health, Input, Outputs, Raft, StateDigest};
 use requests::about_node::NodeRequests;
 use scripts::Scripts;
 use snapshots::SnapshotRequests;
-use snapshots::turns::Turns;
+use snapshots::turns::SnapshotTurns;
 use time::calendar::Calendar;
 use time::cluster_clock::ClusterClock;
 use time::expiry::Expiring;
@@ -173,7 +173,7 @@ pub struct Replica {
     /// The leader for which the waiting requests are prepared, and its term.
     served_by: (Term, Option<NodeId>),
     snapshot_requests: SnapshotRequests,
-    turns: Turns,
+    turns: SnapshotTurns,
     node_requests: NodeRequests,
     /// The last node that has sent its data, and how much of that is installed, in percent.
     state_from: Option<(NodeId, u64)>,
@@ -253,7 +253,7 @@ impl Replica {
             release_due: false,
             served_by: (Term::ZERO, None),
             snapshot_requests: SnapshotRequests::default(),
-            turns: Turns::default(),
+            turns: SnapshotTurns::default(),
             node_requests: NodeRequests::default(),
             state_from: None,
             snapshot_is_damaged: false,

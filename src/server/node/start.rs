@@ -245,7 +245,7 @@ impl Node {
         let (counters, roster, served) = (first.0.counters(), first.0.roster(), opened.served.clone());
         let (net_threads, audit) = (more.net_threads, more.audit_sink.clone());
         let loops = PortLoops::new(first, net_threads, &opened.inbox).map_err(unprepared)?;
-        let mailboxes = Arc::new(Mailboxes { own: loops.mailboxes.clone(), sessions: Default::default() });
+        let mailboxes = Arc::new(loops.own_mailboxes());
         let core =
             opened.start(mailboxes.clone(), peer_credit).map_err(|source| io("a thread can't be started", source))?;
         if !me.http_url.is_empty() {

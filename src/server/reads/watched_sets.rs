@@ -1,5 +1,5 @@
 //! The ranges of all sets of watches in this node: streams in etcd's protocols, and the sets of connections in frames. The owners
-//! register their ranges, and consensus finds the sets that a change concerns. A holder of the lock does bounded work.
+//! register their ranges, and consensus finds the sets that a change concerns. Owners hold the lock for one range at a time.
 //!
 //! A change *takes* the matching ranges out of the index, until their set asks again. So a set that reads nothing costs a write
 //! nothing. The index misses the changes of a taken or new range, so the owner must search the history up to the moment at which

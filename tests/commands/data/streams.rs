@@ -75,7 +75,10 @@ fn readers_that_leave_or_are_killed_block_no_backup() {
         drop(text);
         assert!(export.wait().unwrap().success());
     }
+    let progress_of_backup = || client.storage(&cluster.address(1)).unwrap().progress.backup;
+    assert!(progress_of_backup().is_some_and(|percent| percent < 100));
     while paused.next_chunk().unwrap().is_some() {}
+    assert_eq!(progress_of_backup(), None);
 
     for _ in 0..IMAGES_MAX {
         let (mut export, _text) = begin();

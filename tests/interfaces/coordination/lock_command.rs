@@ -51,7 +51,8 @@ fn a_holder_without_a_cluster_kills_a_command_that_ignores_sigterm() {
     let mut holder = Running::start(
         &cluster,
         "lock --ttl 8s a",
-        "timeout 600 sh -c \"trap 'echo warned' TERM; echo held; for turn in 1 2 3 4; do sleep 200; done\"; true",
+        // SIGTERM ends the outer shell at once. The group of `timeout` still gets its time.
+        "timeout 600 sh -c \"trap 'sleep 0.1; echo warned' TERM; echo held; for turn in 1 2 3 4; do sleep 200; done\"; true",
     );
     holder.talk.hear("held");
     cluster.signal(1, Signal::STOP);

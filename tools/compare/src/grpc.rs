@@ -141,7 +141,10 @@ impl<'a> Cluster<'a> {
             return Ok(Cluster { endpoints: running.addresses.clone(), running, programs, directory });
         }
         let endpoints: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let options: Vec<_> = endpoints.iter().map(|endpoint| vec![format!("--http={endpoint}")]).collect();
+        let options: Vec<_> = endpoints
+            .iter()
+            .map(|endpoint| vec![format!("--http={endpoint}"), watches::CONNECTIONS_OPTION.into()])
+            .collect();
         let running = Running::cluster_of(programs, directory.path(), &options, None)?;
         Ok(Cluster { running, endpoints, programs, directory })
     }

@@ -26,7 +26,7 @@ Examples:
   compare size --only memory --only deletes
   compare size --only operations --nodes 1 --data-mib 10240 --rounds 1 --seconds 5
 
-Names for --only: memory, deletes, operations. Each node needs 1.5 times --data-mib of memory, and 6 times that of disk.
+Names for --only: memory, deletes, operations. Each node needs twice --data-mib of memory, and 6 times that of disk.
 --seconds is the length of the writers' run without an operation.")]
 pub struct Arguments {
     #[command(flatten)]

@@ -127,20 +127,27 @@ fn compare_storm(programs: &Programs, directory: &Path, loops: u32, common: &Com
     rows.collect()
 }
 
+/// A starved storm would look like good isolation.
+const STORM_RATE_MIN: f64 = 20.0;
+
 /// Runs `measure` while one thread opens connections without a pause. Each has new certificates, and so a full handshake. A real
 /// storm comes from other machines, so the thread has a low priority.
 fn beside_storm(node: &str, folder: &Path, measure: impl Fn() -> io::Result<f64>) -> io::Result<f64> {
     let is_done = AtomicBool::new(false);
     let storm = || {
         rustix::process::nice(10)?;
-        let mut handshakes = 0;
+        let (mut handshakes, begun) = (0_u32, std::time::Instant::now());
         while !is_done.load(Ordering::Relaxed) {
             let certificates = Certificates::load(TlsFiles::in_directory(folder)).map_err(io::Error::other)?;
             let mut client = Client::with_tls(vec![node.to_string()], ClientSettings::default(), certificates);
             client.connect().map_err(io::Error::other)?;
             handshakes += 1;
         }
-        eprintln!("  {handshakes} handshakes");
+        let per_second = f64::from(handshakes) / begun.elapsed().as_secs_f64();
+        eprintln!("  {per_second:.0} handshakes a second");
+        if per_second < STORM_RATE_MIN {
+            return Err(io::Error::other(format!("{per_second:.0} handshakes a second are no storm")));
+        }
         io::Result::Ok(())
     };
     std::thread::scope(|scope| {

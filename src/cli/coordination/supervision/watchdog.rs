@@ -192,6 +192,11 @@ impl Watchdog {
         {
             self.supervised.signal(Signal::KILL);
         }
+        let grace = deadlines.kill_at.since(deadlines.term_at);
+        if !self.is_overdue && raftkv_clock::now() + grace >= deadlines.term_at {
+            // The watchdog's SIGTERM may end their parents. This process must still wait for these groups afterwards.
+            self.supervised.find_groups();
+        }
         self.is_overdue |= raftkv_clock::now() >= deadlines.term_at;
         if self.send(deadlines).is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
             self.is_gone = true;

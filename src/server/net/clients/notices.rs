@@ -77,6 +77,8 @@ impl Net {
                 if id.owner() == self.id {
                     work_bytes += TURN_READ_COST_BYTES + delivery.message.len();
                     lost.extend(self.push(id, &notice, delivery).err().map(|reason| (id, reason)));
+                } else {
+                    work_bytes += MATCHED_BYTE_COST;
                 }
             });
             let missing = channels.lost_by(&notice).into_iter().map(connection_of).filter(|id| id.owner() == self.id);

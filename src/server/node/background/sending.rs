@@ -1,7 +1,8 @@
 //! Paces the snapshots that this node sends to other nodes. It only keeps the requests and the time; it reads no file.
 //!
-//! While clients write, all transfers together get [`BYTES_PER_SECOND`], and twice the growth of the log in addition. So a
-//! receiver always gains on the log. A slow link gets larger parts, because a receiver asks for one part at a time.
+//! While clients write, all transfers together get [`BYTES_PER_SECOND`], and twice the growth of the log in addition. So
+//! the pace never keeps a receiver from gaining on the log. A receiver asks for one part at a time, so a distant one gets
+//! larger parts. It still gets at most `SNAPSHOT_PART_BYTES` in each round trip.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,6 +15,8 @@ const BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
 const PART_BYTES: u64 = 128 * 1024;
 /// The time in which a transfer earns one such part.
 const PART_INTERVAL: Duration = Duration::from_nanos(PART_BYTES * 1_000_000_000 / BYTES_PER_SECOND);
+/// Parts of whole blocks keep the receiver's writes aligned.
+const BLOCK_BYTES: u64 = 4096;
 /// Transfers run at full speed after the log has not grown for this time.
 const QUIET_AFTER: Duration = Duration::from_millis(200);
 
@@ -47,8 +50,8 @@ impl Sending {
         if grown > 0 {
             self.paced_until = now + QUIET_AFTER;
         }
-        let earned = PART_BYTES * elapsed.div_duration_f64(PART_INTERVAL).max(1.0) as u64;
-        let bytes_max = if now < self.paced_until { earned + (2 * grown).next_multiple_of(4096) } else { u64::MAX };
+        let earned = PART_BYTES.max((elapsed.as_secs_f64() * BYTES_PER_SECOND as f64) as u64) + 2 * grown;
+        let bytes_max = if now < self.paced_until { earned.next_multiple_of(BLOCK_BYTES) } else { u64::MAX };
         Some((self.asked.pop_front()?, bytes_max))
     }
 }
@@ -83,6 +86,7 @@ mod tests {
         let [fast, slow] = [1, 40].map(Duration::from_millis);
         assert_eq!([fast, slow].map(|round_trip| mebibytes_sent(round_trip, 0)), [1000, 25]);
         assert_eq!([fast, slow].map(|round_trip| mebibytes_sent(round_trip, 1)), [66, 25]);
+        assert!((66..69).contains(&mebibytes_sent(Duration::from_micros(3800), 1)));
         assert!((264..268).contains(&mebibytes_sent(fast, 100)));
     }
 

@@ -392,13 +392,17 @@ fn unremoved(error: io::Error) -> End {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::Term;
     use raftkv_base::limits::SNAPSHOTS_LEVEL;
+    use raftkv_base::{EntryKind, HardState, PersistSeq, Term};
     use raftkv_disk::{MemoryDisk, Wal, WalSettings};
     use raftkv_kv::Store;
+    use raftkv_raft::Persist;
 
     use super::*;
-    use crate::node::replica::testing::{Nowhere, members};
+    use crate::net::ToNet;
+    use crate::node::background::BackgroundEvent;
+    use crate::node::replica::testing::{Nowhere, entry, members};
+    use crate::node::wal::WalEvent;
 
     fn id(index: u64) -> EntryId {
         EntryId { index: LogIndex(index), term: Term(1) }
@@ -409,6 +413,36 @@ mod tests {
         let members = (LogIndex(1), members().into());
         let about = SnapshotAbout::of(&records, id(index), SNAPSHOTS_LEVEL, 0, members);
         FrozenState { about, records }
+    }
+
+    /// For each request for a snapshot, whether it waits for its turn.
+    #[derive(Default)]
+    struct Asked(Vec<bool>);
+
+    impl Exits for Asked {
+        fn to_consensus(&mut self, event: ConsensusEvent) {
+            self.0.push(matches!(event, ConsensusEvent::SnapshotNeedsTurn { .. }));
+        }
+        fn to_wal(&mut self, _: WalEvent) {}
+        fn to_background(&mut self, _: BackgroundEvent) {}
+        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+    }
+
+    #[test]
+    fn a_growing_log_first_asks_for_a_turn_and_then_for_a_snapshot_at_once() {
+        let mut opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
+        let (snapshotting, mut asked) =
+            (Snapshotting::new(opened.snapshots, Some(1_000_000), Pace::AtOnce), Asked::default());
+        for index in 1..=3 {
+            let entries = vec![entry(index, 1, EntryKind::Commands, vec![0; 500_000].into())];
+            let hard_state = Some(HardState { term: Term(1), vote: None });
+            opened
+                .wal
+                .persist(&[Persist { seq: PersistSeq(index), hard_state, entries, ..Persist::default() }])
+                .unwrap();
+            snapshotting.on_growth(&mut asked);
+        }
+        assert_eq!(asked.0, [true, false]);
     }
 
     /// The log never becomes durable up to the end of the outdated snapshot, so that one would wait for ever.

@@ -109,7 +109,7 @@ impl MemoryWatch {
     }
 
     /// Whether the process is near its limit.
-    pub fn is_scarce(&self) -> bool {
+    pub fn is_short(&self) -> bool {
         self.told.is_some_and(MemoryUse::is_short)
     }
 

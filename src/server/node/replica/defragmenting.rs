@@ -6,7 +6,9 @@
 //!
 //! | stage | event | next stage |
 //! |---|---|---|
-//! | watching | the holes are large, and no frozen copy exists | moving |
+//! | watching, after a copy | a frozen copy exists | after a copy |
+//! | after a copy | the allocator has had the time to return the pages of the copy | watching |
+//! | watching | the holes are large | moving |
 //! | moving | all records have moved | returning |
 //! | returning | the allocator has had the time to return its empty pages | watching |
 
@@ -18,7 +20,7 @@ use raftkv_kv::Defragmentation;
 
 use super::{MemoryUse, Replica};
 
-/// The time from one step to the next. A step takes about 0.1 ms.
+/// The time from one step to the next.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// The same, while the memory is tight.
 const HURRIED_STEP_INTERVAL: Duration = Duration::from_micros(200);
@@ -42,6 +44,9 @@ pub(super) struct Defragmenting {
 enum Stage {
     #[default]
     Watching,
+    AfterCopy {
+        until: Moment,
+    },
     /// `step_at` is `None` while the pass must wait, for example for a frozen copy.
     Moving {
         pass: Defragmentation,
@@ -66,10 +71,15 @@ impl Defragmenting {
         let excess = memory.resident.saturating_sub(estimated);
         self.is_tight = memory.is_tight();
         match self.stage {
-            Stage::Watching => {
+            Stage::Watching | Stage::AfterCopy { .. } if has_copies => {
+                self.stage = Stage::AfterCopy { until: now + RETURN_DELAY };
+            }
+            Stage::AfterCopy { until } if now < until => {}
+            Stage::Watching | Stage::AfterCopy { .. } => {
+                self.stage = Stage::Watching;
                 let explained = self.explained_bytes.map_or(excess, |explained| explained.min(excess));
                 self.explained_bytes = Some(explained);
-                if excess - explained > holes_bytes_max(memory, estimated) && !has_copies {
+                if excess - explained > holes_bytes_max(memory, estimated) {
                     self.stage = Stage::Moving { pass: Defragmentation::default(), step_at: Some(now) };
                     self.estimated_before = estimated;
                     self.resident_before = memory.resident;
@@ -176,6 +186,16 @@ mod tests {
         (0..3).for_each(|_| assert!(!begins(&mut defragmenting, 1100, 500, false)));
         assert!(!defragmenting.is_under_way());
         assert!(begins(&mut defragmenting, 1100, 100, false));
+    }
+
+    #[test]
+    fn the_memory_of_a_freed_copy_gets_time_to_return() {
+        let mut defragmenting = started();
+        assert!(!begins(&mut defragmenting, 1800, 1000, true));
+        assert!(!begins(&mut defragmenting, 1800, 1000, false) && defragmenting.is_under_way());
+        let memory = MemoryUse { resident: 1800 * MIB, limit: 2000 * MIB };
+        defragmenting.on_resident(Moment::ZERO + RETURN_DELAY, memory, 1000 * MIB, false);
+        assert!(defragmenting.step_at().is_some(), "the excess has stayed");
     }
 
     #[test]

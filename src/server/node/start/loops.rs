@@ -30,6 +30,13 @@ impl PortLoops {
         Ok(PortLoops { nets, mailboxes })
     }
 
+    /// The mailboxes of the node's own port.
+    pub fn own_mailboxes(&self) -> Mailboxes {
+        let serves_clients = |net: &Net| matches!(net.role(), None | Some(LoopRole::Clients));
+        let first_with_clients = self.nets.iter().position(serves_clients).expect("some loop serves clients");
+        Mailboxes { own: self.mailboxes.clone(), first_with_clients, sessions: OnceLock::new() }
+    }
+
     /// The names of the threads begin with `name`. Without one of its loops, the node must end.
     pub fn spawn(self, name: &str, ender: &Ender) -> io::Result<Vec<JoinHandle<io::Result<()>>>> {
         let mut client_loops = 0;
@@ -53,6 +60,8 @@ impl PortLoops {
 pub struct Mailboxes {
     /// Those of the node's own port.
     pub own: Vec<Mailbox>,
+    /// From this place on, the loops of `own` serve clients.
+    first_with_clients: usize,
     pub sessions: OnceLock<Vec<Mailbox>>,
 }
 
@@ -78,7 +87,9 @@ impl Mailboxes {
             match &event {
                 ToNet::Reply { origin, .. } => put(origin.connection.owner(), event),
                 ToNet::Notices(notices) if self.own.len() > 1 => {
-                    (1..self.own.len() as u8).for_each(|id| put(LoopId(id), ToNet::Notices(notices.clone())));
+                    for place in self.first_with_clients..self.own.len() {
+                        put(LoopId(place as u8), ToNet::Notices(notices.clone()));
+                    }
                 }
                 _ => put(LoopId::FIRST, event),
             }

@@ -12,6 +12,8 @@ use crate::watch::trace::{self, Trace};
 pub const FAN_OUT: &str = "fan-out";
 pub const IDLE: &str = "idle watches";
 pub const UNREAD: &str = "unread watchers";
+/// Each unread watcher has a connection of its own.
+pub const CONNECTIONS_OPTION: &str = "--http-connections-max=2048";
 pub const NAMES: [&str; 3] = [FAN_OUT, IDLE, UNREAD];
 
 const IDLE_WATCHES: u32 = 100_000;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use limit::leftovers::Process;
 use raftkv_base::Lifetime;
@@ -18,6 +18,8 @@ const LEASE_TTL: Duration = Duration::from_secs(5);
 const KEYS_OF_LEASE: usize = 20;
 /// The longest wait for an answer or an event. An election needs far less.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Much longer than a run and an election.
+const GRPC_OUTAGE_MAX: Duration = Duration::from_secs(120);
 const GRPC_OPTIONS: [&str; 6] =
     ["--clients=8", "--rate=1000", "--read-share=0.5", "--idle-watches=10000", "--duration-s=10", "--json=-"];
 
@@ -71,7 +73,11 @@ fn next_changes(set: &mut WatchSet) -> Result<Vec<Change>, Box<dyn std::error::E
 /// an error. Returns a sentence about the result.
 pub fn repeat_grpc(client: &Path, endpoints: &[String], is_over: &AtomicBool) -> io::Result<String> {
     let (mut runs, mut clean_runs, mut answered) = (0, 0, 0.0);
+    let mut clean_at = Instant::now();
     while !is_over.load(Ordering::Relaxed) {
+        if clean_at.elapsed() > GRPC_OUTAGE_MAX {
+            return Err(io::Error::other(format!("for {} s, each run of gRPC has failed", GRPC_OUTAGE_MAX.as_secs())));
+        }
         let output =
             Process::output(Command::new(client).args(["--endpoints", &endpoints.join(",")]).args(GRPC_OPTIONS))?;
         let Ok(report) = serde_json::from_slice::<Value>(&output.stdout) else {
@@ -80,7 +86,10 @@ pub fn repeat_grpc(client: &Path, endpoints: &[String], is_over: &AtomicBool) ->
             continue;
         };
         runs += 1;
-        clean_runs += u32::from(output.status.success());
+        if output.status.success() {
+            clean_runs += 1;
+            clean_at = Instant::now();
+        }
         answered += report["answered"].as_f64().unwrap_or_default();
     }
     let result = format!("gRPC answered {} calls, and {clean_runs} of its {runs} runs had no error", number(answered));

@@ -36,8 +36,13 @@ pub fn measure(on: &Running, programs: &Programs, common: &Common) -> io::Result
             let mut sets = open_sets(on, variant * IDLE_WATCHES, idle_watch)?;
             std::thread::scope(|scope| {
                 let wait = common.duration() + Duration::from_secs(1);
-                sets.iter_mut().for_each(|set| _ = scope.spawn(move || set.next_within(wait)));
+                let polls = Vec::from_iter(sets.iter_mut().map(|set| scope.spawn(move || set.next_within(wait))));
                 let report = workload::run(&load, on, programs, common.duration())?;
+                for poll in polls {
+                    if let Some(event) = poll.join().expect("no poll panics").map_err(io::Error::other)? {
+                        return Err(io::Error::other(format!("an idle watch got {event:?}")));
+                    }
+                }
                 report[part(&load)]["p99_us"].as_f64().ok_or_else(|| io::Error::other("no write was answered"))
             })
         })?;

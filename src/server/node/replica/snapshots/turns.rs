@@ -28,7 +28,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 const NOTE_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct SnapshotTurns {
     own: SnapshotPhase,
     /// The time of the last change of `own`.
     since: Moment,

@@ -1,7 +1,7 @@
 //! When the polls of watches get their answers.
 
 use raftkv_base::WatchSetCall;
-use raftkv_base::api::{Watch, WatchCursor, WatchPoll};
+use raftkv_base::api::{KeyRange, Watch, WatchCursor, WatchPoll};
 use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX};
 use raftkv_kv::Store;
 
@@ -98,6 +98,10 @@ fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
 
 /// Adds a watch to the set. Returns the error codes of all answers that this causes.
 fn add_to_set(rig: &mut Rig, number: u64, watch: Watch) -> Vec<Option<ErrorCode>> {
+    turns_of_adding(rig, number, watch).iter().flat_map(replies).map(|(_, reply)| code(reply)).collect()
+}
+
+fn turns_of_adding(rig: &mut Rig, number: u64, watch: Watch) -> Vec<Effects> {
     let call = WatchSetCall { number, add: vec![(number + 1, watch)], ..WatchSetCall::default() };
     let mut turns = vec![rig.ask_with(Request::WatchSet(Box::new(call)), IfNotLeading::Read)];
     let heartbeats = turns[0].net.iter().filter_map(|event| match event {
@@ -109,7 +113,35 @@ fn add_to_set(rig: &mut Rig, number: u64, watch: Watch) -> Vec<Option<ErrorCode>
         let (space, memory) = (Space::Plenty, Space::Plenty);
         turns.push(rig.receive(voter, 2, Body::HeartbeatReply { round, digest: None, space, promise_ms: 0, memory }));
     }
-    turns.iter().flat_map(replies).map(|(_, reply)| code(reply)).collect()
+    turns
+}
+
+#[test]
+fn an_old_watch_that_joins_a_waiting_set_gets_the_changes_that_the_set_has_slept_through() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    add_to_set(&mut rig, 0, Watch::key("a"));
+    let poll = WatchSetCall { number: 1, wait: POLL_WAIT_MAX, ..WatchSetCall::default() };
+    rig.ask_with(Request::WatchSet(Box::new(poll)), IfNotLeading::Read);
+    rig.ask(Request::Write(Operation::Put { key: "b".into(), value: "v".into() }));
+    commit(&mut rig);
+    let turns = turns_of_adding(&mut rig, 1, Watch::key("b").from_revision(Revision(1)));
+    let events = turns.iter().flat_map(replies).flat_map(|(_, reply)| match &reply.result {
+        Ok(Outcome::WatchSet { page, .. }) => page.events.iter().map(|(change, ids)| (change.revision, ids.clone())),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(events), [(Revision(1), vec![2])]);
+}
+
+#[test]
+fn a_replaced_set_gives_its_share_of_the_budget_back() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    add_to_set(&mut rig, 0, Watch::key("a"));
+    let of_one_key = rig.replica.polls.sets.bytes();
+    add_to_set(&mut rig, 1, Watch::range(KeyRange::between("a1", "c")));
+    assert!(rig.replica.polls.sets.bytes() > 5 * of_one_key, "such a range needs maps of its own");
+    add_to_set(&mut rig, 0, Watch::key("b"));
+    rig.tick();
+    assert_eq!(rig.replica.polls.sets.bytes(), of_one_key);
 }
 
 #[test]

@@ -135,6 +135,10 @@ impl Polls {
         }
         if pending.poll.watch.from <= Some(self.seen) && holds(Guard::PollFollowsRevision) {
             (pending.poll.watch.from, pending.poll.from_key) = (Some(self.seen.next()), Bytes::new());
+            // This can't wait for the search, because the set may get an older watch before that.
+            if pending.is_of_connection_set {
+                self.sets.skip_to(connection, self.seen.next());
+            }
         }
         self.due.push_back(pending);
     }
@@ -195,7 +199,7 @@ impl Polls {
             let page = Box::new(ChangePage::new(Vec::new(), next, Bytes::new()));
             return Ok((Outcome::Changes { revision, page }, is_quiet));
         }
-        let (page, is_quiet) = match self.sets.poll(origin, from, view, visits)? {
+        let (page, is_quiet) = match self.sets.poll(origin, view, visits)? {
             Polled::Page(page) => (page, false),
             Polled::Nothing(page) => (page, is_quiet(revision.next())),
         };

@@ -10,6 +10,7 @@ use raftkv_base::api::{Change, Error, ErrorCode, KeyRange, Watch};
 use raftkv_base::limits::{
     SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX, WATCH_SETS_BYTES_MAX,
 };
+use raftkv_base::range_index::watch_bytes;
 use raftkv_base::{Revision, SetId, WatchSetCall, WatchSetPage};
 use raftkv_kv::watch_groups::{Groups, Watches};
 use raftkv_kv::{KeyChange, RevisionError, View};
@@ -17,8 +18,6 @@ use raftkv_kv::{KeyChange, RevisionError, View};
 use crate::net::{ConnectionId, Origin};
 use crate::reads::{RegisteredSet, WatchedSets, revision_error};
 
-/// An estimate of the memory of a watch, without its keys.
-const WATCH_OVERHEAD_BYTES: usize = 512;
 /// Most watches that one turn judges, ends or frees for one set.
 const TURN_WATCHES_MAX: usize = 256;
 /// Most groups of lagging watches in a set. The removal of a watch visits each group.
@@ -68,10 +67,6 @@ pub enum Polled {
     Nothing(WatchSetPage),
 }
 
-fn bytes_of(range: &KeyRange) -> usize {
-    WATCH_OVERHEAD_BYTES + range.bytes()
-}
-
 fn no_such_set() -> Error {
     Error::new(
         ErrorCode::SessionExpired,
@@ -82,6 +77,11 @@ fn no_such_set() -> Error {
 impl WatchSets {
     pub fn has_closed(&self) -> bool {
         !self.closed.is_empty()
+    }
+
+    #[cfg(test)]
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// A new set must exist from the arrival of its first request on, so that the end of the connection finds it.
@@ -129,7 +129,7 @@ impl WatchSets {
 
     /// Adds and removes watches. `call` is confirmed, and has passed the rules of `view`.
     pub fn change(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> Result<(), Error> {
-        let added_bytes: usize = call.add.iter().map(|(_, watch)| bytes_of(&watch.range)).sum();
+        let added_bytes: usize = call.add.iter().map(|(_, watch)| watch_bytes(&watch.range)).sum();
         let is_full = added_bytes > 0 && self.bytes + added_bytes > WATCH_SETS_BYTES_MAX;
         let set = self.find(origin, call.number)?;
         let is_old = |(_, watch): &(u64, Watch)| watch.from.is_some_and(|from| from <= view.revision());
@@ -157,17 +157,17 @@ impl WatchSets {
         Ok(())
     }
 
-    /// Does a bounded part of the search for a poll. The set has no event before the revision `from`.
-    pub fn poll(
-        &mut self,
-        origin: &Origin,
-        from: Revision,
-        view: View<'_>,
-        visits: &mut usize,
-    ) -> Result<Polled, Error> {
+    /// The present watches of this connection have no event before `revision`.
+    pub fn skip_to(&mut self, connection: ConnectionId, revision: Revision) {
+        if let Some(set) = self.open.get_mut(&connection) {
+            set.groups.skip_to(revision);
+        }
+    }
+
+    /// Does a bounded part of the search for a poll.
+    pub fn poll(&mut self, origin: &Origin, view: View<'_>, visits: &mut usize) -> Result<Polled, Error> {
         let set = self.open.get_mut(&origin.connection).ok_or_else(no_such_set)?;
         let bytes_before = set.bytes;
-        set.groups.skip_to(from);
         let polled = set.poll(view, visits);
         self.bytes -= bytes_before - set.bytes;
         polled
@@ -193,7 +193,7 @@ impl OpenSet {
             let (id, range) = (id.cast_signed(), watch.range.clone());
             let from = watch.from.unwrap_or(view.revision().next()).max(Revision(1));
             self.remove(id);
-            self.bytes += bytes_of(&range);
+            self.bytes += watch_bytes(&range);
             self.groups.add(id, &range, from);
             self.registered.add(&range);
             self.watches.insert(id, SetWatch { range, from, with_previous: watch.with_previous });
@@ -202,7 +202,7 @@ impl OpenSet {
 
     fn remove(&mut self, id: i64) {
         if let Some(SetWatch { range, .. }) = self.watches.remove(&id) {
-            self.bytes -= bytes_of(&range);
+            self.bytes -= watch_bytes(&range);
             self.groups.remove(id, &range);
             self.registered.remove(&range);
         }
