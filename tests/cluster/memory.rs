@@ -100,7 +100,9 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
     cluster.spawn(3);
     cluster.await_log(3, "another node's snapshot", 1);
     cluster.converge();
-    let peaks = [1, 2, 3].map(|node| cluster.memory_bytes(node, "VmHWM") >> 20);
+    // The code of a test build takes three times that of a release, and the system can drop it at any time.
+    let peak_bytes = |node| cluster.memory_bytes(node, "VmHWM") - cluster.memory_bytes(node, "RssFile");
+    let peaks = [1, 2, 3].map(|node| peak_bytes(node) >> 20);
     report(&format!("memory: full nodes with {MEMORY_MIB} MiB used at most {peaks:?} MiB in {puts} overwrites"));
     assert!(peaks.iter().all(|peak| *peak < MEMORY_MIB), "{peaks:?} MiB");
 }
