@@ -85,7 +85,7 @@ impl Trust {
         node: Option<NodeId>,
         in_use: Option<&Trust>,
     ) -> Result<Trust, CertificateError> {
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = Arc::new(provider());
         // The first random number takes milliseconds, which must not stall the first handshake of a node.
         let _ = provider.secure_random.fill(&mut [0]);
         let (contents, algorithms) = (Contents::new(files)?, provider.signature_verification_algorithms);
@@ -189,6 +189,14 @@ impl Trust {
             None => self.verifier.verify_client_cert(first, rest, UnixTime::now()).map(drop),
         }
     }
+}
+
+/// The cipher that TLS 1.3 requires comes first, as in Go. Processors have instructions for its SHA-256, but rarely for
+/// SHA-384, which would take a third of a resumed handshake. A server follows the order of its client.
+fn provider() -> CryptoProvider {
+    let mut provider = aws_lc_rs::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider
 }
 
 fn is_from_own_authority(certificate: &CertificateDer<'_>) -> bool {
