@@ -8,7 +8,7 @@
 use std::ops::Bound;
 
 use raftkv_base::Revision;
-use raftkv_base::api::Progress;
+use raftkv_base::api::OperationProgress;
 use raftkv_base::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
 
 use super::store::Store;
@@ -75,7 +75,7 @@ impl Store {
     /// The share of the current records that `pass` has moved, in percent.
     pub fn defragmented_percent(&self, pass: &Defragmentation) -> u32 {
         let Defragmentation::Records { from } = pass else { return 100 };
-        Progress::percent(self.records.count_below(from) as u64, self.records.len() as u64)
+        OperationProgress::percent(self.records.count_below(from) as u64, self.records.len() as u64)
     }
 
     /// Returns the first key that is left.

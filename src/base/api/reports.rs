@@ -22,13 +22,13 @@ pub struct StoredData {
     pub data_bytes_max: u64,
     /// The time at which the node's certificate expires, in ms since 1970. `None`: the node has no TLS.
     pub certificate_expires_ms: Option<u64>,
-    pub progress: Progress,
+    pub progress: OperationProgress,
 }
 
 /// How far each long operation of a node is, in percent. `None`: the operation does not run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Progress {
+pub struct OperationProgress {
     /// The node writes a snapshot, and reads it back.
     pub snapshot: Option<u32>,
     /// A client reads an image of all keys. With several images, this is the one that is least far.
@@ -39,10 +39,10 @@ pub struct Progress {
     pub defragmentation: Option<u32>,
 }
 
-impl Progress {
+impl OperationProgress {
     /// The name and the progress of each operation.
     pub fn by_name(&self) -> [(&'static str, Option<u32>); 4] {
-        let Progress { snapshot, backup, install, defragmentation } = *self;
+        let OperationProgress { snapshot, backup, install, defragmentation } = *self;
         [("snapshot", snapshot), ("backup", backup), ("install", install), ("defragmentation", defragmentation)]
     }
 

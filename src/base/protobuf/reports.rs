@@ -6,7 +6,7 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::api::{
-    Latency, Leader, PeerStatus, Percentiles, Progress, Report, ScrubStatus, StageLatency, Status, StoredData,
+    Latency, Leader, OperationProgress, PeerStatus, Percentiles, Report, ScrubStatus, StageLatency, Status, StoredData,
     StoredSnapshot, TakenBackup,
 };
 use crate::{LogIndex, NodeId, Revision, Role, Stage, Term};
@@ -175,7 +175,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         data_bytes,
         data_bytes_max,
         certificate_expires_ms,
-        progress: Progress { snapshot: writing, backup: reading, install, defragmentation },
+        progress: OperationProgress { snapshot: writing, backup: reading, install, defragmentation },
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
@@ -215,10 +215,15 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         certificate_expires_ms,
         progress,
     } = *said;
-    let progress =
-        progress.map_or_else(Progress::default, |proto::Progress { snapshot, backup, install, defragmentation }| {
-            Progress { snapshot, backup, install, defragmentation }
-        });
+    let progress = progress.map_or_else(
+        OperationProgress::default,
+        |proto::Progress { snapshot, backup, install, defragmentation }| OperationProgress {
+            snapshot,
+            backup,
+            install,
+            defragmentation,
+        },
+    );
     let snapshot = snapshot.map(|proto::StoredSnapshot { index, revision, keys, bytes, taken_ms }| StoredSnapshot {
         index: LogIndex(index),
         revision: Revision(revision),

@@ -15,9 +15,9 @@ pub use self::past::*;
 use crate::access::Caller;
 use crate::api::{
     Action, ActionResult, Comparison, Condition, Error, ErrorCode, Expected, Found, IfNotLeading, ImageChunk, KeyRange,
-    Latency, Leader, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, PeerStatus, Percentiles, Progress,
-    ReadBy, Reply, Report, Request, Scan, ScanPage, ScrubStatus, SlowCommand, StageLatency, Status, StoredData,
-    StoredSnapshot, TakenBackup, TraceCommand, Transaction, TransactionResult, Unmet, WriteId, Written,
+    Latency, Leader, MemberChange, MemberList, MemberRole, MemberStatus, OperationProgress, Outcome, PeerStatus,
+    Percentiles, ReadBy, Reply, Report, Request, Scan, ScanPage, ScrubStatus, SlowCommand, StageLatency, Status,
+    StoredData, StoredSnapshot, TakenBackup, TraceCommand, Transaction, TransactionResult, Unmet, WriteId, Written,
 };
 use crate::{
     Command, CommandKind, Envelope, InstanceId, LeaseId, LogIndex, NodeId, Operation, Random, Revision, Role,
@@ -318,7 +318,7 @@ fn storage(random: &mut Random) -> StoredData {
     (*log_bytes, *data_bytes, *data_bytes_max) = (number(random), number(random), number(random));
     (*disk_free, *disk_total) = (maybe(random, number), maybe(random, number));
     made.certificate_expires_ms = maybe(random, number);
-    let Progress { snapshot, backup, install, defragmentation } = &mut made.progress;
+    let OperationProgress { snapshot, backup, install, defragmentation } = &mut made.progress;
     for percent in [snapshot, backup, install, defragmentation] {
         *percent = maybe(random, |random| random.below(101) as u32);
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raftkv_base::LogIndex;
-use raftkv_base::api::Progress;
+use raftkv_base::api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_kv::Frozen;
 
@@ -130,9 +130,9 @@ impl SnapshotJob {
     pub fn percent(&self) -> u32 {
         match &self.stage {
             Stage::Begin(_) => 0,
-            Stage::Write(writer) => Progress::percent(writer.chunks.records(), self.about.records) / 2,
+            Stage::Write(writer) => OperationProgress::percent(writer.chunks.records(), self.about.records) / 2,
             Stage::Free(..) | Stage::Place(_) => 50,
-            Stage::Check(snapshot, check) => 50 + Progress::percent(check.bytes_read(), snapshot.bytes) / 2,
+            Stage::Check(snapshot, check) => 50 + OperationProgress::percent(check.bytes_read(), snapshot.bytes) / 2,
             Stage::Over => 100,
         }
     }

@@ -7,7 +7,8 @@
 //! |---|---|
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
 //! | `sending` | the pace of the snapshots that other nodes get |
-//! | `scrubbing` | the schedule of the scrub |
+//! | `room` | prepares segments, and reports a full disk |
+//! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
 //! | `images`, `log_pages` | give clients images of the state, and old entries of the log |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
@@ -15,8 +16,10 @@
 pub(crate) mod images;
 pub(crate) mod installing;
 pub(crate) mod log_pages;
+mod repairing;
 #[doc(hidden)]
 pub mod report;
+mod room;
 #[doc(hidden)]
 pub mod scrubbing;
 mod sending;
@@ -24,21 +27,24 @@ pub(crate) mod slow_log;
 #[doc(hidden)]
 pub mod snapshotting;
 pub(crate) mod storage;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use images::{ImageStart, Images};
 use installing::Installing;
 use log_pages::LogRead;
 use raftkv_base::access::Caller;
 use raftkv_base::api::{Outcome, SlowCommand, SlowList, StoredData};
-use raftkv_base::limits::{FETCH_BYTES_MAX, PROBLEMS_REPORT_INTERVAL, WARNING_PAUSE};
-use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Shortage, counted};
-use raftkv_disk::{DataDir, Disk, LogReader, Offered, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
+use raftkv_base::limits::{FETCH_BYTES_MAX, PROBLEMS_REPORT_INTERVAL};
+use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Shortage};
+use raftkv_disk::{DataDir, Disk, LogReader, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
+use repairing::tell_mended;
 use report::Reporter;
 use scrubbing::Scrubbing;
 use sending::Sending;
@@ -54,9 +60,6 @@ use crate::threads::Inbox;
 
 /// The time between two attempts at a write for which the full disk had no space.
 pub(super) const FULL_RETRY: Duration = Duration::from_secs(1);
-/// After the full disk has refused a write, the thread creates no new segment for this time. A quota does not show in
-/// the free space, so a new segment could take the space that the write needs.
-const SEGMENT_AFTER_FULL: Duration = Duration::from_secs(10);
 
 /// A client's request that only this thread can answer.
 #[derive(Debug)]
@@ -170,7 +173,7 @@ pub struct Background {
     silent_until: Moment,
     /// Until then, this thread logs no more warnings about refused writes.
     silent_on_room_until: Moment,
-    /// See [`SEGMENT_AFTER_FULL`].
+    /// Until then, this thread begins no segment, so that a refused write gets the free space.
     no_segments_until: Moment,
     /// A cluster id that the full disk could not record, and the time of the next attempt.
     unrecorded: Option<(ClusterId, Moment)>,
@@ -385,23 +388,6 @@ impl Background {
         Ok(())
     }
 
-    fn plan_repair(&mut self, now: Moment) {
-        if self.repairer.has_no_room() {
-            self.repairs_at.get_or_insert(now + FULL_RETRY);
-        }
-    }
-
-    fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, exits: &mut impl Exits) {
-        let shortage = self.shortage(error);
-        if now >= self.silent_on_room_until {
-            log::warn!("the log can't be written before there is room: {}; make room", shortage.what);
-            self.silent_on_room_until = now + WARNING_PAUSE;
-        }
-        self.no_segments_until = now + SEGMENT_AFTER_FULL;
-        self.write_shortage = Some((shortage, now + FULL_RETRY));
-        self.tell_shortage(exits);
-    }
-
     /// While the disk is full, the directory needs no cluster id, because the log has it too.
     fn record_cluster(&mut self, now: Moment, cluster: ClusterId) -> Result<(), End> {
         match self.data_dir.record_cluster_id(cluster) {
@@ -426,112 +412,6 @@ impl Background {
         });
         exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Fetched { lo, entries }));
     }
-
-    fn repair(&mut self, entries: &[Entry], exits: &mut impl Exits) -> Result<(), End> {
-        let (mut done, mut refused) = (Vec::new(), Vec::new());
-        for entry in entries {
-            let offered = self.repairer.offer(entry);
-            match offered.map_err(unrepaired)? {
-                // The wal has written this index again after the loss was reported.
-                Offered::NotMissing => done.push(entry.index),
-                Offered::Other => refused.push(entry.index),
-                Offered::Kept => {}
-                Offered::Repaired(repaired) => done.extend(repaired),
-            }
-        }
-        tell_repaired(done, refused, exits);
-        Ok(())
-    }
-
-    /// Consensus may not know yet about new damage. Then this thread keeps the mark, and consensus asks again later.
-    fn maybe_clear_mark(&mut self) -> Result<(), End> {
-        if !self.repairer.missing().is_empty() {
-            return Ok(());
-        }
-        self.repairer.clear_mark().map_err(|error| End::Io(format!("the mark of damage can't be removed: {error}")))
-    }
-
-    /// Makes the next step of the segment if it is due. A failure does not end the node, because the disk may be full only
-    /// for a while and the prepared segments have space. The thread repeats the attempt until it succeeds or the wal
-    /// creates the segment itself. Meanwhile, the wal reports the free space to consensus.
-    fn prepare(&mut self, now: Moment, exits: &mut impl Exits) {
-        let Some((mut job, _)) = self.segment.take_if(|(_, at)| *at <= now) else { return };
-        if now < self.no_segments_until && !job.is_begun() {
-            self.segment = Some((job, self.no_segments_until));
-            return;
-        }
-        let begun = Instant::now();
-        let prepared = match self.pace {
-            Pace::AtOnce => job.run(&*self.disk).map(Some),
-            pace => job.step(&*self.disk, pace),
-        };
-        match prepared {
-            Ok(None) => {
-                let interval = if job.is_hurried() { Duration::ZERO } else { self.pace.interval(begun, 1) };
-                self.segment = Some((job, now + interval));
-            }
-            Ok(Some(segment)) => {
-                self.segment_shortage = None;
-                self.tell_shortage(exits);
-                exits.to_wal(WalEvent::SegmentPrepared { segment });
-            }
-            Err(error) => {
-                let shortage = self.shortage(&error);
-                // The status of the node lists this problem as long as it lasts. So one line in the log is enough.
-                if self.segment_shortage.as_ref().is_none_or(|told| told.is_full != shortage.is_full) {
-                    let way_out = if shortage.is_full { "make room" } else { "fix that" };
-                    let what = &shortage.what;
-                    log::warn!(
-                        "a log segment can't be prepared, and the existing ones will be full: {what}; {way_out}"
-                    );
-                }
-                self.segment_shortage = Some(shortage);
-                self.tell_shortage(exits);
-                self.segment = Some((job, now + FULL_RETRY));
-                exits.to_wal(WalEvent::NoRoom);
-            }
-        }
-    }
-
-    /// Only a full disk needs the path, so that the operator knows where to free space. Other errors explain
-    /// themselves.
-    fn shortage(&self, error: &io::Error) -> Shortage {
-        let is_full = is_full(error);
-        let what = match self.data_dir.path().filter(|_| is_full) {
-            Some(path) => format!("data directory {}: {error}", path.display()),
-            None => error.to_string(),
-        };
-        Shortage { is_full, what }
-    }
-
-    fn tell_shortage(&mut self, exits: &mut impl Exits) {
-        let write = self.write_shortage.as_ref().map(|(shortage, _)| shortage);
-        let shortage = write.or(self.segment_shortage.as_ref()).cloned();
-        if shortage != self.shortage {
-            self.shortage.clone_from(&shortage);
-            exits.to_consensus(ConsensusEvent::Shortage(shortage));
-        }
-    }
-}
-
-fn unrepaired(error: io::Error) -> End {
-    End::Io(format!("a damaged log can't be repaired: {error}"))
-}
-
-/// Reports the result of a repair that consensus did not ask for.
-fn tell_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Exits) -> Result<(), End> {
-    let done = done.map_err(unrepaired)?;
-    if !done.is_empty() {
-        tell_repaired(done, Vec::new(), exits);
-    }
-    Ok(())
-}
-
-fn tell_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl Exits) {
-    if !done.is_empty() {
-        log::info!("restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
-    }
-    exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Repaired { done, refused }));
 }
 
 pub struct BackgroundLoop {
@@ -555,118 +435,6 @@ impl BackgroundLoop {
             if let Err(end) = done.and_then(|()| self.background.on_time(now, &mut self.exits)) {
                 return self.ender.end(end);
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use raftkv_base::api::ErrorCode;
-    use raftkv_base::limits::SNAPSHOTS_LEVEL;
-    use raftkv_base::{InstanceId, NodeId};
-    use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
-    use raftkv_kv::Store;
-
-    use super::*;
-    use crate::net::ToNet;
-    use crate::node::replica::testing::members;
-
-    #[derive(Default)]
-    struct Told {
-        shortages: Vec<Option<Shortage>>,
-        writes_again: usize,
-        refusals: Vec<ErrorCode>,
-    }
-
-    impl Exits for Told {
-        fn to_consensus(&mut self, event: ConsensusEvent) {
-            match event {
-                ConsensusEvent::Shortage(shortage) => self.shortages.push(shortage),
-                ConsensusEvent::Answered { result: Err(error), .. } => self.refusals.push(error.code),
-                _ => {}
-            }
-        }
-        fn to_wal(&mut self, event: WalEvent) {
-            self.writes_again += usize::from(matches!(event, WalEvent::WriteAgain));
-        }
-        fn to_background(&mut self, _: BackgroundEvent) {}
-        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
-    }
-
-    fn background(memory: &MemoryDisk) -> (Background, Wal) {
-        let wanted = Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".to_string() };
-        let data_dir = DataDir::on(memory.attach(), &wanted, InstanceId(1)).unwrap();
-        let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
-        let opened = Wal::open(data_dir.disk(), settings, None).unwrap();
-        let scrubbing = Scrubbing::new(None, Moment::ZERO);
-        let snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
-        (Background::new(data_dir, opened.reader, opened.repairer, scrubbing, snapshotting, Pace::AtOnce), opened.wal)
-    }
-
-    /// The reports to consensus while two attempts to create a segment fail and the third succeeds.
-    fn told(is_full: bool) -> Vec<Option<Shortage>> {
-        let memory = MemoryDisk::new();
-        let (mut background, mut wal) = background(&memory);
-        let job = wal.wants_segment().expect("none is ready");
-        let (mut told, mut now) = (Told::default(), Moment::ZERO);
-        let mut event = Some(BackgroundEvent::PrepareSegment(job));
-        for fails in [true, true, false] {
-            match is_full {
-                true => memory.set_capacity(if fails { 0 } else { u64::MAX }),
-                false if fails => memory.fail_nth(DiskOperation::Create, 1),
-                false => {}
-            }
-            match event.take() {
-                Some(event) => background.on_event(now, event, &mut told).unwrap(),
-                None => background.on_time(now, &mut told).unwrap(),
-            }
-            now = now + FULL_RETRY;
-        }
-        told.shortages
-    }
-
-    #[test]
-    fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
-        let (mut background, _) = background(&MemoryDisk::new());
-        let (mut told, mut now) = (Told::default(), Moment::ZERO);
-        for tries in 0..3 {
-            let error = io::Error::new(io::ErrorKind::StorageFull, "no space is left");
-            background.on_event(now, BackgroundEvent::WriteInterrupted { error }, &mut told).unwrap();
-            background.on_time(now, &mut told).unwrap();
-            assert_eq!(told.writes_again, tries, "it is too early");
-            now = background.sleeps_until().expect("it is to be tried again");
-            background.on_time(now, &mut told).unwrap();
-        }
-        background.on_event(now, BackgroundEvent::WriteResumed, &mut told).unwrap();
-        assert_eq!((told.writes_again, background.sleeps_until()), (3, None));
-        let [Some(shortage), None] = &told.shortages[..] else { panic!("{:?}", told.shortages) };
-        assert!(shortage.is_full && shortage.what.contains("no space is left"), "{shortage:?}");
-    }
-
-    /// An image keeps the old value of each key that changes. Only on Linux, a process knows its memory.
-    #[test]
-    fn a_process_near_its_memory_limit_gives_no_image() {
-        let refused = if cfg!(target_os = "linux") { &[ErrorCode::Busy][..] } else { &[] };
-        for (limit, refusals) in [(None, &refused[..0]), (Some(1000), refused)] {
-            let (background, _) = background(&MemoryDisk::new());
-            let (mut background, mut told) = (background.watching(MemoryWatch::new(limit)), Told::default());
-            background.on_time(Moment::ZERO, &mut told).unwrap();
-            let (records, members) = (Store::new().freeze(), (LogIndex(1), members().into()));
-            let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
-            let start = ImageStart { prefix: "".into(), state: FrozenState { about, records }, data_bytes: 0 };
-            let request = BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) };
-            background.on_event(Moment::ZERO, request, &mut told).unwrap();
-            assert_eq!(told.refusals, refusals);
-        }
-    }
-
-    #[test]
-    fn a_failed_segment_means_a_full_disk_only_if_the_disk_is_full() {
-        for is_full in [true, false] {
-            let told = told(is_full);
-            let [Some(shortage), None] = &told[..] else { panic!("{told:?}") };
-            assert_eq!(shortage.is_full, is_full, "{shortage:?}");
-            assert_eq!(shortage.what.contains("only if 16 MiB are free"), is_full, "{shortage:?}");
         }
     }
 }

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::Progress;
+use raftkv_base::api::OperationProgress;
 use raftkv_base::api::{Error, ErrorCode, ImageChunk, Outcome};
 use raftkv_base::limits::IMAGES_MAX;
 use raftkv_base::{LogIndex, Moment, Revision};
@@ -120,10 +120,10 @@ impl Images {
         self.held.iter().any(|image| image.asked.is_some()).then_some(self.due_at)
     }
 
-    /// See [`Progress::backup`].
+    /// See [`OperationProgress::backup`].
     pub fn percent(&self) -> Option<u32> {
         let percent =
-            |image: &HeldImage| Some(Progress::percent(image.chunks.as_ref()?.records(), image.about.records));
+            |image: &HeldImage| Some(OperationProgress::percent(image.chunks.as_ref()?.records(), image.about.records));
         self.held.iter().filter(|image| image.has_all_keys).filter_map(percent).min()
     }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use raftkv_base::Moment;
 use raftkv_base::access::Caller;
-use raftkv_base::api::{Error, ErrorCode, Outcome, Progress, Reply, Request, StoredData};
+use raftkv_base::api::{Error, ErrorCode, OperationProgress, Outcome, Reply, Request, StoredData};
 
 use super::in_progress::Waiter;
 use super::of_members::MemberQuestions;
@@ -46,7 +46,7 @@ impl Replica {
         let mut stored = StoredData::default();
         stored.data_bytes = self.data_bytes();
         stored.data_bytes_max = self.data_bytes_max();
-        stored.progress.install = self.incomplete_state().map(|(_, percent)| Progress::percent(percent, 100));
+        stored.progress.install = self.incomplete_state().map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmented_percent();
         stored
     }

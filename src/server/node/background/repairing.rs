@@ -1,0 +1,64 @@
+//! Writes entries that a damaged disk has lost back to their places. Runs on the background thread.
+
+use std::io;
+
+use raftkv_base::{Entry, LogIndex, Moment, counted};
+use raftkv_disk::Offered;
+use raftkv_raft::DiskEvent;
+
+use super::{Background, FULL_RETRY};
+use crate::node::consensus::ConsensusEvent;
+use crate::node::end::End;
+use crate::node::exits::Exits;
+
+impl Background {
+    pub(super) fn plan_repair(&mut self, now: Moment) {
+        if self.repairer.has_no_room() {
+            self.repairs_at.get_or_insert(now + FULL_RETRY);
+        }
+    }
+
+    pub(super) fn repair(&mut self, entries: &[Entry], exits: &mut impl Exits) -> Result<(), End> {
+        let (mut done, mut refused) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let offered = self.repairer.offer(entry);
+            match offered.map_err(unrepaired)? {
+                // The wal has written this index again after the loss was reported.
+                Offered::NotMissing => done.push(entry.index),
+                Offered::Other => refused.push(entry.index),
+                Offered::Kept => {}
+                Offered::Repaired(repaired) => done.extend(repaired),
+            }
+        }
+        tell_repaired(done, refused, exits);
+        Ok(())
+    }
+
+    /// Consensus may not know yet about new damage. Then this thread keeps the mark, and consensus asks again later.
+    pub(super) fn maybe_clear_mark(&mut self) -> Result<(), End> {
+        if !self.repairer.missing().is_empty() {
+            return Ok(());
+        }
+        self.repairer.clear_mark().map_err(|error| End::Io(format!("the mark of damage can't be removed: {error}")))
+    }
+}
+
+fn unrepaired(error: io::Error) -> End {
+    End::Io(format!("a damaged log can't be repaired: {error}"))
+}
+
+/// Reports the result of a repair that consensus did not ask for.
+pub(super) fn tell_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Exits) -> Result<(), End> {
+    let done = done.map_err(unrepaired)?;
+    if !done.is_empty() {
+        tell_repaired(done, Vec::new(), exits);
+    }
+    Ok(())
+}
+
+fn tell_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl Exits) {
+    if !done.is_empty() {
+        log::info!("restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
+    }
+    exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Repaired { done, refused }));
+}

@@ -1,0 +1,92 @@
+//! Prepares the segments of the log, and tells consensus when the disk has no room. Runs on the background thread.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use raftkv_base::limits::WARNING_PAUSE;
+use raftkv_base::{Moment, Shortage};
+use raftkv_disk::{Pace, is_full};
+
+use super::{Background, FULL_RETRY};
+use crate::node::consensus::ConsensusEvent;
+use crate::node::exits::Exits;
+use crate::node::wal::WalEvent;
+
+/// After the full disk has refused a write, the thread creates no new segment for this time. A quota does not show in
+/// the free space, so a new segment could take the space that the write needs.
+const SEGMENT_AFTER_FULL: Duration = Duration::from_secs(10);
+
+impl Background {
+    pub(super) fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, exits: &mut impl Exits) {
+        let shortage = self.shortage(error);
+        if now >= self.silent_on_room_until {
+            log::warn!("the log can't be written before there is room: {}; make room", shortage.what);
+            self.silent_on_room_until = now + WARNING_PAUSE;
+        }
+        self.no_segments_until = now + SEGMENT_AFTER_FULL;
+        self.write_shortage = Some((shortage, now + FULL_RETRY));
+        self.tell_shortage(exits);
+    }
+
+    /// Makes the next step of the segment if it is due. A failure does not end the node, because the disk may be full only
+    /// for a while and the prepared segments have space. The thread repeats the attempt until it succeeds or the wal
+    /// creates the segment itself. Meanwhile, the wal reports the free space to consensus.
+    pub(super) fn prepare(&mut self, now: Moment, exits: &mut impl Exits) {
+        let Some((mut job, _)) = self.segment.take_if(|(_, at)| *at <= now) else { return };
+        if now < self.no_segments_until && !job.is_begun() {
+            self.segment = Some((job, self.no_segments_until));
+            return;
+        }
+        let begun = Instant::now();
+        let prepared = match self.pace {
+            Pace::AtOnce => job.run(&*self.disk).map(Some),
+            pace => job.step(&*self.disk, pace),
+        };
+        match prepared {
+            Ok(None) => {
+                let interval = if job.is_hurried() { Duration::ZERO } else { self.pace.interval(begun, 1) };
+                self.segment = Some((job, now + interval));
+            }
+            Ok(Some(segment)) => {
+                self.segment_shortage = None;
+                self.tell_shortage(exits);
+                exits.to_wal(WalEvent::SegmentPrepared { segment });
+            }
+            Err(error) => {
+                let shortage = self.shortage(&error);
+                // The status of the node lists this problem as long as it lasts. So one line in the log is enough.
+                if self.segment_shortage.as_ref().is_none_or(|told| told.is_full != shortage.is_full) {
+                    let way_out = if shortage.is_full { "make room" } else { "fix that" };
+                    let what = &shortage.what;
+                    log::warn!(
+                        "a log segment can't be prepared, and the existing ones will be full: {what}; {way_out}"
+                    );
+                }
+                self.segment_shortage = Some(shortage);
+                self.tell_shortage(exits);
+                self.segment = Some((job, now + FULL_RETRY));
+                exits.to_wal(WalEvent::NoRoom);
+            }
+        }
+    }
+
+    /// Only a full disk needs the path, so that the operator knows where to free space. Other errors explain
+    /// themselves.
+    fn shortage(&self, error: &io::Error) -> Shortage {
+        let is_full = is_full(error);
+        let what = match self.data_dir.path().filter(|_| is_full) {
+            Some(path) => format!("data directory {}: {error}", path.display()),
+            None => error.to_string(),
+        };
+        Shortage { is_full, what }
+    }
+
+    pub(super) fn tell_shortage(&mut self, exits: &mut impl Exits) {
+        let write = self.write_shortage.as_ref().map(|(shortage, _)| shortage);
+        let shortage = write.or(self.segment_shortage.as_ref()).cloned();
+        if shortage != self.shortage {
+            self.shortage.clone_from(&shortage);
+            exits.to_consensus(ConsensusEvent::Shortage(shortage));
+        }
+    }
+}

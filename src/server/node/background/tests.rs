@@ -1,0 +1,110 @@
+//! The background thread on a disk in memory: full disks, and scarce memory.
+
+use raftkv_base::api::ErrorCode;
+use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_base::{InstanceId, NodeId};
+use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
+use raftkv_kv::Store;
+
+use super::*;
+use crate::net::ToNet;
+use crate::node::replica::testing::members;
+
+#[derive(Default)]
+struct Told {
+    shortages: Vec<Option<Shortage>>,
+    writes_again: usize,
+    refusals: Vec<ErrorCode>,
+}
+
+impl Exits for Told {
+    fn to_consensus(&mut self, event: ConsensusEvent) {
+        match event {
+            ConsensusEvent::Shortage(shortage) => self.shortages.push(shortage),
+            ConsensusEvent::Answered { result: Err(error), .. } => self.refusals.push(error.code),
+            _ => {}
+        }
+    }
+    fn to_wal(&mut self, event: WalEvent) {
+        self.writes_again += usize::from(matches!(event, WalEvent::WriteAgain));
+    }
+    fn to_background(&mut self, _: BackgroundEvent) {}
+    fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+}
+
+fn background(memory: &MemoryDisk) -> (Background, Wal) {
+    let wanted = Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".to_string() };
+    let data_dir = DataDir::on(memory.attach(), &wanted, InstanceId(1)).unwrap();
+    let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
+    let opened = Wal::open(data_dir.disk(), settings, None).unwrap();
+    let scrubbing = Scrubbing::new(None, Moment::ZERO);
+    let snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
+    (Background::new(data_dir, opened.reader, opened.repairer, scrubbing, snapshotting, Pace::AtOnce), opened.wal)
+}
+
+/// The reports to consensus while two attempts to create a segment fail and the third succeeds.
+fn told(is_full: bool) -> Vec<Option<Shortage>> {
+    let memory = MemoryDisk::new();
+    let (mut background, mut wal) = background(&memory);
+    let job = wal.wants_segment().expect("none is ready");
+    let (mut told, mut now) = (Told::default(), Moment::ZERO);
+    let mut event = Some(BackgroundEvent::PrepareSegment(job));
+    for fails in [true, true, false] {
+        match is_full {
+            true => memory.set_capacity(if fails { 0 } else { u64::MAX }),
+            false if fails => memory.fail_nth(DiskOperation::Create, 1),
+            false => {}
+        }
+        match event.take() {
+            Some(event) => background.on_event(now, event, &mut told).unwrap(),
+            None => background.on_time(now, &mut told).unwrap(),
+        }
+        now = now + FULL_RETRY;
+    }
+    told.shortages
+}
+
+#[test]
+fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
+    let (mut background, _) = background(&MemoryDisk::new());
+    let (mut told, mut now) = (Told::default(), Moment::ZERO);
+    for tries in 0..3 {
+        let error = io::Error::new(io::ErrorKind::StorageFull, "no space is left");
+        background.on_event(now, BackgroundEvent::WriteInterrupted { error }, &mut told).unwrap();
+        background.on_time(now, &mut told).unwrap();
+        assert_eq!(told.writes_again, tries, "it is too early");
+        now = background.sleeps_until().expect("it is to be tried again");
+        background.on_time(now, &mut told).unwrap();
+    }
+    background.on_event(now, BackgroundEvent::WriteResumed, &mut told).unwrap();
+    assert_eq!((told.writes_again, background.sleeps_until()), (3, None));
+    let [Some(shortage), None] = &told.shortages[..] else { panic!("{:?}", told.shortages) };
+    assert!(shortage.is_full && shortage.what.contains("no space is left"), "{shortage:?}");
+}
+
+/// An image keeps the old value of each key that changes. Only on Linux, a process knows its memory.
+#[test]
+fn a_process_near_its_memory_limit_gives_no_image() {
+    let refused = if cfg!(target_os = "linux") { &[ErrorCode::Busy][..] } else { &[] };
+    for (limit, refusals) in [(None, &refused[..0]), (Some(1000), refused)] {
+        let (background, _) = background(&MemoryDisk::new());
+        let (mut background, mut told) = (background.watching(MemoryWatch::new(limit)), Told::default());
+        background.on_time(Moment::ZERO, &mut told).unwrap();
+        let (records, members) = (Store::new().freeze(), (LogIndex(1), members().into()));
+        let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
+        let start = ImageStart { prefix: "".into(), state: FrozenState { about, records }, data_bytes: 0 };
+        let request = BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) };
+        background.on_event(Moment::ZERO, request, &mut told).unwrap();
+        assert_eq!(told.refusals, refusals);
+    }
+}
+
+#[test]
+fn a_failed_segment_means_a_full_disk_only_if_the_disk_is_full() {
+    for is_full in [true, false] {
+        let told = told(is_full);
+        let [Some(shortage), None] = &told[..] else { panic!("{told:?}") };
+        assert_eq!(shortage.is_full, is_full, "{shortage:?}");
+        assert_eq!(shortage.what.contains("only if 16 MiB are free"), is_full, "{shortage:?}");
+    }
+}
