@@ -47,7 +47,10 @@ fn end_event(error: &HttpError) -> String {
 
 pub fn check_room(port: &Circumstances) -> Result<(), api::Error> {
     match port.is_full_of_watches {
-        true => Err(api::Error::new(ErrorCode::Busy, "this port has no room for a further watch; ask another node")),
+        true => Err(api::Error::new(
+            ErrorCode::Busy,
+            "this port has no room for a further watch; ask another node, or raise --http-connections-max",
+        )),
         false => Ok(()),
     }
 }

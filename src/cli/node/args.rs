@@ -407,6 +407,7 @@ impl NodeArgs {
         within("--memory-mib", self.memory_mib.unwrap_or(64), MEMORY_MIB)?;
         within("--log-memory-mib", self.log_memory_mib, LOG_MEMORY_MIB)?;
         within("--connections-max", self.connections_max as u64, CONNECTIONS)?;
+        within("--http-connections-max", self.http.http_connections_max as u64, CONNECTIONS)?;
         within("--requests-max", self.requests_max as u64, REQUESTS)?;
         within("--connection-requests-max", self.connection_requests_max as u64, 1..=self.requests_max as u64)?;
         within("--buffered-mib", self.buffered_mib, BUFFERED_MIB)

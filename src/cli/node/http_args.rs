@@ -31,7 +31,7 @@ pub struct HttpArgs {
     /// Most connections to the HTTP port. They get a sixth of the limit on open files at most
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
     #[arg(default_value_t = HTTP_CONNECTIONS_MAX)]
-    http_connections_max: usize,
+    pub http_connections_max: usize,
 }
 
 impl HttpArgs {
@@ -53,8 +53,12 @@ impl HttpArgs {
     }
 
     pub fn warning(&self) -> Option<String> {
-        (self.http.is_none() && self.http_advertise.is_some())
-            .then(|| "--http-advertise has no effect without --http".into())
+        let given = [
+            ("--http-advertise", self.http_advertise.is_some()),
+            ("--http-connections-max", self.http_connections_max != HTTP_CONNECTIONS_MAX),
+        ];
+        let (option, _) = given.into_iter().find(|(_, is_given)| *is_given && self.http.is_none())?;
+        Some(format!("{option} has no effect without --http"))
     }
 
     /// Binds the port, and takes its share of the open files from `settings`. The log must always be able to open a file.
@@ -65,8 +69,9 @@ impl HttpArgs {
         if connections_max < self.http_connections_max && self.http_connections_max != HTTP_CONNECTIONS_MAX {
             settings.warnings.push(format!(
                 "the limit on open files allows only {connections_max} of the {} connections in --http-connections-max; raise \
-                 it (ulimit -n)",
-                self.http_connections_max
+                 it by {} (ulimit -n)",
+                self.http_connections_max,
+                self.http_connections_max * PARTS_OF_DESCRIPTORS - descriptors
             ));
         }
         let left = descriptors.saturating_sub(connections_max);

@@ -1,9 +1,9 @@
 //! Compares the options about memory with the memory that there is.
 
-use raftkv_base::limits::DATA_MEMORY_PERCENT;
+use raftkv_base::limits::{DATA_MEMORY_PERCENT, HISTORY_DATA_PERCENT};
 use raftkv_base::mebibytes;
 use raftkv_server::node::host::memory;
-use raftkv_server::node::settings::MoreSettings;
+use raftkv_server::node::settings::{HistoryBudget, MoreSettings};
 
 const MIB: u64 = 1024 * 1024;
 /// A limit on the memory above this share of the present memory is a mistake, in percent.
@@ -14,6 +14,20 @@ const DATA_DOUBTFUL_PERCENT: u64 = 65;
 /// Refuses options that ask for more memory than there is. Returns warnings about doubtful ones.
 pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
     compare(settings, memory::limit())
+}
+
+/// A small node need not have room for the default history.
+fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String> {
+    let data = settings.data_bytes_max.or(memory.map(|memory| memory / 100 * DATA_MEMORY_PERCENT))?;
+    let (wanted, share) = (settings.history.bytes_max, data / 100 * HISTORY_DATA_PERCENT);
+    (wanted > share.max(HistoryBudget::default().bytes_max)).then(|| {
+        format!(
+            "despite --history-mib {}, the history gets only {}: {HISTORY_DATA_PERCENT} % of the limit on the data; give each \
+             node more memory",
+            wanted / MIB,
+            mebibytes(share)
+        )
+    })
 }
 
 /// `present`: the memory that this process can get at most.
@@ -32,6 +46,7 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
         }
         warnings.push(what);
     }
+    warnings.extend(about_history(settings, memory_bytes_max.or(present)));
     let Some((data, memory)) = data_bytes_max.zip(memory_bytes_max.or(present)) else { return Ok(warnings) };
     let what = format!("--data-mib {} is more than", data / MIB);
     let room =

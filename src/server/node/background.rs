@@ -111,6 +111,8 @@ pub enum BackgroundEvent {
     WriteSnapshot(Box<FrozenState>),
     /// Another node waits for the end of this node's snapshot.
     SnapshotAwaited,
+    /// The frozen copies of the state take much memory.
+    CopiesCostly,
     /// Remove the log up to `last`, and the snapshots that end before it.
     DropLog {
         last: EntryId,
@@ -254,6 +256,7 @@ impl Background {
             BackgroundEvent::SnapshotWanted { at_least } => self.snapshotting.on_wanted(now, at_least, exits)?,
             BackgroundEvent::WriteSnapshot(state) => self.snapshotting.begin(now, *state),
             BackgroundEvent::SnapshotAwaited => self.snapshotting.rest_at_most(AWAITED_RESTS),
+            BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, exits),
             BackgroundEvent::DropLog { last } => self.snapshotting.drop_before(now, last)?,
             BackgroundEvent::ReadSnapshot(wanted) => match self.pace {
                 Pace::AtOnce => self.snapshotting.read(&wanted, u64::MAX, exits),
@@ -298,7 +301,7 @@ impl Background {
             }
             NodeRequest::Storage(known) => {
                 let mut stored = storage::describe(now, *known, &*self.disk, &mut self.snapshotting, exits)?;
-                stored.progress.backup = self.images.percent();
+                stored.progress.backup = self.images.percent(now);
                 Outcome::Storage(Box::new(stored))
             }
             NodeRequest::Log(read) => Outcome::Log(read.run(&self.reader)),

@@ -226,7 +226,10 @@ impl Consensus {
                 self.observe_commit(now, self.replica.id());
             }
             ConsensusEvent::Shortage(shortage) => self.replica.on_shortage(shortage),
-            ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory),
+            ConsensusEvent::Memory(memory) => {
+                self.replica.on_resident(now, memory);
+                self.effects.are_copies_costly = self.replica.suffers_from_copies();
+            }
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
             ConsensusEvent::SnapshotNeedsTurn { newest } => self.replica.await_turn(now, newest, &mut self.effects),
@@ -441,6 +444,9 @@ impl Consensus {
         }
         if std::mem::take(&mut effects.is_snapshot_awaited) {
             exits.to_background(BackgroundEvent::SnapshotAwaited);
+        }
+        if std::mem::take(&mut effects.are_copies_costly) {
+            exits.to_background(BackgroundEvent::CopiesCostly);
         }
         if let Some(last) = effects.raft.log_begins_after.take() {
             exits.to_background(BackgroundEvent::DropLog { last });

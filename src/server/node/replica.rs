@@ -132,6 +132,8 @@ pub struct Effects {
     pub frozen: Option<FrozenState>,
     /// Another node waits for the end of this node's snapshot.
     pub is_snapshot_awaited: bool,
+    /// The frozen copies of the state take much memory.
+    pub are_copies_costly: bool,
     /// The old state, which a snapshot of another node replaces.
     pub replaced: Option<Frozen>,
     /// The new members of the cluster, from an applied entry.

@@ -5,13 +5,14 @@
 //!
 //! ```text
 //! begin --first chunk--> held --next chunk--> ... --last chunk--> the copy is freed --confirmation--> forgotten
-//!                          | a release, a new image that needs the place, scarce memory, or a wrong state
+//!                          | a release, a new image that needs the place, scarce or wasted memory, or a wrong state
 //!                          +--> forgotten
 //! ```
 //!
 //! A copy costs memory for each key that changes while the copy exists. So the number of images has a limit, and a
 //! client releases an image that it no longer reads. Time alone ends no image: a reader may pause, connect again, or
-//! take minutes to store the data. When a new image needs a place, the image that has been idle longest gives way.
+//! take minutes to store the data. When a new image needs a place, the image that has been idle longest gives way. An
+//! image that has been idle for [`ABANDONED_AFTER`] also gives way if the copies take much memory.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -34,6 +35,10 @@ const REST_MAX: Duration = Duration::from_secs(1);
 /// An incomplete image gives way only after this time without a request. Otherwise one reader too many would end an
 /// image between two chunks, and the readers would displace each other in turn.
 const IDLE_MIN: Duration = Duration::from_secs(1);
+/// After this time without a request, the reader has probably been killed.
+const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+/// After this time without a request, an image no longer counts as a backup in progress.
+const PAUSED_AFTER: Duration = Duration::from_secs(30);
 
 /// Everything that an image needs at its beginning.
 #[derive(Debug)]
@@ -121,10 +126,14 @@ impl Images {
     }
 
     /// See [`OperationProgress::backup`].
-    pub fn percent(&self) -> Option<u32> {
+    pub fn percent(&self, now: Moment) -> Option<u32> {
         let percent =
             |image: &HeldImage| Some(OperationProgress::percent(image.chunks.as_ref()?.records(), image.about.records));
-        self.held.iter().filter(|image| image.has_all_keys).filter_map(percent).min()
+        self.held
+            .iter()
+            .filter(|image| image.has_all_keys && now < image.asked_at + PAUSED_AFTER)
+            .filter_map(percent)
+            .min()
     }
 
     /// Begins an image, whose first chunk is the answer to `request`.
@@ -250,6 +259,13 @@ impl Images {
             let why = "the memory of this node is nearly full, so it has given up the image; ask another node";
             self.forget(why, exits, |image| image.chunks.is_some());
         }
+    }
+
+    /// The copies take much memory.
+    pub fn give_up_abandoned(&mut self, now: Moment, exits: &mut impl Exits) {
+        let why =
+            "the image was idle for 10 minutes, and took much memory, so this node has given it up; begin another one";
+        self.forget(why, exits, |image| image.chunks.is_some() && image.asked_at + ABANDONED_AFTER <= now);
     }
 
     /// The state is wrong, and so may be the images that include entries after `right_until`.

@@ -38,6 +38,8 @@ pub(super) struct Defragmenting {
     estimated_before: u64,
     resident_before: u64,
     is_tight: bool,
+    /// The excess is large, but a frozen copy keeps the node from reducing it.
+    is_held_up: bool,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +72,9 @@ impl Defragmenting {
     fn on_resident(&mut self, now: Moment, memory: MemoryUse, estimated: u64, has_copies: bool) {
         let excess = memory.resident.saturating_sub(estimated);
         self.is_tight = memory.is_tight();
+        let unexplained = self.explained_bytes.map_or(0, |explained| excess.saturating_sub(explained));
+        let is_large = unexplained > holes_bytes_max(memory, estimated);
+        self.is_held_up = is_large && has_copies;
         match self.stage {
             Stage::Watching | Stage::AfterCopy { .. } if has_copies => {
                 self.stage = Stage::AfterCopy { until: now + RETURN_DELAY };
@@ -77,9 +82,8 @@ impl Defragmenting {
             Stage::AfterCopy { until } if now < until => {}
             Stage::Watching | Stage::AfterCopy { .. } => {
                 self.stage = Stage::Watching;
-                let explained = self.explained_bytes.map_or(excess, |explained| explained.min(excess));
-                self.explained_bytes = Some(explained);
-                if excess - explained > holes_bytes_max(memory, estimated) {
+                self.explained_bytes = Some(excess - unexplained);
+                if is_large {
                     self.stage = Stage::Moving { pass: Defragmentation::default(), step_at: Some(now) };
                     self.estimated_before = estimated;
                     self.resident_before = memory.resident;
@@ -114,6 +118,11 @@ impl Replica {
         let store = self.served.store();
         let estimated = store.view().bytes() + store.view().history().map_or(0, |history| history.bytes());
         self.defragmenting.on_resident(now, memory, estimated, store.has_copies());
+    }
+
+    /// Whether the last look has found much memory that only the end of the frozen copies can free.
+    pub fn suffers_from_copies(&self) -> bool {
+        self.defragmenting.is_held_up
     }
 
     pub(super) fn maybe_defragment(&mut self, now: Moment) {
@@ -191,7 +200,8 @@ mod tests {
     #[test]
     fn the_memory_of_a_freed_copy_gets_time_to_return() {
         let mut defragmenting = started();
-        assert!(!begins(&mut defragmenting, 1800, 1000, true));
+        assert!(!begins(&mut defragmenting, 1200, 1000, true) && !defragmenting.is_held_up);
+        assert!(!begins(&mut defragmenting, 1800, 1000, true) && defragmenting.is_held_up);
         assert!(!begins(&mut defragmenting, 1800, 1000, false) && defragmenting.is_under_way());
         let memory = MemoryUse { resident: 1800 * MIB, limit: 2000 * MIB };
         defragmenting.on_resident(Moment::ZERO + RETURN_DELAY, memory, 1000 * MIB, false);

@@ -215,3 +215,15 @@ fn scarce_memory_and_a_wrong_state_end_images_at_once() {
     rig.images.on_memory(false, &mut rig.answers);
     assert!(rig.begin("").is_ok());
 }
+
+#[test]
+fn an_idle_image_leaves_the_progress_and_later_gives_way_if_copies_are_costly() {
+    let mut rig = Rig::default();
+    let image = rig.begin("").unwrap().image;
+    assert_eq!([rig.now, rig.now + PAUSED_AFTER].map(|now| rig.images.percent(now).is_some()), [true, false]);
+    rig.images.give_up_abandoned(rig.now + ABANDONED_AFTER / 2, &mut rig.answers);
+    assert!(rig.ask(image, 0).1.is_ok());
+    rig.images.give_up_abandoned(rig.now + ABANDONED_AFTER, &mut rig.answers);
+    assert_eq!(rig.ask(image, 0).1.unwrap_err(), ErrorCode::NoSnapshot);
+    assert_eq!(rig.images.take_unneeded().count(), 1);
+}
