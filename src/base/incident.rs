@@ -92,18 +92,11 @@ pub enum SnapshotPhase {
 pub enum PeerNote {
     /// The sender's new incidents. `sent` is on the sender's clock, like their times. The first note on a link may have
     /// no incident. It shows that the sender reports them.
-    Incidents {
-        sent: Moment,
-        incidents: Vec<Incident>,
-    },
+    Incidents { sent: Moment, incidents: Vec<Incident> },
     /// Asks the leader to trace the forwarded request `id`, which follows.
-    Trace {
-        id: u64,
-    },
+    Trace { id: u64 },
     /// The leader's part of the forwarded request `id`. The answer to the request follows.
-    Traced {
-        id: u64,
-        timeline: Box<Timeline>,
-    },
-    Snapshot(SnapshotPhase),
+    Traced { id: u64, timeline: Box<Timeline> },
+    /// A version without turns takes it for a note without incidents, so it has the same time.
+    Snapshot { sent: Moment, phase: SnapshotPhase },
 }

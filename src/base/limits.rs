@@ -272,6 +272,9 @@ pub const WATCH_SET_CALL_WATCHES_MAX: usize = 1024;
 pub const WATCH_SET_WATCHES_MAX: usize = 100_000;
 /// The memory of all sets of watches in one node. Reached: a request that adds more gets `busy`.
 pub const WATCH_SETS_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// On a small node, the sets get only this share of its limit on the data, but at least [`WATCH_SETS_BYTES_MIN`].
+pub const WATCH_SETS_DATA_PERCENT: u64 = 20;
+pub const WATCH_SETS_BYTES_MIN: usize = 16 * 1024 * 1024;
 /// Most changes in a page.
 pub const CHANGE_PAGE_CHANGES_MAX: usize = SCAN_VISITS_MAX + TRANSACTION_KEYS_MAX;
 /// Most polls that one turn of consensus answers, and the most changes that it visits for them. Reached: the next turn

@@ -15,9 +15,9 @@ use crate::KeyRange;
 /// consensus, and the later search of the history is bounded for each turn.
 const COMPARED_RANGES_MAX: usize = 256;
 
-/// Estimates of the memory of a watch, without its keys. Only a key or a prefix needs no maps of its own in two indexes.
+/// Estimates of the memory of a watch, without its keys. Other ranges than keys and prefixes need more room in two indexes.
 const WATCH_BYTES: usize = 512;
-const RANGE_WATCH_BYTES: usize = 3072;
+const RANGE_WATCH_BYTES: usize = 1024;
 
 /// The memory that a watch of `range` counts as, in a set or a stream.
 pub fn watch_bytes(range: &KeyRange) -> usize {
@@ -34,11 +34,17 @@ pub struct RangeIndex<Id> {
 /// For each range, how often each watcher has it.
 type Ranges<Id> = BTreeMap<KeyRange, BTreeMap<Id, u32>>;
 
-/// The ranges of one stem. Most stems have one watcher of exactly this key or prefix. Two maps would take a kilobyte for it.
+/// The most pairs of a range and a watcher in [`Filed::Few`].
+const FEW_MAX: usize = 8;
+
+/// The ranges of one stem. Most stems have one watcher of exactly this key or prefix, or a few watchers. Two maps would take a
+/// kilobyte for them. Each change expands the form into maps, and shrinks it again.
 #[derive(Debug)]
 enum Filed<Id> {
     Key(Id),
     Prefix(Id),
+    /// With how often the watcher has the range.
+    Few(Box<[(KeyRange, Id, u32)]>),
     Many(Box<Ranges<Id>>),
 }
 
@@ -49,25 +55,44 @@ impl<Id: Copy + Ord> Filed<Id> {
         } else if *range == KeyRange::prefix(stem) {
             Filed::Prefix(id)
         } else {
-            Filed::Many(Box::new([(range.clone(), [(id, 1)].into())].into()))
+            Filed::Few(Box::new([(range.clone(), id, 1)]))
         }
     }
 
     fn expanded(&mut self, stem: &[u8]) -> &mut Ranges<Id> {
-        let only = match *self {
-            Filed::Key(id) => Some((KeyRange::key(stem), id)),
-            Filed::Prefix(id) => Some((KeyRange::prefix(stem), id)),
+        let few = match self {
+            Filed::Key(id) => Some(vec![(KeyRange::key(stem), *id, 1)]),
+            Filed::Prefix(id) => Some(vec![(KeyRange::prefix(stem), *id, 1)]),
+            Filed::Few(few) => Some(std::mem::take(few).into_vec()),
             Filed::Many(_) => None,
         };
-        if let Some((range, id)) = only {
-            *self = Filed::Many(Box::new([(range, [(id, 1)].into())].into()));
+        if let Some(few) = few {
+            let mut ranges = Ranges::new();
+            few.into_iter().for_each(|(range, id, times)| _ = ranges.entry(range).or_default().insert(id, times));
+            *self = Filed::Many(Box::new(ranges));
         }
         let Filed::Many(ranges) = self else { unreachable!("it was just expanded") };
         ranges
     }
 
+    /// Takes the smallest form.
+    fn shrink(&mut self, stem: &[u8]) {
+        let Filed::Many(ranges) = self else { return };
+        let pairs = || ranges.iter().flat_map(|(range, ids)| ids.iter().map(move |(id, times)| (range, *id, *times)));
+        if pairs().nth(FEW_MAX).is_some() {
+            return;
+        }
+        let few: Box<[_]> = pairs().map(|(range, id, times)| (range.clone(), id, times)).collect();
+        *self = if let [(range, id, 1)] = &few[..] { Filed::of(stem, range, *id) } else { Filed::Few(few) };
+    }
+
+    /// The number of comparisons for one key.
     fn len(&self) -> usize {
-        if let Filed::Many(ranges) = self { ranges.len() } else { 1 }
+        match self {
+            Filed::Key(_) | Filed::Prefix(_) => 1,
+            Filed::Few(few) => few.len(),
+            Filed::Many(ranges) => ranges.len(),
+        }
     }
 
     /// `stem` is a prefix of `key`.
@@ -75,6 +100,7 @@ impl<Id: Copy + Ord> Filed<Id> {
         match self {
             Filed::Key(_) => stem.len() == key.len(),
             Filed::Prefix(_) => true,
+            Filed::Few(few) => few.iter().any(|(range, ..)| range.contains(key)),
             Filed::Many(ranges) => ranges.keys().any(|range| range.contains(key)),
         }
     }
@@ -117,21 +143,25 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
             entry => entry.or_insert_with(|| Filed::Many(Box::default())),
         };
         *filed.expanded(&stem).entry(range.clone()).or_default().entry(id).or_default() += times;
+        filed.shrink(&stem);
     }
 
     pub fn remove(&mut self, range: &KeyRange, id: Id) {
         let stem = stem(range);
         let Some(filed) = self.stems.get_mut(&stem) else { return };
         let ranges = filed.expanded(&stem);
-        let Some(ids) = ranges.get_mut(range) else { return };
-        if let Some(times @ 2..) = ids.remove(&id) {
-            ids.insert(id, times - 1);
-        }
-        if ids.is_empty() {
-            ranges.remove(range);
+        if let Some(ids) = ranges.get_mut(range) {
+            if let Some(times @ 2..) = ids.remove(&id) {
+                ids.insert(id, times - 1);
+            }
+            if ids.is_empty() {
+                ranges.remove(range);
+            }
         }
         if ranges.is_empty() {
             self.stems.remove(&stem);
+        } else {
+            filed.shrink(&stem);
         }
     }
 
@@ -170,6 +200,9 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
             match filed {
                 Filed::Key(id) | Filed::Prefix(id) if filed.holds(stem, key) => found(*id),
                 Filed::Key(_) | Filed::Prefix(_) => {}
+                Filed::Few(few) => {
+                    few.iter().filter(|(range, ..)| range.contains(key)).for_each(|(_, id, _)| found(*id))
+                }
                 Filed::Many(ranges) => {
                     let matching = ranges.iter().filter(|(range, _)| range.contains(key));
                     matching.flat_map(|(_, ids)| ids.keys().copied()).for_each(&mut found);
@@ -200,6 +233,8 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
             }
             if ranges.is_empty() {
                 self.stems.remove(stem);
+            } else {
+                filed.shrink(stem);
             }
         }
     }
@@ -209,6 +244,7 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
         for filed in std::mem::take(&mut self.stems).into_values() {
             match filed {
                 Filed::Key(id) | Filed::Prefix(id) => all.push(id),
+                Filed::Few(few) => all.extend(few.iter().map(|(_, id, _)| *id)),
                 Filed::Many(ranges) => all.extend(ranges.into_values().flat_map(BTreeMap::into_keys)),
             }
         }
@@ -248,6 +284,21 @@ mod tests {
             index.remove(&range, 7);
             assert!(index.is_empty());
         }
+    }
+
+    #[test]
+    fn a_stem_has_maps_only_while_it_has_many_watchers() {
+        let (mut index, range) = (RangeIndex::default(), KeyRange::key("a"));
+        let has_maps = |index: &RangeIndex<usize>| matches!(index.stems[&b"a"[..]], Filed::Many(_));
+        for id in 0..2 * FEW_MAX {
+            index.add(&range, id);
+            assert_eq!(has_maps(&index), id >= FEW_MAX);
+        }
+        for id in (1..2 * FEW_MAX).rev() {
+            index.remove(&range, id);
+            assert_eq!(has_maps(&index), id > FEW_MAX);
+        }
+        assert!(matches!(index.stems[&b"a"[..]], Filed::Key(0)));
     }
 
     #[test]

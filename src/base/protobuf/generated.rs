@@ -1447,10 +1447,10 @@ pub mod peer_frame {
         Note(super::PeerNote),
     }
 }
-/// Evidence about slow and traced requests. It decides nothing.
+/// Evidence about slow and traced requests, and turns for snapshots. No safety depends on it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNote {
-    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3")]
     pub note: ::core::option::Option<peer_note::Note>,
 }
 /// Nested message and enum types in `PeerNote`.
@@ -1464,8 +1464,6 @@ pub mod peer_note {
         Trace(u64),
         #[prost(message, tag = "3")]
         Traced(super::Traced),
-        #[prost(message, tag = "4")]
-        Snapshot(super::SnapshotPhase),
     }
 }
 /// Nodes take turns with their snapshots. With neither field, the sender needs no turn.
@@ -1484,6 +1482,9 @@ pub struct Incidents {
     pub sent_ns: u64,
     #[prost(message, repeated, tag = "2")]
     pub incidents: ::prost::alloc::vec::Vec<Incident>,
+    /// In place of incidents. It travels here because some versions of level 13 refuse a new kind of note.
+    #[prost(message, optional, tag = "3")]
+    pub snapshot: ::core::option::Option<SnapshotPhase>,
 }
 /// An interval in which something took long. src/base/incident.rs describes the kinds and their figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

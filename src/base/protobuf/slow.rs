@@ -106,13 +106,17 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
     };
     let note = match note {
         PeerNote::Incidents { sent, incidents } => {
-            Note::Incidents(proto::Incidents { sent_ns: sent.0, incidents: incidents.iter().map(incident).collect() })
+            let incidents = incidents.iter().map(incident).collect();
+            Note::Incidents(proto::Incidents { sent_ns: sent.0, incidents, snapshot: None })
         }
         PeerNote::Trace { id } => Note::Trace(*id),
-        PeerNote::Snapshot(phase) => Note::Snapshot(proto::SnapshotPhase {
-            is_writing: *phase == SnapshotPhase::Writing,
-            waiting_after: if let SnapshotPhase::Waiting { newest } = phase { Some(newest.0) } else { None },
-        }),
+        PeerNote::Snapshot { sent, phase } => {
+            let snapshot = Some(proto::SnapshotPhase {
+                is_writing: *phase == SnapshotPhase::Writing,
+                waiting_after: if let SnapshotPhase::Waiting { newest } = phase { Some(newest.0) } else { None },
+            });
+            Note::Incidents(proto::Incidents { sent_ns: sent.0, incidents: Vec::new(), snapshot })
+        }
         PeerNote::Traced { id, timeline } => {
             Note::Traced(proto::Traced { id: *id, timeline: Some(timeline_to_proto(timeline)) })
         }
@@ -126,18 +130,36 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
         Some(Incident { kind, from: Moment(from_ns), to: Moment(to_ns), figure })
     };
     Ok(match note.note.ok_or_else(|| BadFrame::new("a note of a kind that this version does not know"))? {
-        Note::Incidents(proto::Incidents { sent_ns, incidents }) => PeerNote::Incidents {
+        Note::Incidents(proto::Incidents { sent_ns, incidents, snapshot: None }) => PeerNote::Incidents {
             sent: Moment(sent_ns),
             incidents: incidents.into_iter().filter_map(incident).collect(),
         },
         Note::Trace(id) => PeerNote::Trace { id },
-        Note::Snapshot(proto::SnapshotPhase { is_writing, waiting_after }) => PeerNote::Snapshot(match waiting_after {
-            _ if is_writing => SnapshotPhase::Writing,
-            Some(newest) => SnapshotPhase::Waiting { newest: LogIndex(newest) },
-            None => SnapshotPhase::Idle,
-        }),
+        Note::Incidents(proto::Incidents { sent_ns, snapshot: Some(snapshot), .. }) => {
+            let phase = match snapshot.waiting_after {
+                _ if snapshot.is_writing => SnapshotPhase::Writing,
+                Some(newest) => SnapshotPhase::Waiting { newest: LogIndex(newest) },
+                None => SnapshotPhase::Idle,
+            };
+            PeerNote::Snapshot { sent: Moment(sent_ns), phase }
+        }
         Note::Traced(proto::Traced { id, timeline }) => {
             PeerNote::Traced { id, timeline: Box::new(timeline.map(timeline_from_proto).unwrap_or_default()) }
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_without_turns_reads_a_snapshot_phase_as_a_note_without_incidents() {
+        let mut sent = note_to_proto(&PeerNote::Snapshot { sent: Moment(7), phase: SnapshotPhase::Writing });
+        let Some(Note::Incidents(known)) = &mut sent.note else {
+            panic!("such a version closes the link for {sent:?}")
+        };
+        known.snapshot = None;
+        assert_eq!(note_from_proto(sent).unwrap(), PeerNote::Incidents { sent: Moment(7), incidents: Vec::new() });
+    }
 }

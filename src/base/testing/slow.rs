@@ -61,9 +61,12 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
     match random.below(6) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
-        2 => PeerNote::Snapshot(SnapshotPhase::Idle),
-        3 => PeerNote::Snapshot(SnapshotPhase::Waiting { newest: LogIndex(number(random)) }),
-        4 => PeerNote::Snapshot(SnapshotPhase::Writing),
+        2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
+        3 => PeerNote::Snapshot {
+            sent: Moment::ZERO,
+            phase: SnapshotPhase::Waiting { newest: LogIndex(number(random)) },
+        },
+        4 => PeerNote::Snapshot { sent: Moment::ZERO, phase: SnapshotPhase::Writing },
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

@@ -534,7 +534,9 @@ impl Replica {
                 self.on_forwarded(now, Waiter::Peer { from, id, caller }, term, request, effects);
             }
             FromNet::ForwardReply { from, id, reply } => self.on_forward_reply(now, (from, id), reply, effects),
-            FromNet::Told { from, note: PeerNote::Snapshot(phase) } => self.on_peer_phase(now, from, phase, effects),
+            FromNet::Told { from, note: PeerNote::Snapshot { phase, .. } } => {
+                self.on_peer_phase(now, from, phase, effects)
+            }
             FromNet::Told { .. } => {} // the thread's witness and tracer read the other notes
             FromNet::Unsent { to, id, reply } => self.on_unsent((to, id), reply, effects),
             FromNet::LinkDown { peer, why } => self.on_link_down(now, peer, why, effects),

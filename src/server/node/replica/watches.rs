@@ -59,7 +59,8 @@ impl Replica {
         self.polls.end_wait(origin.connection);
         let reply = self.why_no_history().unwrap_or_else(|| {
             let store = self.served.store();
-            let changed = self.polls.sets.change(&origin, call, store.view());
+            let bytes_max = self.watch_sets_bytes_max();
+            let changed = self.polls.sets.change(&origin, call, store.view(), bytes_max);
             let result =
                 changed.map(|()| Outcome::WatchSet { revision: store.view().revision(), page: Box::default() });
             Reply { result, leader: self.leader() }

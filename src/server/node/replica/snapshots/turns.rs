@@ -107,6 +107,6 @@ impl Replica {
 
     fn tell_phase(&mut self, now: Moment, effects: &mut Effects) {
         self.turns.told_at = now;
-        effects.net.push(ToNet::Tell { to: None, note: PeerNote::Snapshot(self.turns.own) });
+        effects.net.push(ToNet::Tell { to: None, note: PeerNote::Snapshot { sent: now, phase: self.turns.own } });
     }
 }

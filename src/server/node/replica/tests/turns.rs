@@ -18,14 +18,14 @@ fn waiting(newest: u64) -> SnapshotPhase {
 
 fn told(effects: &Effects) -> Vec<SnapshotPhase> {
     let phase = |event: &ToNet| match event {
-        ToNet::Tell { to: None, note: PeerNote::Snapshot(phase) } => Some(*phase),
+        ToNet::Tell { to: None, note: PeerNote::Snapshot { phase, .. } } => Some(*phase),
         _ => None,
     };
     effects.net.iter().filter_map(phase).collect()
 }
 
 fn hear(rig: &mut Rig, from: u32, phase: SnapshotPhase) -> Effects {
-    rig.on_net(FromNet::Told { from: node(from), note: PeerNote::Snapshot(phase) })
+    rig.on_net(FromNet::Told { from: node(from), note: PeerNote::Snapshot { sent: rig.now, phase } })
 }
 
 fn tick_after(rig: &mut Rig, ms: u64) -> Effects {

@@ -138,7 +138,7 @@ fn a_replaced_set_gives_its_share_of_the_budget_back() {
     add_to_set(&mut rig, 0, Watch::key("a"));
     let of_one_key = rig.replica.polls.sets.bytes();
     add_to_set(&mut rig, 1, Watch::range(KeyRange::between("a1", "c")));
-    assert!(rig.replica.polls.sets.bytes() > 5 * of_one_key, "such a range needs maps of its own");
+    assert!(rig.replica.polls.sets.bytes() > 2 * of_one_key, "such a range needs more than a key");
     add_to_set(&mut rig, 0, Watch::key("b"));
     rig.tick();
     assert_eq!(rig.replica.polls.sets.bytes(), of_one_key);

@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raftkv_base::access::{Caller, Need};
 use raftkv_base::api::{Change, Error, ErrorCode, KeyRange, Watch};
-use raftkv_base::limits::{
-    SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX, WATCH_SETS_BYTES_MAX,
-};
+use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX};
 use raftkv_base::range_index::watch_bytes;
 use raftkv_base::{Revision, SetId, WatchSetCall, WatchSetPage};
 use raftkv_kv::watch_groups::{Groups, Watches};
@@ -127,10 +125,16 @@ impl WatchSets {
         self.find(origin, number).map(|set| (set.registered.id(), set.groups.complete_revision().next()))
     }
 
-    /// Adds and removes watches. `call` is confirmed, and has passed the rules of `view`.
-    pub fn change(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> Result<(), Error> {
+    /// Adds and removes watches. `call` is confirmed, and has passed the rules of `view`. All sets may take `bytes_max`.
+    pub fn change(
+        &mut self,
+        origin: &Origin,
+        call: &WatchSetCall,
+        view: View<'_>,
+        bytes_max: usize,
+    ) -> Result<(), Error> {
         let added_bytes: usize = call.add.iter().map(|(_, watch)| watch_bytes(&watch.range)).sum();
-        let is_full = added_bytes > 0 && self.bytes + added_bytes > WATCH_SETS_BYTES_MAX;
+        let is_full = added_bytes > 0 && self.bytes + added_bytes > bytes_max;
         let set = self.find(origin, call.number)?;
         let is_old = |(_, watch): &(u64, Watch)| watch.from.is_some_and(|from| from <= view.revision());
         if set.groups.lagging_groups() >= LAGGING_GROUPS_MAX && call.add.iter().any(is_old) {
@@ -146,8 +150,7 @@ impl WatchSets {
             return Err(Error::new(ErrorCode::TooManyKeys, message));
         }
         if is_full {
-            let message =
-                format!("the watches of this node take their {} MiB; ask another node", WATCH_SETS_BYTES_MAX >> 20);
+            let message = format!("the watches of this node take their {} MiB; ask another node", bytes_max >> 20);
             return Err(Error::new(ErrorCode::Busy, message));
         }
         let bytes_before = set.bytes;

@@ -29,6 +29,7 @@ use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_SHORT_PERCENT, MEMORY_TIGHT_PERCENT,
+    WATCH_SETS_BYTES_MAX, WATCH_SETS_BYTES_MIN, WATCH_SETS_DATA_PERCENT,
 };
 use raftkv_base::{Command, LogIndex, Members, Moment, NodeId, Space, mebibytes};
 
@@ -103,6 +104,12 @@ impl Replica {
     pub fn limited(mut self, data_bytes_max: Option<u64>) -> Replica {
         self.budget.own = data_bytes_max;
         self
+    }
+
+    /// A small node must keep its memory for the data.
+    pub(crate) fn watch_sets_bytes_max(&self) -> usize {
+        let share = self.budget.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
+        share.clamp(WATCH_SETS_BYTES_MIN as u64, WATCH_SETS_BYTES_MAX as u64) as usize
     }
 
     /// This node's memory is nearly full, or no longer.
@@ -368,6 +375,12 @@ mod tests {
         assert_eq!((rig.replica.data_bytes(), rig.replica.budget.reserved.bytes), (10 * RECORD, 10 * RECORD));
         assert!(!is_taken(&mut rig, put("x", 128)) && is_taken(&mut rig, put("1", 128)));
         assert_eq!(rig.replica.budget.reserved.bytes, 0);
+    }
+
+    #[test]
+    fn the_watches_of_a_small_node_get_a_share_of_its_memory() {
+        let mebibytes_for = |data_mib: u64| leader((data_mib << 20) / RECORD + 1).replica.watch_sets_bytes_max() >> 20;
+        assert_eq!([8, 300, 10_000].map(mebibytes_for), [16, 60, 256]);
     }
 
     #[test]
