@@ -347,6 +347,9 @@ impl Net {
         if self.spin()? {
             return Ok(());
         }
+        if !self.lanes.are_idle() {
+            self.saturation.note_work_left();
+        }
         let idle = self.lanes.are_idle() && !self.may_accept() && self.notices.is_empty();
         // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
         let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };

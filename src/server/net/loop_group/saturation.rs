@@ -1,7 +1,7 @@
 //! Tells the operator when a loop is saturated although the process could use more cores.
 //!
 //! The processor time of the thread alone proves nothing, because a loop polls for one client's next request. So the loop must
-//! also find several sockets ready in each turn.
+//! also find several sockets ready in each turn, or have work left from the turn before. Deep pipelines cause few events.
 
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ struct Usage {
 
 #[derive(Debug)]
 pub struct Saturation {
-    /// The events of sockets since the start.
+    /// The events of sockets since the start, and the weight of the turns with work left.
     pub events: u64,
     cores: usize,
     look_at: Instant,
@@ -39,6 +39,12 @@ impl Saturation {
     pub fn new(now: Instant) -> Saturation {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Saturation { events: 0, cores, look_at: now, before: None }
+    }
+
+    /// A turn has ended before its work did. It is enough if this holds for every second turn.
+    #[inline]
+    pub fn note_work_left(&mut self) {
+        self.events += 2 * EVENTS_PER_TURN_MIN;
     }
 
     #[inline]
@@ -88,6 +94,16 @@ mod tests {
         let hint = saturation.judge(Usage { at: at + WINDOW, turns: 1000, events, thread_time, process_time });
         assert_eq!(saturation.is_due(at + 2 * WINDOW), hint.is_none(), "a long pause follows a hint");
         hint
+    }
+
+    #[test]
+    fn turns_with_work_left_show_a_backlog_without_any_event() {
+        let has_hint = |turns_with_work_left: u32| {
+            let mut saturation = Saturation::new(Instant::now());
+            (0..turns_with_work_left).for_each(|_| saturation.note_work_left());
+            hint(2, 1.0, 1.0, saturation.events).is_some()
+        };
+        assert_eq!([100, 900].map(has_hint), [false, true]);
     }
 
     #[test]
