@@ -83,7 +83,7 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
     let options = ["--memory-mib", &MEMORY_MIB.to_string(), "--snapshot-log-mib", "1"];
     let mut cluster = Processes::start_with(3, &options);
     let keys = fill(&cluster);
-    assert_eq!(keys as u64, MEMORY_MIB * 1024 * 60 / 100 / 112, "the data get 60 % of the memory");
+    assert_eq!(keys as u64, MEMORY_MIB * 1024 * 40 / 100 / 112, "a small node gives the data 40 % of its memory");
     cluster.converge();
     cluster.kill(3);
     let nodes = [1, 2];
@@ -112,8 +112,10 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
 #[cfg(target_os = "linux")]
 fn a_node_gives_back_the_memory_of_scattered_deletes_and_has_room_for_other_sizes() {
     const KEYS: usize = 60_000;
-    let mut cluster =
-        Processes::start_with(1, &["--memory-mib", "400", "--history-mib", "4", "--snapshot-log-mib", "0"]);
+    let mut cluster = Processes::start_with(
+        1,
+        &["--memory-mib", "400", "--data-mib", "240", "--history-mib", "4", "--snapshot-log-mib", "0"],
+    );
     let mut client = cluster.client();
     let put =
         |key: usize, bytes| Operation::Put { key: format!("k{key}").into(), value: vec![key as u8; bytes].into() };

@@ -18,7 +18,7 @@ pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
 
 /// A small node need not have room for the default history.
 fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String> {
-    let data = settings.data_bytes_max.or(memory.map(|memory| memory / 100 * DATA_MEMORY_PERCENT))?;
+    let data = settings.data_bytes_max.or(memory.map(memory::data_share))?;
     let (wanted, share) = (settings.history.bytes_max, data / 100 * HISTORY_DATA_PERCENT);
     (wanted > share.max(HistoryBudget::default().bytes_max)).then(|| {
         format!(

@@ -213,7 +213,7 @@ fn wrong_files_are_named_before_a_node_starts() {
         ("--http-advertise a.test:8", 0, "no effect without --http"),
         ("--http-connections-max 9", 0, "no effect without --http"),
         ("--http-connections-max 0", 10, "use 1 to 1000000"),
-        ("--memory-mib 512 --history-mib 200", 0, "the history gets only 46"),
+        ("--memory-mib 512 --history-mib 200", 0, "the history gets only 38"),
     ] {
         site.expect(&format!("raftkv config check --id 1 {options}"), status, part);
     }

@@ -7,7 +7,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use raftkv_base::limits::{DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL};
+use raftkv_base::limits::{
+    DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT,
+};
 use raftkv_base::{Moment, mebibytes};
 
 use crate::node::consensus::ConsensusEvent;
@@ -18,8 +20,14 @@ use crate::node::settings::MoreSettings;
 /// Replaces the default limits by those of this machine.
 pub fn with_limits(settings: &MoreSettings) -> MoreSettings {
     let memory = settings.memory_bytes_max.or_else(limit);
-    let share = memory.map(|bytes| bytes / 100 * DATA_MEMORY_PERCENT);
+    let share = memory.map(data_share);
     MoreSettings { memory_bytes_max: memory, data_bytes_max: settings.data_bytes_max.or(share), ..settings.clone() }
+}
+
+/// The default limit on the data of a node with this memory.
+pub fn data_share(memory_bytes: u64) -> u64 {
+    let [least, most] = [SMALL_DATA_MEMORY_PERCENT, DATA_MEMORY_PERCENT].map(|percent| memory_bytes / 100 * percent);
+    memory_bytes.saturating_sub(MEMORY_RESERVE_BYTES).clamp(least, most)
 }
 
 /// The limits, for the log.
@@ -140,6 +148,11 @@ mod tests {
     }
 
     #[test]
+    fn a_small_node_keeps_a_reserve_beside_its_data() {
+        assert_eq!([256, 512, 1024].map(|mib: u64| data_share(mib << 20) >> 20), [102, 256, 614]);
+    }
+
+    #[test]
     fn the_limits_of_all_groups_above_the_process_count_in_version_2() {
         let limits = found(&[
             ("/proc/self/cgroup", "0::/system.slice/raftkv.service\n"),
@@ -183,7 +196,7 @@ mod tests {
             let MoreSettings { memory_bytes_max, data_bytes_max, .. } = with_limits(&settings);
             (memory_bytes_max, data_bytes_max)
         };
-        assert_eq!(with(Some(1000), None), (Some(1000), Some(600)));
+        assert_eq!(with(Some(1_000_000_000), None), (Some(1_000_000_000), Some(600_000_000)));
         assert_eq!(with(Some(1000), Some(900)), (Some(1000), Some(900)));
         if cfg!(target_os = "linux") {
             let (Some(memory), Some(data)) = with(None, None) else { panic!("no limit was found") };
