@@ -33,10 +33,13 @@ use serde_json::{Value, json};
 
 use crate::common::commands::{command, run, text};
 use crate::common::golden::{expand, from_hex};
-use crate::common::site::connect;
+use crate::common::site::{connect, eventually};
 use crate::common::{Processes, RAFTKV, free_ports, id};
 
 const ROW_BYTES: usize = 48;
+const GRPC_UNAVAILABLE: u64 = 14;
+/// Two of three nodes need both disks for an election, and lose their leader when one of them stalls on a busy machine.
+const PATIENT: [&str; 4] = ["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"];
 
 /// The text for [`expand`] of one file.
 fn shrink(directory: &Path, name: &Path) -> String {
@@ -159,6 +162,7 @@ fn open_prepared(
             if is_damaged {
                 damage_last_snapshot(&cluster.data_dir(node));
             }
+            cluster.add_options(node, &PATIENT);
             cluster.spawn(node);
         }
         cluster.leader();
@@ -281,11 +285,20 @@ fn directories_of_format_7_open_with_their_runs_and_the_results_of_their_numbere
 fn directories_of_format_8_open_with_their_compaction_their_addresses_and_the_leases_of_past_versions() {
     let nodes = [(1, include_str!("../golden/format-8/node1.txt")), (3, include_str!("../golden/format-8/node3.txt"))];
     let http = format!("127.0.0.1:{}", free_ports(1)[0]);
-    let ask = |method: &str, body: Value| {
+    let ask_once = |method: &str, body: &Value| {
         let mut stream = connect(&http);
         let body = body.to_string();
         write!(stream, "POST /v3/{method} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
         std::io::read_to_string(stream).unwrap().split_once("\r\n\r\n").unwrap().1.parse::<Value>().unwrap()
+    };
+    // etcd's clients repeat their calls in the same case.
+    let ask = |method: &str, body: Value| {
+        let mut answer = Value::Null;
+        eventually("the cluster is available", || {
+            answer = ask_once(method, &body);
+            answer["code"] != GRPC_UNAVAILABLE
+        });
+        answer
     };
     let with_http = |cluster: &mut Processes| cluster.add_options(1, &["--http", &http]);
     open_prepared(nodes, [15, 23], with_http, |cluster| {
@@ -294,8 +307,11 @@ fn directories_of_format_8_open_with_their_compaction_their_addresses_and_the_le
         let all_at =
             |at: u64| ask("kv/range", json!({ "key": "AA==", "range_end": "AA==", "keys_only": true, "revision": at }));
         for (round, before_delete) in [("1", 7), ("2", 14), ("3", 20)] {
-            let of_round =
-                |at| all_at(at)["kvs"].as_array().unwrap().iter().filter(|pair| pair["lease"] == round).count();
+            let of_round = |at| {
+                let answer = all_at(at);
+                let pairs = answer["kvs"].as_array().unwrap_or_else(|| panic!("revision {at}: {answer}"));
+                pairs.iter().filter(|pair| pair["lease"] == round).count()
+            };
             assert_eq!(
                 [before_delete - 4, before_delete - 3, before_delete, before_delete + 1].map(of_round),
                 [1, 0, 3, 0]
