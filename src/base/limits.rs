@@ -526,8 +526,8 @@ pub const TURN_INBOX_EVENTS_MAX: usize = 16 * 1024;
 /// The share of a node's memory that the data may take, in percent. While a node writes a snapshot, it keeps the old value
 /// of each key that changes before the snapshot has reached it. The node itself needs memory, too.
 pub const DATA_MEMORY_PERCENT: u64 = 60;
-/// The data leave at least this much memory. A node that catches up replaces values faster than the allocator returns their
-/// pages, which takes about 100 MiB for a moment, whatever the size of the data.
+/// The data leave at least this much memory. A full node of 256 MiB needs about 100 MiB beside its data while it catches up, so
+/// a share alone would leave a small node too little.
 pub const MEMORY_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
 /// The share of the data on a node that is too small for [`MEMORY_RESERVE_BYTES`], in percent.
 pub const SMALL_DATA_MEMORY_PERCENT: u64 = 40;

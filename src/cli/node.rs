@@ -102,8 +102,7 @@ fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditL
 fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
     let http = args.http.bind(&mut settings, args.net_threads)?;
     #[cfg(target_os = "linux")]
-    let _huge_pages = (more.memory_bytes_max.or_else(raftkv_server::node::host::memory::limit))
-        .and_then(|memory_bytes| huge_pages::HugePages::allow_for(&settings.data_dir, memory_bytes));
+    let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
     let mut node = Node::start_when_room(&settings, &args.http.announced_in(&settings, more))?;
     if let Some(http) = http {
         http_args::serve(http, &mut node)?;

@@ -79,11 +79,24 @@ fn a_full_cluster_keeps_its_data_over_restarts_and_continues_after_a_delete() {
 #[test]
 #[cfg(target_os = "linux")]
 fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() {
-    const MEMORY_MIB: u64 = 256;
-    let options = ["--memory-mib", &MEMORY_MIB.to_string(), "--snapshot-log-mib", "1"];
+    fill_and_catch_up(256, 40);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "writes about 50 GB"]
+fn nodes_whose_data_take_60_percent_stay_within_their_memory() {
+    fill_and_catch_up(640, 60);
+    fill_and_catch_up(1536, 60);
+}
+
+/// Fills three nodes. Every value then changes twice while two nodes write snapshots, and the third one gets a snapshot.
+#[cfg(target_os = "linux")]
+fn fill_and_catch_up(memory_mib: u64, data_percent: u64) {
+    let options = ["--memory-mib", &memory_mib.to_string(), "--snapshot-log-mib", "1"];
     let mut cluster = Processes::start_with(3, &options);
     let keys = fill(&cluster);
-    assert_eq!(keys as u64, MEMORY_MIB * 1024 * 40 / 100 / 112, "a small node gives the data 40 % of its memory");
+    assert_eq!((keys as f64 * 112.0 / 1024.0 * 100.0 / memory_mib as f64).round() as u64, data_percent);
     cluster.converge();
     cluster.kill(3);
     let nodes = [1, 2];
@@ -100,11 +113,11 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
     cluster.spawn(3);
     cluster.await_log(3, "another node's snapshot", 1);
     cluster.converge();
-    // The code of a test build takes three times that of a release, and the system can drop it at any time.
+    // The system can drop the pages of the program's code at any time, so they cause no lack of memory.
     let peak_bytes = |node| cluster.memory_bytes(node, "VmHWM") - cluster.memory_bytes(node, "RssFile");
     let peaks = [1, 2, 3].map(|node| peak_bytes(node) >> 20);
-    report(&format!("memory: full nodes with {MEMORY_MIB} MiB used at most {peaks:?} MiB in {puts} overwrites"));
-    assert!(peaks.iter().all(|peak| *peak < MEMORY_MIB), "{peaks:?} MiB");
+    report(&format!("memory: full nodes with {memory_mib} MiB used at most {peaks:?} MiB in {puts} overwrites"));
+    assert!(peaks.iter().all(|peak| *peak < memory_mib), "{peaks:?} MiB");
 }
 
 /// Each page of the allocator keeps a few values, so only a defragmentation frees it. Longer values can't use the holes.

@@ -170,7 +170,7 @@ pub struct NodeArgs {
     pub snapshot_log_mib: u64,
 
     /// Most memory for the keys and values, in MiB. The smallest number of all members limits the data of the cluster. At
-    /// the limit, writes that add data get `no_space` [default: 60 % of the memory]
+    /// the limit, writes that add data get `no_space` [default: 60 % of the memory; down to 40 % below 640 MiB]
     #[arg(long, value_name = "MIB", value_parser = number::<u64>(DATA_MIB))]
     pub data_mib: Option<u64>,
 

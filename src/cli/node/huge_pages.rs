@@ -6,22 +6,28 @@
 use std::path::Path;
 
 use raftkv_disk::SNAPSHOT_DIR;
+use raftkv_server::node::host::memory;
+use raftkv_server::node::settings::MoreSettings;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 const SNAPSHOT_BYTES_MIN: u64 = 128 * 1024 * 1024;
 /// The memory must hold this many snapshots.
 const MEMORY_PER_SNAPSHOT_MIN: u64 = 3;
 
+fn are_worth(snapshot_bytes: u64, memory_bytes: u64) -> bool {
+    (SNAPSHOT_BYTES_MIN..=memory_bytes / MEMORY_PER_SNAPSHOT_MIN).contains(&snapshot_bytes)
+}
+
 /// Turns huge pages off again when it is dropped.
 pub struct HugePages(());
 
 impl HugePages {
     /// `None`: the setting stays as it is.
-    pub fn allow_for(data_dir: &Path, memory_bytes: u64) -> Option<HugePages> {
+    pub fn allow_for(data_dir: &Path, settings: &MoreSettings) -> Option<HugePages> {
         let files = data_dir.join(SNAPSHOT_DIR).read_dir().ok()?.flatten();
         let largest = files.filter_map(|file| Some(file.metadata().ok()?.len())).max()?;
-        let is_worth = (SNAPSHOT_BYTES_MIN..=memory_bytes / MEMORY_PER_SNAPSHOT_MIN).contains(&largest);
-        if !is_worth || !transparent_huge_pages_are_disabled().ok()? {
+        let memory_bytes = memory::with_limits(settings).memory_bytes_max?;
+        if !are_worth(largest, memory_bytes) || !transparent_huge_pages_are_disabled().ok()? {
             return None;
         }
         disable_transparent_huge_pages(false).ok().map(HugePages)
@@ -33,5 +39,15 @@ impl Drop for HugePages {
         if let Err(error) = disable_transparent_huge_pages(true) {
             log::warn!("huge pages can't be turned off again, so some writes may take longer: {error}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_snapshot_in_much_larger_memory_gets_huge_pages() {
+        assert_eq!([100, 200, 600].map(|mib: u64| are_worth(mib << 20, 1000 << 20)), [false, true, false]);
     }
 }

@@ -1,6 +1,6 @@
 //! Compares the options about memory with the memory that there is.
 
-use raftkv_base::limits::{DATA_MEMORY_PERCENT, HISTORY_DATA_PERCENT};
+use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::mebibytes;
 use raftkv_server::node::host::memory;
 use raftkv_server::node::settings::{HistoryBudget, MoreSettings};
@@ -8,8 +8,8 @@ use raftkv_server::node::settings::{HistoryBudget, MoreSettings};
 const MIB: u64 = 1024 * 1024;
 /// A limit on the memory above this share of the present memory is a mistake, in percent.
 const MEMORY_EXCESS_PERCENT: u64 = 110;
-/// A limit on the data above this share of the memory gets a warning, in percent.
-const DATA_DOUBTFUL_PERCENT: u64 = 65;
+/// A limit on the data gets a warning if it exceeds the default by more than this share of the memory, in percent.
+const DATA_MARGIN_PERCENT: u64 = 5;
 
 /// Refuses options that ask for more memory than there is. Returns warnings about doubtful ones.
 pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
@@ -49,15 +49,16 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
     warnings.extend(about_history(settings, memory_bytes_max.or(present)));
     let Some((data, memory)) = data_bytes_max.zip(memory_bytes_max.or(present)) else { return Ok(warnings) };
     let what = format!("--data-mib {} is more than", data / MIB);
-    let room =
-        format!("{} ({DATA_MEMORY_PERCENT} %) leave room for snapshots", mebibytes(memory / 100 * DATA_MEMORY_PERCENT));
+    let default = memory::data_share(memory);
+    let room = format!("the default of {} leaves room for snapshots", mebibytes(default));
     if data > memory {
         return Err(format!("{what} the memory of this node, {}; {room}", mebibytes(memory)));
     }
-    if data > memory / 100 * DATA_DOUBTFUL_PERCENT {
+    let safe = default + memory / 100 * DATA_MARGIN_PERCENT;
+    if data > safe {
         warnings.push(format!(
-            "{what} {DATA_DOUBTFUL_PERCENT} % of this node's memory, {}: while the node writes a snapshot, it may refuse all \
-             puts; {room}",
+            "{what} {} % of this node's memory, {}: while the node writes a snapshot, it may refuse all puts; {room}",
+            (100 * u128::from(safe) + u128::from(memory / 2)) / u128::from(memory),
             mebibytes(memory)
         ));
     }
@@ -85,7 +86,11 @@ mod tests {
         };
         for (memory, data, refused) in [
             (Some(1200), None, "--memory-mib 1200 is more than the 1000 MiB that the machine or the control group has"),
-            (Some(500), Some(501), "--data-mib 501 is more than the memory of this node, 500 MiB; 300 MiB (60 %)"),
+            (
+                Some(500),
+                Some(501),
+                "--data-mib 501 is more than the memory of this node, 500 MiB; the default of 244 MiB",
+            ),
             (None, Some(1001), "--data-mib 1001 is more than the memory of this node, 1000 MiB"),
         ] {
             let why = compared(memory, data, Some(1000)).unwrap_err();
@@ -94,6 +99,7 @@ mod tests {
         for (memory, data, warned) in [
             (Some(1001), None, "--memory-mib 1001 is more than the 1000 MiB"),
             (Some(800), Some(521), "--data-mib 521 is more than 65 % of this node's memory, 800 MiB"),
+            (Some(256), Some(120), "--data-mib 120 is more than 45 % of this node's memory, 256 MiB"),
         ] {
             let warnings = compared(memory, data, Some(1000)).unwrap();
             assert!(warnings.len() == 1 && warnings[0].starts_with(warned), "{warnings:?}");
