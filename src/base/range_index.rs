@@ -21,8 +21,16 @@ const RANGE_WATCH_BYTES: usize = 1024;
 
 /// The memory that a watch of `range` counts as, in a set or a stream.
 pub fn watch_bytes(range: &KeyRange) -> usize {
-    let is_simple = range.only_key().is_some() || *range == KeyRange::prefix(&range.start[..]);
+    let is_simple = range.only_key().is_some() || is_prefix(range);
     range.bytes() + if is_simple { WATCH_BYTES } else { RANGE_WATCH_BYTES }
+}
+
+/// Whether the range equals `KeyRange::prefix` of its start. This allocates nothing.
+fn is_prefix(KeyRange { start, end }: &KeyRange) -> bool {
+    match (start.iter().rposition(|byte| *byte < u8::MAX), end) {
+        (Some(last), Some(end)) => end.split_last() == Some((&(start[last] + 1), &start[..last])),
+        (last, end) => last.is_none() && end.is_none(),
+    }
 }
 
 /// A watcher can have the same range several times. Each [`RangeIndex::remove`] undoes one [`RangeIndex::add`].
@@ -52,7 +60,7 @@ impl<Id: Copy + Ord> Filed<Id> {
     fn of(stem: &[u8], range: &KeyRange, id: Id) -> Filed<Id> {
         if range.only_key().is_some_and(|key| key[..] == *stem) {
             Filed::Key(id)
-        } else if *range == KeyRange::prefix(stem) {
+        } else if range.start[..] == *stem && is_prefix(range) {
             Filed::Prefix(id)
         } else {
             Filed::Few(Box::new([(range.clone(), id, 1)]))
@@ -114,8 +122,9 @@ fn stem(KeyRange { start, end }: &KeyRange) -> Bytes {
     let Some(end) = end else { return Bytes::new() };
     let common = common_length(start, end);
     // The range of the prefix "ab" ends before "ac".
-    let is_prefix = start.get(common).and_then(|byte| byte.checked_add(1)).is_some_and(|next| end[common..] == [next]);
-    start.slice(..common + usize::from(is_prefix))
+    let ends_at_next =
+        start.get(common).and_then(|byte| byte.checked_add(1)).is_some_and(|next| end[common..] == [next]);
+    start.slice(..common + usize::from(ends_at_next))
 }
 
 impl<Id> Default for RangeIndex<Id> {
@@ -311,6 +320,7 @@ mod tests {
                     1 => KeyRange::prefix(key(random)),
                     _ => KeyRange::between(key(random), key(random)),
                 };
+                assert_eq!(is_prefix(&range), range == KeyRange::prefix(&range.start[..]), "seed {seed}");
                 index.add(&range, id);
                 ranges.insert(id, range);
             }

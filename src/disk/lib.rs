@@ -109,6 +109,7 @@ pub use real::{RealDisk, sync_directory};
 pub use recovery::{Cut, ReadSoFar, RecoveryReport, StoredLog};
 pub use repair::{Offered, RepairProgress, Repairer};
 pub use scrub::{Scrub, ScrubStep};
+pub use sector::BLOCK_BYTES;
 pub use snapshot::{
     ChunkContent, ChunkMaker, ExaminedSnapshot, Incoming, IncomingStep, LoadedState, Loading, LoadingStep,
     SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots,

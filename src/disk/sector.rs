@@ -35,7 +35,7 @@ pub(super) const SECTOR_BYTES: usize = 512;
 const STAMP_BYTES: usize = 20;
 pub(super) const SECTOR_PAYLOAD_BYTES: usize = SECTOR_BYTES - STAMP_BYTES;
 /// Batches start on a fresh block, so that an append never rewrites a block that holds durable data.
-pub(super) const BLOCK_BYTES: u64 = 4096;
+pub const BLOCK_BYTES: u64 = 4096;
 
 const MARK: u8 = 0xA5;
 const NUMBER: usize = SECTOR_PAYLOAD_BYTES;

@@ -226,10 +226,7 @@ impl Consensus {
                 self.observe_commit(now, self.replica.id());
             }
             ConsensusEvent::Shortage(shortage) => self.replica.on_shortage(shortage),
-            ConsensusEvent::Memory(memory) => {
-                self.replica.on_resident(now, memory);
-                self.effects.are_copies_costly = self.replica.suffers_from_copies();
-            }
+            ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory, &mut self.effects),
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
             ConsensusEvent::SnapshotNeedsTurn { newest } => self.replica.await_turn(now, newest, &mut self.effects),
@@ -427,55 +424,60 @@ impl Consensus {
         if !effects.audit.is_empty() {
             exits.to_audit(std::mem::take(&mut effects.audit));
         }
-        for fetch in effects.raft.fetches.drain(..) {
-            exits.to_background(BackgroundEvent::Fetch(fetch));
-        }
-        if !effects.raft.refilled.is_empty() {
-            exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
-        }
-        if let Some(at_least) = effects.snapshot_wanted.take() {
-            exits.to_background(BackgroundEvent::SnapshotWanted { at_least });
-        }
-        for (number, request) in effects.node_requests.drain(..) {
-            exits.to_background(BackgroundEvent::Request { number, request });
-        }
-        if let Some(state) = effects.frozen.take() {
-            exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
-        }
-        if std::mem::take(&mut effects.is_snapshot_awaited) {
-            exits.to_background(BackgroundEvent::SnapshotAwaited);
-        }
-        if std::mem::take(&mut effects.are_copies_costly) {
-            exits.to_background(BackgroundEvent::CopiesCostly);
-        }
-        if let Some(last) = effects.raft.log_begins_after.take() {
-            exits.to_background(BackgroundEvent::DropLog { last });
-        }
-        if let Some(right_until) = effects.raft.right_until.take() {
-            exits.to_background(BackgroundEvent::StateIsWrong { right_until });
-        }
-        for wanted in effects.raft.snapshot_reads.drain(..) {
-            exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
-        }
-        for transfer in effects.raft.useless_transfers.drain(..) {
-            exits.to_background(BackgroundEvent::ForgetParts { transfer });
-        }
-        for (transfer, part) in effects.raft.snapshot_parts.drain(..) {
-            exits.to_background(BackgroundEvent::StorePart { transfer, part });
-        }
-        if let Some(old) = effects.replaced.take() {
-            exits.to_background(BackgroundEvent::FreeState(old));
-        }
-        if std::mem::take(&mut effects.scrub) {
-            exits.to_background(BackgroundEvent::Scrub);
-        }
-        if std::mem::take(&mut effects.raft.cleared) {
-            exits.to_background(BackgroundEvent::ClearMark);
-        }
+        pass_to_background(effects, exits);
         if !effects.raft.role_changes.is_empty() {
             effects.raft.role_changes.clear();
             exits.role_changed();
         }
+    }
+}
+
+#[inline]
+fn pass_to_background(effects: &mut Effects, exits: &mut impl Exits) {
+    for fetch in effects.raft.fetches.drain(..) {
+        exits.to_background(BackgroundEvent::Fetch(fetch));
+    }
+    if !effects.raft.refilled.is_empty() {
+        exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
+    }
+    if let Some(at_least) = effects.snapshot_wanted.take() {
+        exits.to_background(BackgroundEvent::SnapshotWanted { at_least });
+    }
+    for (number, request) in effects.node_requests.drain(..) {
+        exits.to_background(BackgroundEvent::Request { number, request });
+    }
+    if let Some(state) = effects.frozen.take() {
+        exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
+    }
+    if std::mem::take(&mut effects.is_snapshot_awaited) {
+        exits.to_background(BackgroundEvent::SnapshotAwaited);
+    }
+    if std::mem::take(&mut effects.are_copies_costly) {
+        exits.to_background(BackgroundEvent::CopiesCostly);
+    }
+    if let Some(last) = effects.raft.log_begins_after.take() {
+        exits.to_background(BackgroundEvent::DropLog { last });
+    }
+    if let Some(right_until) = effects.raft.right_until.take() {
+        exits.to_background(BackgroundEvent::StateIsWrong { right_until });
+    }
+    for wanted in effects.raft.snapshot_reads.drain(..) {
+        exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
+    }
+    for transfer in effects.raft.useless_transfers.drain(..) {
+        exits.to_background(BackgroundEvent::ForgetParts { transfer });
+    }
+    for (transfer, part) in effects.raft.snapshot_parts.drain(..) {
+        exits.to_background(BackgroundEvent::StorePart { transfer, part });
+    }
+    if let Some(old) = effects.replaced.take() {
+        exits.to_background(BackgroundEvent::FreeState(old));
+    }
+    if std::mem::take(&mut effects.scrub) {
+        exits.to_background(BackgroundEvent::Scrub);
+    }
+    if std::mem::take(&mut effects.raft.cleared) {
+        exits.to_background(BackgroundEvent::ClearMark);
     }
 }
 

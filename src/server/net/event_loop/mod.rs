@@ -328,7 +328,7 @@ impl Net {
         Ok(())
     }
 
-    fn serves_clients(&self) -> bool {
+    pub(crate) fn serves_clients(&self) -> bool {
         matches!(self.role(), None | Some(LoopRole::Clients))
     }
 
@@ -347,10 +347,9 @@ impl Net {
         if self.spin()? {
             return Ok(());
         }
-        if !self.lanes.are_idle() {
-            self.saturation.note_work_left();
-        }
-        let idle = self.lanes.are_idle() && !self.may_accept() && self.notices.is_empty();
+        let has_work_left = !self.lanes.are_idle();
+        self.saturation.counts.turns_with_work_left += u64::from(has_work_left);
+        let idle = !has_work_left && !self.may_accept() && self.notices.is_empty();
         // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
         let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };
         let polled = self.poll.poll(&mut self.events, timeout);
@@ -391,7 +390,7 @@ impl Net {
     fn note_events(&mut self) {
         let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
         for event in &events {
-            self.saturation.events += 1;
+            self.saturation.counts.events += 1;
             match event.token() {
                 LISTENER => self.listener.on_ready(),
                 WAKER => {}

@@ -14,20 +14,28 @@ const EVENTS_PER_TURN_MIN: u64 = 2;
 /// A further loop needs this part of a core.
 const FREE_CORES_MIN: f64 = 0.75;
 
+/// Counted since the start of the loop.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    /// The events of sockets.
+    pub events: u64,
+    /// The turns that ended before their work did.
+    pub turns_with_work_left: u64,
+}
+
 /// The counts and the processor times at one moment.
 #[derive(Clone, Copy, Debug)]
 struct Usage {
     at: Instant,
     turns: u64,
-    events: u64,
+    counts: Counts,
     thread_time: Duration,
     process_time: Duration,
 }
 
 #[derive(Debug)]
 pub struct Saturation {
-    /// The events of sockets since the start, and the weight of the turns with work left.
-    pub events: u64,
+    pub counts: Counts,
     cores: usize,
     look_at: Instant,
     /// `None`: the next look begins a window.
@@ -38,13 +46,7 @@ impl Saturation {
     /// This reads files, so call it before the loop runs.
     pub fn new(now: Instant) -> Saturation {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Saturation { events: 0, cores, look_at: now, before: None }
-    }
-
-    /// A turn has ended before its work did. It is enough if this holds for every second turn.
-    #[inline]
-    pub fn note_work_left(&mut self) {
-        self.events += 2 * EVENTS_PER_TURN_MIN;
+        Saturation { counts: Counts::default(), cores, look_at: now, before: None }
     }
 
     #[inline]
@@ -55,7 +57,7 @@ impl Saturation {
     #[cold]
     pub fn look(&mut self, now: Instant, turns: u64) {
         let (thread_time, process_time) = (raftkv_clock::thread_time(), raftkv_clock::process_time());
-        if let Some(hint) = self.judge(Usage { at: now, turns, events: self.events, thread_time, process_time }) {
+        if let Some(hint) = self.judge(Usage { at: now, turns, counts: self.counts, thread_time, process_time }) {
             log::warn!("net: the thread {} {hint}", std::thread::current().name().unwrap_or("of this loop"));
         }
     }
@@ -66,7 +68,10 @@ impl Saturation {
         let seconds = (now.at - before.at).as_secs_f64();
         let busy = now.thread_time.saturating_sub(before.thread_time).as_secs_f64() / seconds;
         let used_cores = now.process_time.saturating_sub(before.process_time).as_secs_f64() / seconds;
-        let has_backlog = now.events - before.events >= EVENTS_PER_TURN_MIN * (now.turns - before.turns);
+        let turns = now.turns - before.turns;
+        let events = now.counts.events - before.counts.events;
+        let turns_with_work_left = now.counts.turns_with_work_left - before.counts.turns_with_work_left;
+        let has_backlog = events >= EVENTS_PER_TURN_MIN * turns || turns_with_work_left >= turns / 2;
         if busy < BUSY_MIN || !has_backlog || self.cores as f64 - used_cores < FREE_CORES_MIN {
             return None;
         }
@@ -85,32 +90,30 @@ mod tests {
     use super::*;
 
     /// The hint after one window with these shares of a core, and 1,000 turns.
-    fn hint(cores: usize, thread: f64, process: f64, events: u64) -> Option<String> {
+    fn hint(cores: usize, thread: f64, process: f64, counts: Counts) -> Option<String> {
         let at = Instant::now();
         let mut saturation = Saturation { cores, ..Saturation::new(at) };
         let zero = Duration::ZERO;
-        assert_eq!(saturation.judge(Usage { at, turns: 0, events: 0, thread_time: zero, process_time: zero }), None);
+        let first = Usage { at, turns: 0, counts: Counts::default(), thread_time: zero, process_time: zero };
+        assert_eq!(saturation.judge(first), None);
         let (thread_time, process_time) = (WINDOW.mul_f64(thread), WINDOW.mul_f64(process));
-        let hint = saturation.judge(Usage { at: at + WINDOW, turns: 1000, events, thread_time, process_time });
+        let hint = saturation.judge(Usage { at: at + WINDOW, turns: 1000, counts, thread_time, process_time });
         assert_eq!(saturation.is_due(at + 2 * WINDOW), hint.is_none(), "a long pause follows a hint");
         hint
     }
 
     #[test]
     fn turns_with_work_left_show_a_backlog_without_any_event() {
-        let has_hint = |turns_with_work_left: u32| {
-            let mut saturation = Saturation::new(Instant::now());
-            (0..turns_with_work_left).for_each(|_| saturation.note_work_left());
-            hint(2, 1.0, 1.0, saturation.events).is_some()
-        };
+        let has_hint = |turns_with_work_left| hint(2, 1.0, 1.0, Counts { events: 0, turns_with_work_left }).is_some();
         assert_eq!([100, 900].map(has_hint), [false, true]);
     }
 
     #[test]
     fn only_a_busy_loop_with_a_backlog_beside_a_free_core_gets_the_hint() {
-        assert!(hint(4, 0.95, 1.5, 8000).unwrap().contains("used 1.5 of 4 cores; raise --net-threads"));
-        assert_eq!(hint(4, 0.6, 1.5, 8000), None, "the loop has time");
-        assert_eq!(hint(4, 0.99, 1.0, 1000), None, "the loop polls for one client");
-        assert_eq!(hint(2, 0.95, 1.5, 8000), None, "no core is free");
+        let [few, many] = [1000, 8000].map(|events| Counts { events, turns_with_work_left: 0 });
+        assert!(hint(4, 0.95, 1.5, many).unwrap().contains("used 1.5 of 4 cores; raise --net-threads"));
+        assert_eq!(hint(4, 0.6, 1.5, many), None, "the loop has time");
+        assert_eq!(hint(4, 0.99, 1.0, few), None, "the loop polls for one client");
+        assert_eq!(hint(2, 0.95, 1.5, many), None, "no core is free");
     }
 }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_base::Moment;
+use raftkv_disk::BLOCK_BYTES;
 use raftkv_raft::SnapshotRead;
 
 const BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
@@ -15,8 +16,6 @@ const BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
 const PART_BYTES: u64 = 128 * 1024;
 /// The time in which a transfer earns one such part.
 const PART_INTERVAL: Duration = Duration::from_nanos(PART_BYTES * 1_000_000_000 / BYTES_PER_SECOND);
-/// Parts of whole blocks keep the receiver's writes aligned.
-const BLOCK_BYTES: u64 = 4096;
 /// Transfers run at full speed after the log has not grown for this time.
 const QUIET_AFTER: Duration = Duration::from_millis(200);
 

@@ -82,6 +82,14 @@ fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
     assert!(shortage.is_full && shortage.what.contains("no space is left"), "{shortage:?}");
 }
 
+/// The request for an image of `store`.
+fn image_of(store: &mut Store) -> BackgroundEvent {
+    let (records, members) = (store.freeze(), (LogIndex(1), members().into()));
+    let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
+    let start = ImageStart { prefix: "".into(), state: FrozenState { about, records }, data_bytes: 0 };
+    BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) }
+}
+
 /// An image keeps the old value of each key that changes. Only on Linux, a process knows its memory.
 #[test]
 fn a_process_near_its_memory_limit_gives_no_image() {
@@ -90,13 +98,25 @@ fn a_process_near_its_memory_limit_gives_no_image() {
         let (background, _) = background(&MemoryDisk::new());
         let (mut background, mut told) = (background.watching(MemoryWatch::new(limit)), Told::default());
         background.on_time(Moment::ZERO, &mut told).unwrap();
-        let (records, members) = (Store::new().freeze(), (LogIndex(1), members().into()));
-        let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
-        let start = ImageStart { prefix: "".into(), state: FrozenState { about, records }, data_bytes: 0 };
-        let request = BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) };
-        background.on_event(Moment::ZERO, request, &mut told).unwrap();
+        background.on_event(Moment::ZERO, image_of(&mut Store::new()), &mut told).unwrap();
         assert_eq!(told.refusals, refusals);
     }
+}
+
+#[test]
+fn an_idle_image_ends_only_when_consensus_finds_its_copy_costly() {
+    let (mut background, _) = background(&MemoryDisk::new());
+    let (mut store, mut told) = (Store::new(), Told::default());
+    let hour_later = Moment::ZERO + Duration::from_secs(3600);
+    let mut handle = |now: Moment, event: BackgroundEvent| {
+        background.on_event(now, event, &mut told).unwrap();
+        (0..10).for_each(|step| background.on_time(now + Duration::from_secs(step), &mut told).unwrap());
+    };
+    handle(Moment::ZERO, image_of(&mut store));
+    handle(hour_later, BackgroundEvent::SnapshotAwaited);
+    assert!(store.has_copies());
+    handle(hour_later + Duration::from_secs(10), BackgroundEvent::CopiesCostly);
+    assert!(!store.has_copies());
 }
 
 #[test]

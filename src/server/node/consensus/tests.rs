@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use raftkv_base::api::IfNotLeading;
-use raftkv_base::limits::{PROMISE_MAX, WRITES_MAX};
+use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX};
 use raftkv_base::{EntryKind, Envelope, LogIndex, Operation, Term};
 use raftkv_raft::{Check, Message};
 
@@ -13,16 +13,21 @@ use super::*;
 use crate::net::Origin;
 use crate::node::replica::testing::{CLIENT, Rig, entry, get, instance, node, put};
 
-/// Keeps the events for the network.
+/// Keeps the events for the network and for the background thread.
 #[derive(Default)]
-struct Sent(Vec<ToNet>);
+struct Sent {
+    net: Vec<ToNet>,
+    background: Vec<BackgroundEvent>,
+}
 
 impl Exits for Sent {
     fn to_consensus(&mut self, _: ConsensusEvent) {}
     fn to_wal(&mut self, _: WalEvent) {}
-    fn to_background(&mut self, _: BackgroundEvent) {}
+    fn to_background(&mut self, event: BackgroundEvent) {
+        self.background.push(event);
+    }
     fn to_net(&mut self, events: &mut Vec<ToNet>) {
-        self.0.append(events);
+        self.net.append(events);
     }
 }
 
@@ -83,7 +88,7 @@ fn a_promise_counts_from_the_time_at_which_its_heartbeat_was_taken() {
     let (proposed, last_index, last_term) = (Term(2), LogIndex(9), Term(1));
     let asked = std::iter::once(from_peer(3, Body::PreVote { proposed, last_index, last_term }));
     consensus.turn(|| awake.get(), asked, &mut sent);
-    let sent_on = sent.0.iter().filter_map(|event| match event {
+    let sent_on = sent.net.iter().filter_map(|event| match event {
         ToNet::Send { message } => Some(&message.body),
         _ => None,
     });
@@ -153,4 +158,28 @@ fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
         rig.replica.awaits_disk()
     });
     assert_eq!(awaits, [false, true, false], "three of five nodes are a majority");
+}
+
+/// The background thread then gives up idle images. Their readers may pause as long as the copies cost little.
+#[test]
+fn the_background_thread_hears_of_frozen_copies_only_while_they_hold_much_memory() {
+    let (mut consensus, now) = follower();
+    let hears_at = |consensus: &mut Consensus, resident_mib: u64| {
+        let memory = ConsensusEvent::Memory(MemoryUse { resident: resident_mib << 20, limit: 4000 << 20 });
+        let mut sent = Sent::default();
+        consensus.turn(|| now, std::iter::once(memory), &mut sent);
+        sent.background.iter().any(|event| matches!(event, BackgroundEvent::CopiesCostly))
+    };
+    let level = entry(2, 1, EntryKind::Level, SNAPSHOTS_LEVEL.to_be_bytes().to_vec().into());
+    let (prev_index, commit) = (LogIndex(1), LogIndex(2));
+    let append = Body::Append { prev_index, prev_term: Term(1), entries: vec![level], commit, round: 0 };
+    applied_after(&mut consensus, now, Some(from_peer(2, append)));
+    assert!(!hears_at(&mut consensus, 20));
+    let mut with_copy = Sent::default();
+    consensus.turn(|| now, std::iter::once(ConsensusEvent::SnapshotDue), &mut with_copy);
+    assert!(with_copy.background.iter().any(|event| matches!(event, BackgroundEvent::WriteSnapshot(_))));
+    assert!(!hears_at(&mut consensus, 40));
+    assert!(hears_at(&mut consensus, 400));
+    drop(with_copy);
+    assert!(!hears_at(&mut consensus, 400));
 }

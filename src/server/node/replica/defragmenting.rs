@@ -6,8 +6,8 @@
 //!
 //! | stage | event | next stage |
 //! |---|---|---|
-//! | watching, after a copy | a frozen copy exists | after a copy |
-//! | after a copy | the allocator has had the time to return the pages of the copy | watching |
+//! | watching or settling | a frozen copy exists | settling |
+//! | settling | the copy is gone, and the allocator has had the time to return its pages | watching |
 //! | watching | the holes are large | moving |
 //! | moving | all records have moved | returning |
 //! | returning | the allocator has had the time to return its empty pages | watching |
@@ -18,7 +18,7 @@ use raftkv_base::limits::HOLES_BYTES_MIN;
 use raftkv_base::{Moment, mebibytes};
 use raftkv_kv::Defragmentation;
 
-use super::{MemoryUse, Replica};
+use super::{Effects, MemoryUse, Replica};
 
 /// The time from one step to the next.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
@@ -38,15 +38,13 @@ pub(super) struct Defragmenting {
     estimated_before: u64,
     resident_before: u64,
     is_tight: bool,
-    /// The excess is large, but a frozen copy keeps the node from reducing it.
-    is_held_up: bool,
 }
 
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
     Watching,
-    AfterCopy {
+    Settling {
         until: Moment,
     },
     /// `step_at` is `None` while the pass must wait, for example for a frozen copy.
@@ -69,18 +67,18 @@ impl Defragmenting {
         !matches!(self.stage, Stage::Watching)
     }
 
-    fn on_resident(&mut self, now: Moment, memory: MemoryUse, estimated: u64, has_copies: bool) {
+    /// Returns whether the excess is large.
+    fn on_resident(&mut self, now: Moment, memory: MemoryUse, estimated: u64, has_copies: bool) -> bool {
         let excess = memory.resident.saturating_sub(estimated);
         self.is_tight = memory.is_tight();
         let unexplained = self.explained_bytes.map_or(0, |explained| excess.saturating_sub(explained));
         let is_large = unexplained > holes_bytes_max(memory, estimated);
-        self.is_held_up = is_large && has_copies;
         match self.stage {
-            Stage::Watching | Stage::AfterCopy { .. } if has_copies => {
-                self.stage = Stage::AfterCopy { until: now + RETURN_DELAY };
+            Stage::Watching | Stage::Settling { .. } if has_copies => {
+                self.stage = Stage::Settling { until: now + RETURN_DELAY };
             }
-            Stage::AfterCopy { until } if now < until => {}
-            Stage::Watching | Stage::AfterCopy { .. } => {
+            Stage::Settling { until } if now < until => {}
+            Stage::Watching | Stage::Settling { .. } => {
                 self.stage = Stage::Watching;
                 self.explained_bytes = Some(excess - unexplained);
                 if is_large {
@@ -99,6 +97,7 @@ impl Defragmenting {
             }
             Stage::Moving { .. } | Stage::Returning { .. } => {}
         }
+        is_large
     }
 }
 
@@ -110,19 +109,15 @@ fn holes_bytes_max(memory: MemoryUse, estimated: u64) -> u64 {
 
 impl Replica {
     /// Takes the result of a regular look at the memory of this process.
-    pub fn on_resident(&mut self, now: Moment, memory: MemoryUse) {
+    pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
         self.on_memory(memory.is_short().then_some(memory));
         if self.raft.lacks_state() {
             return;
         }
         let store = self.served.store();
         let estimated = store.view().bytes() + store.view().history().map_or(0, |history| history.bytes());
-        self.defragmenting.on_resident(now, memory, estimated, store.has_copies());
-    }
-
-    /// Whether the last look has found much memory that only the end of the frozen copies can free.
-    pub fn suffers_from_copies(&self) -> bool {
-        self.defragmenting.is_held_up
+        let is_excess_large = self.defragmenting.on_resident(now, memory, estimated, store.has_copies());
+        effects.are_copies_costly = is_excess_large && store.has_copies();
     }
 
     pub(super) fn maybe_defragment(&mut self, now: Moment) {
@@ -200,8 +195,7 @@ mod tests {
     #[test]
     fn the_memory_of_a_freed_copy_gets_time_to_return() {
         let mut defragmenting = started();
-        assert!(!begins(&mut defragmenting, 1200, 1000, true) && !defragmenting.is_held_up);
-        assert!(!begins(&mut defragmenting, 1800, 1000, true) && defragmenting.is_held_up);
+        assert!(!begins(&mut defragmenting, 1800, 1000, true));
         assert!(!begins(&mut defragmenting, 1800, 1000, false) && defragmenting.is_under_way());
         let memory = MemoryUse { resident: 1800 * MIB, limit: 2000 * MIB };
         defragmenting.on_resident(Moment::ZERO + RETURN_DELAY, memory, 1000 * MIB, false);

@@ -229,9 +229,14 @@ impl Replica {
         problems
     }
 
-    /// Whether this node was started to join a cluster, and has got nothing from it yet.
+    /// Whether this node was started to join a cluster, and knows none of its members yet.
     pub(super) fn awaits_a_cluster(&self) -> bool {
         self.raft.members_index() == LogIndex::ZERO && self.raft.view().members.voters.is_empty()
+    }
+
+    /// A snapshot from a member shows that the cluster has taken this node in, although the node knows no members yet.
+    pub(super) fn wait_for_admission(&self) -> Option<String> {
+        (self.awaits_a_cluster() && self.incomplete_state().is_none()).then(|| self.why_no_leader())
     }
 
     /// Why there may be no leader, as a part of a sentence.

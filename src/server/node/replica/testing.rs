@@ -107,8 +107,18 @@ impl Rig {
     }
 
     pub fn recovered(recovered: Recovered, seed: u64) -> Rig {
+        Rig::with_bootstrap(members(), recovered, seed)
+    }
+
+    /// An empty node that waits until a cluster takes it in.
+    pub fn joining() -> Rig {
+        Rig::with_bootstrap(Members::of(ClusterId(1), Vec::new()), Recovered::default(), 0)
+    }
+
+    fn with_bootstrap(bootstrap: Members, recovered: Recovered, seed: u64) -> Rig {
         let (now, served) = (Moment(1_000_000_000), Arc::<Served>::default());
-        let config = config(seed, Arc::clone(&served));
+        let raft = Tuning::default().raft_config(node(1), instance(1), bootstrap, seed);
+        let config = ReplicaConfig { raft, ..config(seed, Arc::clone(&served)) };
         Rig { replica: Replica::new(config, recovered, now), served, now, sequence: 0 }
     }
 

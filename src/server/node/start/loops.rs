@@ -32,8 +32,7 @@ impl PortLoops {
 
     /// The mailboxes of the node's own port.
     pub fn own_mailboxes(&self) -> Mailboxes {
-        let serves_clients = |net: &Net| matches!(net.role(), None | Some(LoopRole::Clients));
-        let first_with_clients = self.nets.iter().position(serves_clients).expect("some loop serves clients");
+        let first_with_clients = self.nets.iter().position(Net::serves_clients).expect("some loop serves clients");
         Mailboxes { own: self.mailboxes.clone(), first_with_clients, sessions: OnceLock::new() }
     }
 

@@ -45,7 +45,7 @@ impl Replica {
                 .chain(self.data_problem())
                 .chain(self.history_problem())
                 .chain(self.incompleteness())
-                .chain((self.awaits_a_cluster() && self.incomplete_state().is_none()).then(|| self.why_no_leader()))
+                .chain(self.wait_for_admission())
                 .chain(self.silences(now))
                 .collect(),
             scrub: self.scrub,

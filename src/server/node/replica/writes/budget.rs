@@ -350,7 +350,9 @@ mod tests {
     fn holes_in_the_memory_refuse_no_write_before_a_defragmentation_has_failed_to_close_them() {
         let mut rig = leader(1000);
         let see = |rig: &mut Rig, resident: u64| {
-            rig.replica.on_resident(rig.now, MemoryUse { resident, limit: 1_000_000 });
+            rig.turn(|replica, now, effects| {
+                replica.on_resident(now, MemoryUse { resident, limit: 1_000_000 }, effects)
+            });
             (0..3).for_each(|_| {
                 rig.now = rig.now + std::time::Duration::from_millis(1);
                 rig.tick();
@@ -361,7 +363,7 @@ mod tests {
         assert!(is_taken(&mut rig, put("a", 128)));
         commit(&mut rig);
         let later = rig.now + std::time::Duration::from_secs(5);
-        rig.replica.on_resident(later, MemoryUse { resident: 910_000, limit: 1_000_000 });
+        rig.replica.on_resident(later, MemoryUse { resident: 910_000, limit: 1_000_000 }, &mut Default::default());
         see(&mut rig, 910_000);
         assert!(!is_taken(&mut rig, put("b", 128)));
     }
