@@ -93,6 +93,7 @@ fn an_option_sets_the_connections_of_the_http_port_and_warns_of_too_few_open_fil
     };
     let [mut oldest, _second, _third] = [(); 3].map(probed);
     assert_eq!(oldest.line(), "", "the third connection displaces it");
+    site.cluster.await_log(1, "all 2 connections of the HTTP port are taken", 1);
 
     let mut site = Site::prepare(1);
     site.cluster.put_before(1, &["prlimit", "--nofile=1024"]);

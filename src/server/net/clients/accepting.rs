@@ -56,6 +56,9 @@ impl Net {
         let mut connection = OpenConnection::new(transport, remote, ConnectionRole::Arriving { since: (self.clock)() });
         self.counts.clients.fetch_add(1, Ordering::Relaxed);
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
+        if self.sessions.is_some() && self.clients_open() >= self.limits.connections_max {
+            self.report_sessions_full();
+        }
         if self.is_overfull() && self.sessions.is_some() {
             self.close_idle_session();
         } else if self.is_overfull() {
@@ -89,6 +92,16 @@ impl Net {
         let number = token_of(self.connections.next_id()).0 as u64;
         let conversation = Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone(), number);
         ConnectionRole::Client(Box::new(conversation))
+    }
+
+    fn report_sessions_full(&mut self) {
+        if self.full_warnings.allows(self.now) {
+            log::warn!(
+                "net: all {} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
+                 --http-connections-max, or find the clients that hold the connections",
+                self.limits.connections_max
+            );
+        }
     }
 
     fn report_full(&mut self) {
