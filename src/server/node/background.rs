@@ -47,7 +47,7 @@ use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
 use repairing::tell_mended;
 use report::Reporter;
 use scrubbing::Scrubbing;
-use sending::Sending;
+use sending::{Sending, WantedPart};
 use slow_log::SlowLog;
 use snapshotting::{AWAITED_RESTS, FrozenState, Snapshotting};
 
@@ -83,6 +83,8 @@ pub enum NodeRequest {
 pub enum BackgroundEvent {
     PrepareSegment(SegmentJob),
     Fetch(Fetch),
+    /// Only learners wait for these entries, so the read may wait for its turn.
+    FetchForLearners(Fetch),
     /// Record the cluster id in the data directory. The entry with this id is committed, and durable on this node.
     RecordCluster {
         cluster: ClusterId,
@@ -240,7 +242,8 @@ impl Background {
                 // The wal wants a segment each time it has begun another one. That is often enough for this question.
                 self.snapshotting.on_growth(exits);
             }
-            BackgroundEvent::Fetch(Fetch { lo, hi }) => self.fetch(now, lo, hi, exits),
+            BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX, exits),
+            BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), exits),
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
             BackgroundEvent::Repair { entries } => self.repair(&entries, exits)?,
             BackgroundEvent::MendGivenUp => {
@@ -258,10 +261,7 @@ impl Background {
             BackgroundEvent::SnapshotAwaited => self.snapshotting.rest_at_most(AWAITED_RESTS),
             BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, exits),
             BackgroundEvent::DropLog { last } => self.snapshotting.drop_before(now, last)?,
-            BackgroundEvent::ReadSnapshot(wanted) => match self.pace {
-                Pace::AtOnce => self.snapshotting.read(&wanted, u64::MAX, exits),
-                Pace::WithRests => self.sending.ask(wanted),
-            },
+            BackgroundEvent::ReadSnapshot(wanted) => self.send(now, WantedPart::Snapshot(wanted), exits),
             BackgroundEvent::StorePart { transfer, part } => {
                 self.installing.store(now, transfer, &part, &self.snapshotting.snapshots, exits)?;
             }
@@ -370,7 +370,7 @@ impl Background {
             && let Some((wanted, bytes_max)) =
                 self.sending.take_due(now, self.snapshotting.snapshots.log_bytes_written())
         {
-            self.snapshotting.read(&wanted, bytes_max, exits);
+            self.read_part(now, wanted, bytes_max, exits);
         }
         if self.installing.due_at().is_some_and(|at| at <= now) {
             self.installing.step(now, self.pace, exits)?;
@@ -401,8 +401,22 @@ impl Background {
         Ok(())
     }
 
-    fn fetch(&mut self, now: Moment, lo: LogIndex, hi: LogIndex, exits: &mut impl Exits) {
-        let entries = self.reader.read(lo, hi, FETCH_BYTES_MAX).unwrap_or_else(|error| {
+    fn send(&mut self, now: Moment, wanted: WantedPart, exits: &mut impl Exits) {
+        match self.pace {
+            Pace::AtOnce => self.read_part(now, wanted, u64::MAX, exits),
+            Pace::WithRests => self.sending.ask(wanted),
+        }
+    }
+
+    fn read_part(&mut self, now: Moment, wanted: WantedPart, bytes_max: u64, exits: &mut impl Exits) {
+        match wanted {
+            WantedPart::Snapshot(read) => self.snapshotting.read(&read, bytes_max, exits),
+            WantedPart::Log(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX.min(bytes_max as usize), exits),
+        }
+    }
+
+    fn fetch(&mut self, now: Moment, Fetch { lo, hi }: Fetch, bytes_max: usize, exits: &mut impl Exits) {
+        let entries = self.reader.read(lo, hi, bytes_max).unwrap_or_else(|error| {
             // Consensus repeats the request with each tick.
             if now >= self.silent_until {
                 log::warn!("entries {lo} to {hi} can't be read from the log: {error}");

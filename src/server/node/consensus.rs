@@ -424,7 +424,7 @@ impl Consensus {
         if !effects.audit.is_empty() {
             exits.to_audit(std::mem::take(&mut effects.audit));
         }
-        pass_to_background(effects, exits);
+        pass_to_background(&self.replica, effects, exits);
         if !effects.raft.role_changes.is_empty() {
             effects.raft.role_changes.clear();
             exits.role_changed();
@@ -433,9 +433,11 @@ impl Consensus {
 }
 
 #[inline]
-fn pass_to_background(effects: &mut Effects, exits: &mut impl Exits) {
+fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl Exits) {
     for fetch in effects.raft.fetches.drain(..) {
-        exits.to_background(BackgroundEvent::Fetch(fetch));
+        let event =
+            if replica.have_all_voters(fetch.lo) { BackgroundEvent::FetchForLearners } else { BackgroundEvent::Fetch };
+        exits.to_background(event(fetch));
     }
     if !effects.raft.refilled.is_empty() {
         exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });

@@ -1,4 +1,5 @@
-//! Paces the snapshots that this node sends to other nodes. It only keeps the requests and the time; it reads no file.
+//! Paces the snapshots that this node sends to other nodes, and the old log that it sends to learners. It only keeps the requests
+//! and the time; it reads no file.
 //!
 //! While clients write, all transfers together get [`BYTES_PER_SECOND`], and twice the growth of the log in addition. So
 //! the pace never keeps a receiver from gaining on the log. A receiver asks for one part at a time, so a distant one gets
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use raftkv_base::Moment;
 use raftkv_disk::BLOCK_BYTES;
-use raftkv_raft::SnapshotRead;
+use raftkv_raft::{Fetch, SnapshotRead};
 
 const BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
 /// The size of a paced part, on a fast link. The net thread serves nobody else while it copies a part.
@@ -19,10 +20,17 @@ const PART_INTERVAL: Duration = Duration::from_nanos(PART_BYTES * 1_000_000_000 
 /// Transfers run at full speed after the log has not grown for this time.
 const QUIET_AFTER: Duration = Duration::from_millis(200);
 
+#[derive(Debug)]
+pub(super) enum WantedPart {
+    Snapshot(SnapshotRead),
+    /// Consensus asks only once, so each of these needs its answer.
+    Log(Fetch),
+}
+
 #[derive(Default)]
 pub(super) struct Sending {
-    /// At most one request of each node.
-    asked: VecDeque<SnapshotRead>,
+    /// At most one request of each node for a snapshot.
+    asked: VecDeque<WantedPart>,
     sent_at: Moment,
     /// The size of the log at the last part.
     log_bytes: u64,
@@ -31,8 +39,10 @@ pub(super) struct Sending {
 }
 
 impl Sending {
-    pub fn ask(&mut self, wanted: SnapshotRead) {
-        self.asked.retain(|earlier| earlier.to != wanted.to);
+    pub fn ask(&mut self, wanted: WantedPart) {
+        if let WantedPart::Snapshot(read) = &wanted {
+            self.asked.retain(|earlier| !matches!(earlier, WantedPart::Snapshot(earlier) if earlier.to == read.to));
+        }
         self.asked.push_back(wanted);
     }
 
@@ -42,7 +52,7 @@ impl Sending {
     }
 
     /// The next request whose time has come, and the most bytes for its part: whole blocks.
-    pub fn take_due(&mut self, now: Moment, log_bytes: u64) -> Option<(SnapshotRead, u64)> {
+    pub fn take_due(&mut self, now: Moment, log_bytes: u64) -> Option<(WantedPart, u64)> {
         self.due_at().filter(|at| *at <= now)?;
         let grown = log_bytes.saturating_sub(std::mem::replace(&mut self.log_bytes, log_bytes));
         let elapsed = now.since(std::mem::replace(&mut self.sent_at, now));
@@ -63,9 +73,9 @@ mod tests {
     use super::*;
     use crate::node::replica::testing::node;
 
-    fn request(to: u32) -> SnapshotRead {
+    fn request(to: u32) -> WantedPart {
         let (at_least, confirmed) = (LogIndex(1), LogIndex(1));
-        SnapshotRead { to: node(to), at_least, confirmed, last: EntryId::default(), offset: 0 }
+        WantedPart::Snapshot(SnapshotRead { to: node(to), at_least, confirmed, last: EntryId::default(), offset: 0 })
     }
 
     /// The MiB that a receiver gets in 1 s, if it needs `round_trip` to ask for the next part.
@@ -92,9 +102,14 @@ mod tests {
     #[test]
     fn receivers_take_turns_and_a_repeated_request_replaces_the_first() {
         let mut sending = Sending::default();
-        [2, 3, 3].map(request).into_iter().for_each(|wanted| sending.ask(wanted));
-        let mut next = |now| sending.take_due(now, 1).map(|(wanted, _)| wanted.to.get());
-        let times = [0, 0, 1, 2].map(|parts| Moment::ZERO + parts * PART_INTERVAL);
-        assert_eq!(times.map(&mut next), [Some(2), None, Some(3), None]);
+        let log = || WantedPart::Log(Fetch { lo: LogIndex(1), hi: LogIndex(9) });
+        [request(2), request(3), log(), request(3)].into_iter().for_each(|wanted| sending.ask(wanted));
+        let mut next = |now| match sending.take_due(now, 1) {
+            Some((WantedPart::Snapshot(read), _)) => read.to.to_string(),
+            Some((WantedPart::Log(_), _)) => "log".to_string(),
+            None => "none".to_string(),
+        };
+        let times = [0, 0, 1, 2, 3].map(|parts| Moment::ZERO + parts * PART_INTERVAL);
+        assert_eq!(times.map(&mut next), ["2", "none", "log", "3", "none"]);
     }
 }

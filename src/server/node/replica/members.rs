@@ -59,6 +59,13 @@ pub(super) struct PendingChange {
 }
 
 impl Replica {
+    /// Whether this node leads, has applied the entry, and knows that all other voters have it.
+    pub fn have_all_voters(&self, index: LogIndex) -> bool {
+        let (view, progress) = (self.raft.view(), self.raft.progress());
+        let has_it = |id: NodeId| id == self.id || progress.get(&id).is_some_and(|peer| peer.matched >= index);
+        view.role == Role::Leader && index <= self.applied && view.members.voting().all(|voter| has_it(voter.id))
+    }
+
     /// Answers a request about the members, or about who leads, while this node leads.
     pub(super) fn on_members_request(&mut self, now: Moment, waiter: Waiter, request: &Request, effects: &mut Effects) {
         if let Err(refusal) = self.check_members_request(waiter, request) {
