@@ -435,8 +435,11 @@ impl Consensus {
 #[inline]
 fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl Exits) {
     for fetch in effects.raft.fetches.drain(..) {
-        let event =
-            if replica.have_all_voters(fetch.lo) { BackgroundEvent::FetchForLearners } else { BackgroundEvent::Fetch };
+        let event = if replica.is_only_for_learners(fetch) {
+            BackgroundEvent::FetchForLearners
+        } else {
+            BackgroundEvent::Fetch
+        };
         exits.to_background(event(fetch));
     }
     if !effects.raft.refilled.is_empty() {

@@ -102,14 +102,14 @@ mod tests {
     #[test]
     fn receivers_take_turns_and_a_repeated_request_replaces_the_first() {
         let mut sending = Sending::default();
-        let log = || WantedPart::Log(Fetch { lo: LogIndex(1), hi: LogIndex(9) });
-        [request(2), request(3), log(), request(3)].into_iter().for_each(|wanted| sending.ask(wanted));
+        let log = |lo| WantedPart::Log(Fetch { lo: LogIndex(lo), hi: LogIndex(9) });
+        [request(2), request(3), log(1), log(5), request(3)].into_iter().for_each(|wanted| sending.ask(wanted));
         let mut next = |now| match sending.take_due(now, 1) {
-            Some((WantedPart::Snapshot(read), _)) => read.to.to_string(),
-            Some((WantedPart::Log(_), _)) => "log".to_string(),
+            Some((WantedPart::Snapshot(read), _)) => format!("node {}", read.to),
+            Some((WantedPart::Log(fetch), _)) => format!("entry {}", fetch.lo),
             None => "none".to_string(),
         };
-        let times = [0, 0, 1, 2, 3].map(|parts| Moment::ZERO + parts * PART_INTERVAL);
-        assert_eq!(times.map(&mut next), ["2", "none", "log", "3", "none"]);
+        let times = [0, 0, 1, 2, 3, 4].map(|parts| Moment::ZERO + parts * PART_INTERVAL);
+        assert_eq!(times.map(&mut next), ["node 2", "none", "entry 1", "entry 5", "node 3", "none"]);
     }
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use raftkv_base::api::IfNotLeading;
 use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX};
 use raftkv_base::{EntryKind, Envelope, LogIndex, Operation, Term};
-use raftkv_raft::{Check, Message};
+use raftkv_raft::{Check, Fetch, Message};
 
 use raftkv_base::api::Request;
 
@@ -182,4 +182,23 @@ fn the_background_thread_hears_of_frozen_copies_only_while_they_hold_much_memory
     assert!(hears_at(&mut consensus, 400));
     drop(with_copy);
     assert!(!hears_at(&mut consensus, 400));
+}
+
+#[test]
+fn a_leader_paces_no_read_of_the_log_that_a_voter_or_a_repair_may_need() {
+    let is_paced = |voters_with_entry: &[u32], lo: u64, hi: u64| {
+        let mut rig = Rig::start(1);
+        rig.lead();
+        for voter in voters_with_entry {
+            rig.receive(*voter, 2, Body::AppendAccepted { matched: LogIndex(2), round: 0 });
+        }
+        let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
+        consensus.effects.raft.fetches.push(Fetch { lo: LogIndex(lo), hi: LogIndex(hi) });
+        let mut sent = Sent::default();
+        consensus.pass_on(&mut sent);
+        matches!(sent.background[..], [BackgroundEvent::FetchForLearners(_)])
+    };
+    assert!(is_paced(&[2, 3, 4, 5], 1, 2));
+    assert!(!is_paced(&[2, 3, 4], 1, 2), "node 5 lacks the entries");
+    assert!(!is_paced(&[2, 3, 4, 5], 1, 1), "a repair may need the entry");
 }

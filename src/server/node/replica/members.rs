@@ -38,7 +38,7 @@ use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL, RETIRED_IDS
 use raftkv_base::{
     Joining, LogIndex, Member, Members, Moment, NodeId, Role, Space, Term, is_dialable, is_same_address,
 };
-use raftkv_raft::{Input, ProposeRefused, Proposed};
+use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed};
 
 use super::problems::nodes;
 use super::requests::in_progress::Waiter;
@@ -59,11 +59,14 @@ pub(super) struct PendingChange {
 }
 
 impl Replica {
-    /// Whether this node leads, has applied the entry, and knows that all other voters have it.
-    pub fn have_all_voters(&self, index: LogIndex) -> bool {
+    /// Whether only learners can wait for this read of the log. A repair asks for single entries.
+    pub fn is_only_for_learners(&self, Fetch { lo, hi }: Fetch) -> bool {
         let (view, progress) = (self.raft.view(), self.raft.progress());
-        let has_it = |id: NodeId| id == self.id || progress.get(&id).is_some_and(|peer| peer.matched >= index);
-        view.role == Role::Leader && index <= self.applied && view.members.voting().all(|voter| has_it(voter.id))
+        let has_it = |id: NodeId| id == self.id || progress.get(&id).is_some_and(|peer| peer.matched >= lo);
+        view.role == Role::Leader
+            && lo < hi
+            && lo <= self.applied
+            && view.members.voting().all(|voter| has_it(voter.id))
     }
 
     /// Answers a request about the members, or about who leads, while this node leads.

@@ -148,17 +148,3 @@ fn a_member_that_leaves_keeps_its_links_until_the_change_is_committed() {
     assert!(last.members.get(node(5)).is_none(), "{last:?}");
     assert!(before.len() > 1 && before.iter().all(|known| known.members.get(node(5)).is_some()), "{before:?}");
 }
-
-/// The leader paces its reads of such entries. A commit never waits for them.
-#[test]
-fn only_learners_lack_an_entry_once_all_voters_have_it() {
-    let (mut rig, _) = with_learner();
-    commit_all(&mut rig);
-    let matched = rig.replica.view().last;
-    assert!(!rig.replica.have_all_voters(matched), "nodes 4 and 5 lack it");
-    for voter in [4, 5] {
-        rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
-    }
-    assert!(rig.replica.have_all_voters(matched));
-    assert!(!rig.replica.have_all_voters(matched.next()));
-}
