@@ -63,7 +63,7 @@ impl Defragmenting {
     }
 
     /// Whether the resident memory is about to shrink.
-    pub fn is_under_way(&self) -> bool {
+    pub fn expects_memory_back(&self) -> bool {
         !matches!(self.stage, Stage::Watching)
     }
 
@@ -71,7 +71,7 @@ impl Defragmenting {
     fn on_resident(&mut self, now: Moment, memory: MemoryUse, estimated: u64, has_copies: bool) -> bool {
         let excess = memory.resident.saturating_sub(estimated);
         self.is_tight = memory.is_tight();
-        let unexplained = self.explained_bytes.map_or(0, |explained| excess.saturating_sub(explained));
+        let unexplained = excess.saturating_sub(*self.explained_bytes.get_or_insert(excess));
         let is_large = unexplained > holes_bytes_max(memory, estimated);
         match self.stage {
             Stage::Watching | Stage::Settling { .. } if has_copies => {
@@ -186,9 +186,9 @@ mod tests {
     fn a_useless_pass_is_not_repeated_before_there_are_new_holes() {
         let mut defragmenting = started();
         assert!(begins(&mut defragmenting, 1100, 500, false));
-        assert!(defragmenting.is_under_way());
+        assert!(defragmenting.expects_memory_back());
         (0..3).for_each(|_| assert!(!begins(&mut defragmenting, 1100, 500, false)));
-        assert!(!defragmenting.is_under_way());
+        assert!(!defragmenting.expects_memory_back());
         assert!(begins(&mut defragmenting, 1100, 100, false));
     }
 
@@ -196,10 +196,20 @@ mod tests {
     fn the_memory_of_a_freed_copy_gets_time_to_return() {
         let mut defragmenting = started();
         assert!(!begins(&mut defragmenting, 1800, 1000, true));
-        assert!(!begins(&mut defragmenting, 1800, 1000, false) && defragmenting.is_under_way());
+        assert!(!begins(&mut defragmenting, 1800, 1000, false) && defragmenting.expects_memory_back());
         let memory = MemoryUse { resident: 1800 * MIB, limit: 2000 * MIB };
         defragmenting.on_resident(Moment::ZERO + RETURN_DELAY, memory, 1000 * MIB, false);
         assert!(defragmenting.step_at().is_some(), "the excess has stayed");
+    }
+
+    #[test]
+    fn the_excess_can_become_large_under_a_copy_that_is_older_than_the_first_look() {
+        let mut defragmenting = Defragmenting::default();
+        let is_large = |resident_mib: u64| {
+            let memory = MemoryUse { resident: resident_mib * MIB, limit: 2000 * MIB };
+            defragmenting.on_resident(Moment::ZERO, memory, 100 * MIB, true)
+        };
+        assert_eq!([150, 400].map(is_large), [false, true]);
     }
 
     #[test]

@@ -126,7 +126,7 @@ impl Replica {
     fn free_memory(&self, has_copies: bool) -> Space {
         match self.budget.memory {
             Some(memory) if has_copies || memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
-            Some(_) if !self.defragmenting.is_under_way() => Space::Low,
+            Some(_) if !self.defragmenting.expects_memory_back() => Space::Low,
             _ => Space::Plenty,
         }
     }
