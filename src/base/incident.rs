@@ -97,6 +97,6 @@ pub enum PeerNote {
     Trace { id: u64 },
     /// The leader's part of the forwarded request `id`. The answer to the request follows.
     Traced { id: u64, timeline: Box<Timeline> },
-    /// A version without turns takes it for a note without incidents, so it has the same time.
+    /// An older version reads this note as `Incidents` without incidents, so `sent` must be the sender's real time.
     Snapshot { sent: Moment, phase: SnapshotPhase },
 }

@@ -526,8 +526,8 @@ pub const TURN_INBOX_EVENTS_MAX: usize = 16 * 1024;
 /// The share of a node's memory that the data may take, in percent. While a node writes a snapshot, it keeps the old value
 /// of each key that changes before the snapshot has reached it. The node itself needs memory, too.
 pub const DATA_MEMORY_PERCENT: u64 = 60;
-/// The data leave at least this much memory. A full node of 256 MiB needs about 100 MiB beside its data while it catches up, so
-/// a share alone would leave a small node too little.
+/// The default limit on the data leaves this much memory free, unless the data would then get less than
+/// [`SMALL_DATA_MEMORY_PERCENT`]. A full node of 256 MiB needs about 100 MiB beside its data while it catches up.
 pub const MEMORY_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
 /// The share of the data on a node that is too small for [`MEMORY_RESERVE_BYTES`], in percent.
 pub const SMALL_DATA_MEMORY_PERCENT: u64 = 40;

@@ -71,6 +71,14 @@ impl KeyRange {
         (self.end.as_ref()?.strip_suffix(&[0])? == self.start).then_some(&self.start)
     }
 
+    /// Whether the range equals [`KeyRange::prefix`] of its start. This allocates nothing.
+    pub(crate) fn is_prefix(&self) -> bool {
+        match (self.start.iter().rposition(|byte| *byte < u8::MAX), &self.end) {
+            (Some(last), Some(end)) => end.split_last() == Some((&(self.start[last] + 1), &self.start[..last])),
+            (last, end) => last.is_none() && end.is_none(),
+        }
+    }
+
     pub fn contains(&self, key: &[u8]) -> bool {
         *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
     }

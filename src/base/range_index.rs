@@ -21,16 +21,8 @@ const RANGE_WATCH_BYTES: usize = 1024;
 
 /// The memory that a watch of `range` counts as, in a set or a stream.
 pub fn watch_bytes(range: &KeyRange) -> usize {
-    let is_simple = range.only_key().is_some() || is_prefix(range);
+    let is_simple = range.only_key().is_some() || range.is_prefix();
     range.bytes() + if is_simple { WATCH_BYTES } else { RANGE_WATCH_BYTES }
-}
-
-/// Whether the range equals `KeyRange::prefix` of its start. This allocates nothing.
-fn is_prefix(KeyRange { start, end }: &KeyRange) -> bool {
-    match (start.iter().rposition(|byte| *byte < u8::MAX), end) {
-        (Some(last), Some(end)) => end.split_last() == Some((&(start[last] + 1), &start[..last])),
-        (last, end) => last.is_none() && end.is_none(),
-    }
 }
 
 /// A watcher can have the same range several times. Each [`RangeIndex::remove`] undoes one [`RangeIndex::add`].
@@ -60,7 +52,7 @@ impl<Id: Copy + Ord> Filed<Id> {
     fn of(stem: &[u8], range: &KeyRange, id: Id) -> Filed<Id> {
         if range.only_key().is_some_and(|key| key[..] == *stem) {
             Filed::Key(id)
-        } else if range.start[..] == *stem && is_prefix(range) {
+        } else if range.start[..] == *stem && range.is_prefix() {
             Filed::Prefix(id)
         } else {
             Filed::Few(Box::new([(range.clone(), id, 1)]))
@@ -320,7 +312,7 @@ mod tests {
                     1 => KeyRange::prefix(key(random)),
                     _ => KeyRange::between(key(random), key(random)),
                 };
-                assert_eq!(is_prefix(&range), range == KeyRange::prefix(&range.start[..]), "seed {seed}");
+                assert_eq!(range.is_prefix(), range == KeyRange::prefix(&range.start[..]), "seed {seed}");
                 index.add(&range, id);
                 ranges.insert(id, range);
             }

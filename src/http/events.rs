@@ -49,7 +49,8 @@ pub fn check_room(port: &Circumstances) -> Result<(), api::Error> {
     match port.is_full_of_watches {
         true => Err(api::Error::new(
             ErrorCode::Busy,
-            "this port has no room for a further watch; ask another node, or raise --http-connections-max",
+            "this port has no room for a further watch; ask another node, or raise --http-connections-max and the \
+             limit on open files",
         )),
         false => Ok(()),
     }

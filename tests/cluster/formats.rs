@@ -38,7 +38,7 @@ use crate::common::{Processes, RAFTKV, free_ports, id};
 
 const ROW_BYTES: usize = 48;
 const GRPC_UNAVAILABLE: u64 = 14;
-/// Two of three nodes need both disks for an election, and lose their leader when one of them stalls on a busy machine.
+/// Only two of the three nodes run, so a stall of either node costs the leader. Long election timeouts outlast such stalls.
 const PATIENT: [&str; 4] = ["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"];
 
 /// The text for [`expand`] of one file.

@@ -84,7 +84,7 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
 
 #[test]
 #[cfg(target_os = "linux")]
-#[ignore = "writes about 50 GB"]
+#[ignore = "takes three minutes; tools/long runs it"]
 fn nodes_whose_data_take_60_percent_stay_within_their_memory() {
     fill_and_catch_up(640, 60);
     fill_and_catch_up(1536, 60);
@@ -96,7 +96,9 @@ fn fill_and_catch_up(memory_mib: u64, data_percent: u64) {
     let options = ["--memory-mib", &memory_mib.to_string(), "--snapshot-log-mib", "1"];
     let mut cluster = Processes::start_with(3, &options);
     let keys = fill(&cluster);
-    assert_eq!((keys as f64 * 112.0 / 1024.0 * 100.0 / memory_mib as f64).round() as u64, data_percent);
+    let data_mib = keys as f64 * 112.0 / 1024.0;
+    let share = (100.0 * data_mib / memory_mib as f64).round() as u64;
+    assert_eq!(share, data_percent, "the share of the data in {memory_mib} MiB");
     cluster.converge();
     cluster.kill(3);
     let nodes = [1, 2];

@@ -14,7 +14,7 @@ const SNAPSHOT_BYTES_MIN: u64 = 128 * 1024 * 1024;
 /// The memory must hold this many snapshots.
 const MEMORY_PER_SNAPSHOT_MIN: u64 = 3;
 
-fn are_worth(snapshot_bytes: u64, memory_bytes: u64) -> bool {
+fn are_huge_pages_worthwhile(snapshot_bytes: u64, memory_bytes: u64) -> bool {
     (SNAPSHOT_BYTES_MIN..=memory_bytes / MEMORY_PER_SNAPSHOT_MIN).contains(&snapshot_bytes)
 }
 
@@ -27,7 +27,7 @@ impl HugePages {
         let files = data_dir.join(SNAPSHOT_DIR).read_dir().ok()?.flatten();
         let largest = files.filter_map(|file| Some(file.metadata().ok()?.len())).max()?;
         let memory_bytes = memory::with_limits(settings).memory_bytes_max?;
-        if !are_worth(largest, memory_bytes) || !transparent_huge_pages_are_disabled().ok()? {
+        if !are_huge_pages_worthwhile(largest, memory_bytes) || !transparent_huge_pages_are_disabled().ok()? {
             return None;
         }
         disable_transparent_huge_pages(false).ok().map(HugePages)
@@ -48,6 +48,9 @@ mod tests {
 
     #[test]
     fn only_a_large_snapshot_in_much_larger_memory_gets_huge_pages() {
-        assert_eq!([100, 200, 600].map(|mib: u64| are_worth(mib << 20, 1000 << 20)), [false, true, false]);
+        assert_eq!(
+            [100, 200, 600].map(|mib: u64| are_huge_pages_worthwhile(mib << 20, 1000 << 20)),
+            [false, true, false]
+        );
     }
 }

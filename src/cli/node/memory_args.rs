@@ -16,14 +16,15 @@ pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
     compare(settings, memory::limit())
 }
 
-/// A small node need not have room for the default history.
+/// Warns if `--history-mib` exceeds the history's share. The default size gets no warning.
 fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String> {
     let data = settings.data_bytes_max.or(memory.map(memory::data_share))?;
     let (wanted, share) = (settings.history.bytes_max, data / 100 * HISTORY_DATA_PERCENT);
     (wanted > share.max(HistoryBudget::default().bytes_max)).then(|| {
+        let way_out = if settings.data_bytes_max.is_some() { "a larger --data-mib" } else { "more memory" };
         format!(
             "despite --history-mib {}, the history gets only {}: {HISTORY_DATA_PERCENT} % of the limit on the data; give each \
-             node more memory",
+             node {way_out}",
             wanted / MIB,
             mebibytes(share)
         )

@@ -70,13 +70,13 @@ fn readers_that_leave_or_are_killed_block_no_backup() {
     };
     // This image is the oldest, so it would give way if the exports did not release theirs.
     let mut paused = client.image("").unwrap();
+    let progress_of_backup = || client.storage(&cluster.address(1)).unwrap().progress.backup;
+    assert!(progress_of_backup().is_some_and(|percent| percent < 100));
     for _ in 0..2 * IMAGES_MAX {
         let (mut export, text) = begin();
         drop(text);
         assert!(export.wait().unwrap().success());
     }
-    let progress_of_backup = || client.storage(&cluster.address(1)).unwrap().progress.backup;
-    assert!(progress_of_backup().is_some_and(|percent| percent < 100));
     while paused.next_chunk().unwrap().is_some() {}
     assert_eq!(progress_of_backup(), None);
 

@@ -270,3 +270,17 @@ fn the_package_has_a_working_program_and_the_files_for_a_service() {
     }
     site.succeed("cd out/*/; bin/raftkv config check --id 1 --config share/raftkv/raftkv.toml");
 }
+
+#[test]
+fn doubtful_options_are_named_before_a_node_starts() {
+    let site = Site::prepare(1);
+    for (options, status, part) in [
+        ("--http-advertise a.test:8", 0, "no effect without --http"),
+        ("--http-connections-max 9", 0, "no effect without --http"),
+        ("--http-connections-max 0", 10, "use 1 to 1000000"),
+        ("--memory-mib 512 --history-mib 200", 0, "the history gets only 38"),
+        ("--data-mib 100 --history-mib 200", 0, "give each node a larger --data-mib"),
+    ] {
+        site.expect(&format!("raftkv config check --id 1 {options}"), status, part);
+    }
+}

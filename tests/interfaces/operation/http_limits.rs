@@ -67,3 +67,25 @@ fn incomplete_bodies_fill_only_the_budget() {
     site.cluster.await_log(1, "the largest", 1);
     assert!(ask(&mut small, "HEAD /health").ends_with("OK"));
 }
+
+#[test]
+fn an_option_sets_the_connections_of_the_port_and_a_full_port_logs_a_warning() {
+    let site = Site::prepare(1).start(&["--http-connections-max", "2"]);
+    let probed = |_| {
+        let mut talk = Talk(BufReader::new(connect(&site.http(1))));
+        assert_eq!(talk.say("HEAD /health HTTP/1.1\n").line(), "HTTP/1.1 200 OK");
+        while !talk.line().is_empty() {}
+        talk
+    };
+    let [mut oldest, _second, _third] = [(); 3].map(probed);
+    assert_eq!(oldest.line(), "", "the third connection displaces it");
+    site.cluster.await_log(1, "all 2 connections of the HTTP port are taken", 1);
+}
+
+#[test]
+fn a_node_warns_of_too_few_open_files_for_the_connections_of_the_port() {
+    let mut site = Site::prepare(1);
+    site.cluster.put_before(1, &["prlimit", "--nofile=1024"]);
+    let site = site.start(&["--http-connections-max", "2000"]);
+    site.cluster.await_log(1, "of the 2000 connections in --http-connections-max", 1);
+}

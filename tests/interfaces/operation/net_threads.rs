@@ -81,22 +81,3 @@ fn the_option_takes_auto_in_any_case_and_names_its_range() {
         assert!(status != 0 && output.contains("from 1 to 64, or auto"), "{output}");
     }
 }
-
-#[test]
-fn an_option_sets_the_connections_of_the_http_port_and_warns_of_too_few_open_files() {
-    let site = Site::prepare(1).start(&["--http-connections-max", "2"]);
-    let probed = |_| {
-        let mut talk = talk(&site.http(1));
-        assert_eq!(talk.say("HEAD /health HTTP/1.1\n").line(), "HTTP/1.1 200 OK");
-        while !talk.line().is_empty() {}
-        talk
-    };
-    let [mut oldest, _second, _third] = [(); 3].map(probed);
-    assert_eq!(oldest.line(), "", "the third connection displaces it");
-    site.cluster.await_log(1, "all 2 connections of the HTTP port are taken", 1);
-
-    let mut site = Site::prepare(1);
-    site.cluster.put_before(1, &["prlimit", "--nofile=1024"]);
-    let site = site.start(&["--http-connections-max", "2000"]);
-    site.cluster.await_log(1, "of the 2000 connections in --http-connections-max", 1);
-}

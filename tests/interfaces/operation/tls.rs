@@ -210,10 +210,6 @@ fn wrong_files_are_named_before_a_node_starts() {
         ("--certs certs/node1 --tls-key wide", 0, "all users of this machine can read"),
         ("--data-dir wide", 10, "no folder"),
         ("--http 0.0.0.0:8", 0, "--http 0.0.0.0:8 is reachable from other machines"),
-        ("--http-advertise a.test:8", 0, "no effect without --http"),
-        ("--http-connections-max 9", 0, "no effect without --http"),
-        ("--http-connections-max 0", 10, "use 1 to 1000000"),
-        ("--memory-mib 512 --history-mib 200", 0, "the history gets only 38"),
     ] {
         site.expect(&format!("raftkv config check --id 1 {options}"), status, part);
     }

@@ -194,7 +194,7 @@ impl Watchdog {
         }
         let grace = deadlines.kill_at.since(deadlines.term_at);
         if !self.is_overdue && raftkv_clock::now() + grace >= deadlines.term_at {
-            // The watchdog's SIGTERM may end their parents. This process must still wait for these groups afterwards.
+            // Find the command's process groups now. SIGTERM may end the parents through which they are found.
             self.supervised.find_groups();
         }
         self.is_overdue |= raftkv_clock::now() >= deadlines.term_at;

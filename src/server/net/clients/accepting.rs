@@ -98,7 +98,7 @@ impl Net {
         if self.full_warnings.allows(self.now) {
             log::warn!(
                 "net: all {} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
-                 --http-connections-max, or find the clients that hold the connections",
+                 --http-connections-max and the limit on open files, or find the clients that hold the connections",
                 self.limits.connections_max
             );
         }

@@ -24,6 +24,8 @@ const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
 const UNREAD_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The comparison of a byte with a pattern takes as long as the copy of this many bytes.
 const MATCHED_BYTE_COST: usize = 8;
+/// The same for a look at a subscriber of another loop.
+const SKIPPED_SUBSCRIBER_COST_BYTES: usize = 8;
 
 #[derive(Debug, Default)]
 pub struct Notices {
@@ -78,7 +80,7 @@ impl Net {
                     work_bytes += TURN_READ_COST_BYTES + delivery.message.len();
                     lost.extend(self.push(id, &notice, delivery).err().map(|reason| (id, reason)));
                 } else {
-                    work_bytes += MATCHED_BYTE_COST;
+                    work_bytes += SKIPPED_SUBSCRIBER_COST_BYTES;
                 }
             });
             let missing = channels.lost_by(&notice).into_iter().map(connection_of).filter(|id| id.owner() == self.id);

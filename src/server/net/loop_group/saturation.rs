@@ -16,7 +16,7 @@ const FREE_CORES_MIN: f64 = 0.75;
 
 /// Counted since the start of the loop.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counts {
+pub struct BacklogCounts {
     /// The events of sockets.
     pub events: u64,
     /// The turns that ended before their work did.
@@ -28,14 +28,14 @@ pub struct Counts {
 struct Usage {
     at: Instant,
     turns: u64,
-    counts: Counts,
+    counts: BacklogCounts,
     thread_time: Duration,
     process_time: Duration,
 }
 
 #[derive(Debug)]
 pub struct Saturation {
-    pub counts: Counts,
+    pub counts: BacklogCounts,
     cores: usize,
     look_at: Instant,
     /// `None`: the next look begins a window.
@@ -46,7 +46,7 @@ impl Saturation {
     /// This reads files, so call it before the loop runs.
     pub fn new(now: Instant) -> Saturation {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Saturation { counts: Counts::default(), cores, look_at: now, before: None }
+        Saturation { counts: BacklogCounts::default(), cores, look_at: now, before: None }
     }
 
     #[inline]
@@ -90,11 +90,11 @@ mod tests {
     use super::*;
 
     /// The hint after one window with these shares of a core, and 1,000 turns.
-    fn hint(cores: usize, thread: f64, process: f64, counts: Counts) -> Option<String> {
+    fn hint(cores: usize, thread: f64, process: f64, counts: BacklogCounts) -> Option<String> {
         let at = Instant::now();
         let mut saturation = Saturation { cores, ..Saturation::new(at) };
         let zero = Duration::ZERO;
-        let first = Usage { at, turns: 0, counts: Counts::default(), thread_time: zero, process_time: zero };
+        let first = Usage { at, turns: 0, counts: BacklogCounts::default(), thread_time: zero, process_time: zero };
         assert_eq!(saturation.judge(first), None);
         let (thread_time, process_time) = (WINDOW.mul_f64(thread), WINDOW.mul_f64(process));
         let hint = saturation.judge(Usage { at: at + WINDOW, turns: 1000, counts, thread_time, process_time });
@@ -104,13 +104,14 @@ mod tests {
 
     #[test]
     fn turns_with_work_left_show_a_backlog_without_any_event() {
-        let has_hint = |turns_with_work_left| hint(2, 1.0, 1.0, Counts { events: 0, turns_with_work_left }).is_some();
+        let has_hint =
+            |turns_with_work_left| hint(2, 1.0, 1.0, BacklogCounts { events: 0, turns_with_work_left }).is_some();
         assert_eq!([100, 900].map(has_hint), [false, true]);
     }
 
     #[test]
     fn only_a_busy_loop_with_a_backlog_beside_a_free_core_gets_the_hint() {
-        let [few, many] = [1000, 8000].map(|events| Counts { events, turns_with_work_left: 0 });
+        let [few, many] = [1000, 8000].map(|events| BacklogCounts { events, turns_with_work_left: 0 });
         assert!(hint(4, 0.95, 1.5, many).unwrap().contains("used 1.5 of 4 cores; raise --net-threads"));
         assert_eq!(hint(4, 0.6, 1.5, many), None, "the loop has time");
         assert_eq!(hint(4, 0.99, 1.0, few), None, "the loop polls for one client");

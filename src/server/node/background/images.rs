@@ -263,6 +263,7 @@ impl Images {
 
     /// The copies take much memory.
     pub fn give_up_abandoned(&mut self, now: Moment, exits: &mut impl Exits) {
+        const { assert!(ABANDONED_AFTER.as_secs() == 10 * 60, "the message names the time") };
         let why =
             "the image was idle for 10 minutes, and took much memory, so this node has given it up; begin another one";
         self.forget(why, exits, |image| image.chunks.is_some() && image.asked_at + ABANDONED_AFTER <= now);

@@ -417,9 +417,9 @@ mod tests {
 
     /// For each request for a snapshot, whether it waits for its turn.
     #[derive(Default)]
-    struct Asked(Vec<bool>);
+    struct SnapshotRequestsSeen(Vec<bool>);
 
-    impl Exits for Asked {
+    impl Exits for SnapshotRequestsSeen {
         fn to_consensus(&mut self, event: ConsensusEvent) {
             self.0.push(matches!(event, ConsensusEvent::SnapshotNeedsTurn { .. }));
         }
@@ -432,7 +432,7 @@ mod tests {
     fn a_growing_log_first_asks_for_a_turn_and_then_for_a_snapshot_at_once() {
         let mut opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
         let (snapshotting, mut asked) =
-            (Snapshotting::new(opened.snapshots, Some(1_000_000), Pace::AtOnce), Asked::default());
+            (Snapshotting::new(opened.snapshots, Some(1_000_000), Pace::AtOnce), SnapshotRequestsSeen::default());
         for index in 1..=3 {
             let entries = vec![entry(index, 1, EntryKind::Commands, vec![0; 500_000].into())];
             let hard_state = Some(HardState { term: Term(1), vote: None });

@@ -235,7 +235,7 @@ impl Replica {
     }
 
     /// A snapshot from a member shows that the cluster has taken this node in, although the node knows no members yet.
-    pub(super) fn wait_for_admission(&self) -> Option<String> {
+    pub(super) fn admission_problem(&self) -> Option<String> {
         (self.awaits_a_cluster() && self.incomplete_state().is_none()).then(|| self.why_no_leader())
     }
 

@@ -45,7 +45,7 @@ impl Replica {
                 .chain(self.data_problem())
                 .chain(self.history_problem())
                 .chain(self.incompleteness())
-                .chain(self.wait_for_admission())
+                .chain(self.admission_problem())
                 .chain(self.silences(now))
                 .collect(),
             scrub: self.scrub,

@@ -135,7 +135,7 @@ impl Polls {
         }
         if pending.poll.watch.from <= Some(self.seen) && holds(Guard::PollFollowsRevision) {
             (pending.poll.watch.from, pending.poll.from_key) = (Some(self.seen.next()), Bytes::new());
-            // This can't wait for the search, because the set may get an older watch before that.
+            // Skip now, not in the next search. An older watch may join the set first, and must not skip these revisions.
             if pending.is_of_connection_set {
                 self.sets.skip_to(connection, self.seen.next());
             }
