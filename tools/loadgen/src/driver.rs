@@ -331,12 +331,24 @@ impl<'a> Driver<'a> {
             Verdict::Refused { code, applied } => {
                 self.report.on_failed(code, *applied);
                 self.slots[at].resume_at = now + PAUSE;
+                if code == "no_leader" && answered.leader.is_none() {
+                    self.seek_leader(at);
+                }
             }
         }
         let Some(leader) = &answered.leader else { return };
         let follows = self.settings.leader.is_some() && **leader != *self.slots[at].address;
         if follows && self.avoided.get(&**leader).is_none_or(|until| now >= *until) {
             self.slots[at].moves_to = Some(leader.to_string());
+        }
+    }
+
+    /// A removed node never learns of a leader again, so the connection must try the other nodes.
+    fn seek_leader(&mut self, at: usize) {
+        let slot = &mut self.slots[at];
+        if self.settings.leader.is_some() && self.settings.protocol == Protocol::Frames && slot.moves_to.is_none() {
+            slot.moves_to = Some(self.settings.addresses[slot.next % self.settings.addresses.len()].clone());
+            slot.next += 1;
         }
     }
 
@@ -436,7 +448,7 @@ mod tests {
     use std::net::TcpListener;
 
     use bytes::BytesMut;
-    use raftkv_base::api::{Outcome, Reply};
+    use raftkv_base::api::{ErrorCode, Outcome, Reply};
     use raftkv_base::{NodeId, Revision};
 
     use super::*;
@@ -445,6 +457,10 @@ mod tests {
 
     /// Answers every write, but closes a connection once, in place of answer number `hang_up_at`. 0: never.
     fn server(hang_up_at: u64) -> String {
+        server_with(hang_up_at, |revision| Reply { result: Ok(Outcome::Put { revision }), leader: None })
+    }
+
+    fn server_with(hang_up_at: u64, reply_at: fn(Revision) -> Reply) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (mut left, mut revision) = (hang_up_at, Revision(0));
@@ -460,7 +476,7 @@ mod tests {
                             break 'connection;
                         }
                         revision = revision.next();
-                        let reply = Reply { result: Ok(Outcome::Put { revision }), leader: None };
+                        let reply = reply_at(revision);
                         let mut out = BytesMut::new();
                         raftkv_wire::encode_reply(asked.id, asked.style, &reply, NodeId::new(1).unwrap(), &mut out);
                         stream.write_all(&out).unwrap();
@@ -504,6 +520,17 @@ mod tests {
         let report = drive(server(0), None, 5000);
         assert_eq!(report["writes"]["count"], 5000);
         assert_eq!(report["errors"], serde_json::json!({}));
+    }
+
+    #[test]
+    fn the_load_leaves_a_former_leader_that_knows_no_successor() {
+        let removed =
+            server_with(0, |_| Reply::refused(ErrorCode::NoLeader, "the cluster has removed this node", None));
+        let settings = Settings { leader: Some(removed.clone()), ..settings(vec![removed, server(0)], None) };
+        let (mut mixer, mut report) = (Mixer::new(plan()), Report::default());
+        let elapsed = Driver::new(settings, &mut mixer, &mut report, Until::Count(200)).unwrap().run(|_| ()).unwrap();
+        let report = report.json(serde_json::json!({}), elapsed);
+        assert!(report["writes"]["count"].as_u64().unwrap() > 150, "{report}");
     }
 
     #[test]
