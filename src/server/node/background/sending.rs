@@ -1,8 +1,8 @@
 //! Paces the snapshots that this node sends to other nodes, and the old log that it sends to learners. It only keeps the requests
 //! and the time; it reads no file.
 //!
-//! While clients write, all transfers together get [`BYTES_PER_SECOND`], and twice the growth of the log in addition. So
-//! the pace never keeps a receiver from gaining on the log. A receiver asks for one part at a time, so a distant one gets
+//! While clients write, all transfers together get [`BYTES_PER_SECOND`], and in addition the growth of the log: once for
+//! each waiting request, and once more. So the pace never keeps a receiver from gaining on the log. A receiver asks for one part at a time, so a distant one gets
 //! larger parts. It still gets at most `SNAPSHOT_PART_BYTES` in each round trip.
 
 use std::collections::VecDeque;
@@ -59,7 +59,8 @@ impl Sending {
         if grown > 0 {
             self.paced_until = now + QUIET_AFTER;
         }
-        let earned = PART_BYTES.max((elapsed.as_secs_f64() * BYTES_PER_SECOND as f64) as u64) + 2 * grown;
+        let for_growth = (self.asked.len() as u64 + 1) * grown;
+        let earned = PART_BYTES.max((elapsed.as_secs_f64() * BYTES_PER_SECOND as f64) as u64) + for_growth;
         let bytes_max = if now < self.paced_until { earned.next_multiple_of(BLOCK_BYTES) } else { u64::MAX };
         Some((self.asked.pop_front()?, bytes_max))
     }
@@ -97,6 +98,15 @@ mod tests {
         assert_eq!([fast, slow].map(|round_trip| mebibytes_sent(round_trip, 1)), [66, 25]);
         assert!((66..69).contains(&mebibytes_sent(Duration::from_micros(3800), 1)));
         assert!((264..268).contains(&mebibytes_sent(fast, 100)));
+    }
+
+    #[test]
+    fn each_of_many_receivers_gets_more_than_the_log_grows_between_its_turns() {
+        let mut sending = Sending::default();
+        (2..=8).map(request).for_each(|wanted| sending.ask(wanted));
+        let grown = 100_000;
+        let (_, bytes_max) = sending.take_due(Moment::ZERO + PART_INTERVAL, grown).unwrap();
+        assert!(bytes_max > 7 * grown, "{bytes_max}");
     }
 
     #[test]
