@@ -182,7 +182,7 @@ pub struct NodeArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = limits::HISTORY_AGE.as_secs(), value_parser = number::<u64>(HISTORY_SECONDS))]
     pub history_seconds: u64,
 
-    /// Memory that the node may use, in MiB. Name a part of the machine's memory if several nodes share the machine
+    /// Memory that the node may use, in MiB; at least 64. Name a part of the machine's memory if several nodes share the machine
     /// [default: the memory of the machine, or the limit of the control group]
     #[arg(long, value_name = "MIB", value_parser = number::<u64>(MEMORY_MIB))]
     pub memory_mib: Option<u64>,

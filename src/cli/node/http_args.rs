@@ -28,7 +28,7 @@ pub struct HttpArgs {
     #[arg(long, value_name = "HOST:PORT")]
     http_advertise: Option<Address>,
 
-    /// Most connections to the HTTP port. They get a sixth of the limit on open files at most
+    /// Most connections to the HTTP port. The limit on open files must be six times as high, plus 64
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
     #[arg(default_value_t = HTTP_CONNECTIONS_MAX)]
     pub http_connections_max: usize,
