@@ -20,7 +20,7 @@ use raftkv_auth::logins::JobResult;
 use raftkv_base::api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
-use raftkv_base::{Entry, LogIndex, Moment, NodeId, PersistSeq, Shortage};
+use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Shortage};
 use raftkv_disk::LoadedState;
 use raftkv_raft::{Body, DiskEvent};
 
@@ -31,7 +31,7 @@ use super::background::snapshotting::EndedSnapshot;
 use super::end::{End, Ender};
 use super::exits::{Channels, Exits};
 use super::logging::journal::Journal;
-use super::replica::{Effects, MemoryUse, Replica};
+use super::replica::{Effects, LogGrowth, MemoryUse, Replica};
 use super::scripts::ScriptResult;
 use super::wal::WalEvent;
 use crate::metrics::{ConsensusMeter, Stages};
@@ -59,10 +59,8 @@ pub enum ConsensusEvent {
     },
     /// A snapshot must begin now.
     SnapshotDue,
-    /// The log has grown enough for a snapshot, which may wait for those of other nodes. The last one ends with `newest`.
-    SnapshotNeedsTurn {
-        newest: LogIndex,
-    },
+    /// The log has grown enough for a snapshot.
+    LogGrown(LogGrowth),
     /// Whether the background thread is writing a snapshot.
     SnapshotWriting(bool),
     /// A snapshot for which clients may wait.
@@ -229,7 +227,7 @@ impl Consensus {
             ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory, &mut self.effects),
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
-            ConsensusEvent::SnapshotNeedsTurn { newest } => self.replica.await_turn(now, newest, &mut self.effects),
+            ConsensusEvent::LogGrown(growth) => self.replica.on_log_grown(now, growth, &mut self.effects),
             ConsensusEvent::SnapshotWriting(is_writing) => self.replica.on_writing(now, is_writing, &mut self.effects),
             ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
             ConsensusEvent::Answered { request, result } => {

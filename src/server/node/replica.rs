@@ -65,6 +65,8 @@ use raftkv_raft::{DiskEvent, Health, Input, Outputs, Raft, StateDigest};
 use requests::about_node::NodeRequests;
 use scripts::Scripts;
 use snapshots::SnapshotRequests;
+pub use snapshots::catching_up::LogGrowth;
+use snapshots::catching_up::PostponedSnapshot;
 use snapshots::turns::SnapshotTurns;
 use time::calendar::Calendar;
 use time::cluster_clock::ClusterClock;
@@ -176,6 +178,7 @@ pub struct Replica {
     served_by: (Term, Option<NodeId>),
     snapshot_requests: SnapshotRequests,
     turns: SnapshotTurns,
+    postponed_snapshot: Option<PostponedSnapshot>,
     node_requests: NodeRequests,
     /// The last node that has sent its data, and how much of that is installed, in percent.
     state_from: Option<(NodeId, u64)>,
@@ -256,6 +259,7 @@ impl Replica {
             served_by: (Term::ZERO, None),
             snapshot_requests: SnapshotRequests::default(),
             turns: SnapshotTurns::default(),
+            postponed_snapshot: None,
             node_requests: NodeRequests::default(),
             state_from: None,
             snapshot_is_damaged: false,
@@ -562,6 +566,7 @@ impl Replica {
         self.tend_members(now, effects);
         self.update_budget(now);
         self.maybe_defragment(now);
+        self.tend_postponed_snapshot(now, effects);
         self.tend_turns(now, effects);
         self.maybe_trim(now, effects);
         self.maybe_expire(now, effects);

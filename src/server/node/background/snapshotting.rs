@@ -1,7 +1,7 @@
 //! Takes snapshots of the state on the background thread, and drops the log that they replace.
 //!
 //! When the log has grown enough, this thread asks consensus for a frozen copy of the state. Consensus may first wait for
-//! this node's turn. The thread writes the copy in small steps. Between two steps it rests, and does its other work.
+//! this node's turn, or until the node has caught up. The thread writes the copy in small steps. Between two steps it rests, and does its other work.
 //!
 //! A client may ask for a snapshot although nothing has changed since the last one. The thread then reads the snapshots
 //! again before it answers, because the disk may have damaged them.
@@ -20,6 +20,7 @@ use raftkv_raft::{DiskEvent, SnapshotRead};
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
 use crate::node::exits::Exits;
+use crate::node::replica::LogGrowth;
 
 /// The pause before the next look at a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
@@ -194,10 +195,10 @@ impl Snapshotting {
     pub fn on_growth(&self, exits: &mut impl Exits) {
         let Some(bytes_min) = self.log_bytes_min.filter(|_| self.job.is_none()) else { return };
         if self.snapshots.is_overdue(bytes_min) {
-            exits.to_consensus(ConsensusEvent::SnapshotDue);
+            exits.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Overdue));
         } else if self.snapshots.is_due(bytes_min) {
             let newest = self.snapshots.newest().unwrap_or_default().index;
-            exits.to_consensus(ConsensusEvent::SnapshotNeedsTurn { newest });
+            exits.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Due { newest }));
         }
     }
 
@@ -421,7 +422,7 @@ mod tests {
 
     impl Exits for SnapshotRequestsSeen {
         fn to_consensus(&mut self, event: ConsensusEvent) {
-            self.0.push(matches!(event, ConsensusEvent::SnapshotNeedsTurn { .. }));
+            self.0.push(matches!(event, ConsensusEvent::LogGrown(LogGrowth::Due { .. })));
         }
         fn to_wal(&mut self, _: WalEvent) {}
         fn to_background(&mut self, _: BackgroundEvent) {}

@@ -131,7 +131,8 @@ impl Replica {
     /// and about the progress. So this is a problem only in the status.
     pub(super) fn incompleteness(&self) -> Option<String> {
         if let Some((from, percent)) = self.incomplete_state() {
-            return Some(format!("it gets its data from node {from}: {percent} %"));
+            let stage = if self.is_loading_state() { "; they are on its disk, and it loads them" } else { "" };
+            return Some(format!("it gets its data from node {from}: {percent} %{stage}"));
         }
         if self.lacks_snapshot() {
             return Some(without_snapshot("its disk"));

@@ -9,6 +9,7 @@
 //! A large snapshot takes longer than a request may wait. The client then gets `timeout`, and sends the request again. So
 //! a client that gives up leaves nothing behind for longer than that time.
 
+pub(crate) mod catching_up;
 pub(crate) mod freeze;
 pub(super) mod turns;
 

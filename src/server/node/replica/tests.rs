@@ -1,6 +1,7 @@
 //! Which answers clients get from a replica, and when.
 
 mod access;
+mod catching_up;
 mod expiry;
 mod former_leader;
 mod images;

@@ -60,6 +60,7 @@ impl Replica {
             effects.frozen = self.freeze();
         }
         if effects.raft.adopted.take().is_some() {
+            self.postponed_snapshot = None;
             let old = self.served.write().store.take_data();
             // A read that is confirmed now must wait for the new state.
             self.applied = LogIndex::ZERO;
@@ -73,6 +74,11 @@ impl Replica {
         self.state_from = from.map(|from| (from, percent));
     }
 
+    /// Whether another node's snapshot is installed on the disk, but is not in the memory yet.
+    pub(crate) fn is_loading_state(&self) -> bool {
+        self.raft.lacks_state() && !self.raft.needs_snapshot()
+    }
+
     /// Whether the state comes from another node, and is not there yet.
     pub(crate) fn awaits_data(&self) -> bool {
         self.raft.needs_snapshot() || self.raft.lacks_state()
@@ -81,8 +87,7 @@ impl Replica {
     /// The node whose data this node is getting, and how much of it is installed, in percent.
     pub(crate) fn incomplete_state(&self) -> Option<(NodeId, u64)> {
         let source = self.raft.state_source();
-        let is_loading = self.raft.lacks_state() && !self.raft.needs_snapshot();
-        let is_current = |(from, _): &(NodeId, u64)| source == Some(*from) || is_loading;
+        let is_current = |(from, _): &(NodeId, u64)| source == Some(*from) || self.is_loading_state();
         self.state_from.filter(is_current).or(source.map(|from| (from, 0)))
     }
 

@@ -39,7 +39,7 @@ pub(crate) struct SnapshotTurns {
 
 impl Replica {
     /// The log has grown enough for a snapshot. The last one ends with the entry `newest`.
-    pub fn await_turn(&mut self, now: Moment, newest: LogIndex, effects: &mut Effects) {
+    pub(crate) fn await_turn(&mut self, now: Moment, newest: LogIndex, effects: &mut Effects) {
         let members = self.raft.view().members;
         if !members.is_voter(self.id) || members.voting().all(|member| member.id == self.id) {
             self.on_snapshot_due(effects);
@@ -49,6 +49,9 @@ impl Replica {
     }
 
     pub fn on_writing(&mut self, now: Moment, is_writing: bool, effects: &mut Effects) {
+        if is_writing {
+            self.postponed_snapshot = None;
+        }
         let has_new_wish = !is_writing && matches!(self.turns.own, SnapshotPhase::Waiting { .. });
         if !has_new_wish {
             self.enter_phase(now, if is_writing { SnapshotPhase::Writing } else { SnapshotPhase::Idle }, effects);

@@ -388,6 +388,18 @@ fn a_node_that_gets_the_log_after_all_asks_for_no_more_snapshots() {
     }
 }
 
+/// The operator may stop the sender then.
+#[test]
+fn a_node_says_when_it_only_loads_the_data_that_it_has_got() {
+    let mut rig = lagging();
+    rig.receive(2, 2, part(id(9, 2), 0));
+    rig.turn(|replica, _, _| replica.on_state_progress(33));
+    adopt(&mut rig);
+    rig.turn(|replica, _, _| replica.on_state_progress(79));
+    let problems = super::problems::status(&mut rig).problems;
+    assert_eq!(problems, ["it gets its data from node 2: 79 %; they are on its disk, and it loads them"]);
+}
+
 /// The old state was found to be damaged while the new one is being loaded. The log before entry 9 is gone already.
 #[test]
 fn a_snapshot_never_takes_back_the_one_that_is_being_loaded() {

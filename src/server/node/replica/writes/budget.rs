@@ -106,6 +106,11 @@ impl Replica {
         self
     }
 
+    /// Whether the data could double without danger.
+    pub(crate) fn has_room_for_a_copy(&self) -> bool {
+        self.budget.own.is_none_or(|bytes_max| self.served.store().view().bytes() <= bytes_max / 3)
+    }
+
     /// A small node must keep its memory for the data.
     pub(crate) fn watch_sets_bytes_max(&self) -> usize {
         let share = self.budget.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
@@ -226,6 +231,8 @@ impl Replica {
             None | Some(0) => format!(
                 "the data take {taken} and have reached their limit, {limit}: writes that add data get no_space; {way_out}"
             ),
+            // Another problem says that the memory limits the writes.
+            Some(_) if !self.has_memory() => format!("the data take {taken} of {limit}; {way_out}"),
             Some(room) => format!(
                 "the data take {taken}, {} % of {limit}: there is room for {} more, and a write that adds more than that \
                  gets no_space; {way_out}",
@@ -478,6 +485,11 @@ mod tests {
         let problem = |rig: &Rig| rig.replica.data_problem().expect("a warning");
         let said = problem(&rig);
         assert!(said.contains(", 80 % of the") && said.contains("there is room for less than 0.1 MiB more"), "{said}");
+        rig.replica.on_memory(Some(MemoryUse { resident: 95_000, limit: 100_000 }));
+        rig.tick();
+        assert!(!problem(&rig).contains("room for"), "{}", problem(&rig));
+        rig.replica.on_memory(None);
+        rig.tick();
         rig.receive(
             4,
             3,

@@ -1,0 +1,81 @@
+//! Postpones the snapshot for a grown log while a well-filled node catches up.
+//!
+//! A frozen state keeps the old value of each key that changes. A node that applies a backlog changes its keys much faster than it
+//! writes them, so it could need twice the memory of its data. Refusing writes does not help, because the backlog is committed.
+//!
+//! The node measures its backlog in *rounds*. A round ends when the node has applied all entries that it knew of at its beginning.
+//!
+//! | event during a round | result |
+//! |---|---|
+//! | the round ends within [`ROUND_MAX`] | the snapshot goes on |
+//! | the round ends later | another round begins |
+//! | the disk is short of room, or the snapshot has waited for [`WAIT_MAX`] | the snapshot goes on |
+//! | another snapshot begins, or replaces the state | the snapshot is dropped; further growth of the log asks again |
+
+use std::time::Duration;
+
+use raftkv_base::{LogIndex, Moment};
+
+use crate::node::replica::{Effects, Replica};
+
+/// A node that applies its backlog within this time has caught up.
+const ROUND_MAX: Duration = Duration::from_millis(200);
+/// A node that never catches up must still drop its log.
+const WAIT_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// How much the log has grown since the last snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogGrowth {
+    /// The snapshot may wait for those of other nodes. The last one ends with `newest`.
+    Due {
+        newest: LogIndex,
+    },
+    Overdue,
+}
+
+#[derive(Debug)]
+pub(crate) struct PostponedSnapshot {
+    growth: LogGrowth,
+    since: Moment,
+    round_since: Moment,
+    round_last: LogIndex,
+}
+
+impl Replica {
+    pub fn on_log_grown(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {
+        if let Some(postponed) = &mut self.postponed_snapshot {
+            postponed.growth = growth;
+        } else if self.has_room_for_a_copy() {
+            self.go_on_with_snapshot(now, growth, effects);
+        } else {
+            let round_last = self.last_known_index();
+            self.postponed_snapshot = Some(PostponedSnapshot { growth, since: now, round_since: now, round_last });
+        }
+    }
+
+    pub(crate) fn tend_postponed_snapshot(&mut self, now: Moment, effects: &mut Effects) {
+        let Some(mut postponed) = self.postponed_snapshot.take() else { return };
+        // A new leader may have cut the log.
+        let has_round_ended = self.applied >= postponed.round_last.min(self.last_known_index());
+        let has_caught_up = has_round_ended && now.since(postponed.round_since) <= ROUND_MAX;
+        if has_caught_up || self.shortage.is_some() || now.since(postponed.since) >= WAIT_MAX {
+            return self.go_on_with_snapshot(now, postponed.growth, effects);
+        }
+        if has_round_ended {
+            postponed.round_since = now;
+            postponed.round_last = self.last_known_index();
+        }
+        self.postponed_snapshot = Some(postponed);
+    }
+
+    fn last_known_index(&self) -> LogIndex {
+        self.raft.view().last.max(self.raft.leader_commit())
+    }
+
+    fn go_on_with_snapshot(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {
+        match growth {
+            LogGrowth::Due { newest } => self.await_turn(now, newest, effects),
+            LogGrowth::Overdue => self.on_snapshot_due(effects),
+        }
+    }
+}

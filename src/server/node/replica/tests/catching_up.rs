@@ -1,0 +1,64 @@
+//! When a node with a backlog begins the snapshot for its grown log.
+
+use std::time::Duration;
+
+use raftkv_base::{EntryKind, Envelope, Operation, Shortage};
+
+use super::snapshot_requests::following;
+use crate::node::replica::LogGrowth;
+use crate::node::replica::testing::{Rig, entry, noop};
+
+/// A follower with a value of 1,000 bytes in entry 5. The leader has committed entry 7.
+fn behind(data_bytes_max: u64) -> Rig {
+    let mut rig = following();
+    rig.replica = rig.replica.limited(Some(data_bytes_max));
+    let commands = vec![Operation::Put { key: "k".into(), value: vec![0; 1000].into() }.into()];
+    let data = raftkv_wire::encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
+    rig.append(2, 2, (4, 2), vec![entry(5, 2, EntryKind::Commands, data)], 7);
+    rig
+}
+
+fn freezes_for_overdue_log(rig: &mut Rig) -> bool {
+    rig.turn(|replica, now, effects| replica.on_log_grown(now, LogGrowth::Overdue, effects)).frozen.is_some()
+}
+
+fn freezes_after(rig: &mut Rig, ms: u64) -> bool {
+    rig.now = rig.now + Duration::from_millis(ms);
+    rig.tick().frozen.is_some()
+}
+
+#[test]
+fn a_node_with_room_for_a_copy_of_its_data_does_not_wait() {
+    assert!(freezes_for_overdue_log(&mut behind(10_000)));
+}
+
+#[test]
+fn a_full_node_waits_until_it_applies_its_backlog_in_a_short_round() {
+    let mut rig = behind(2000);
+    assert!(!freezes_for_overdue_log(&mut rig) && !freezes_after(&mut rig, 500));
+    rig.append(2, 2, (5, 2), vec![noop(6, 2), noop(7, 2)], 8);
+    assert!(!freezes_after(&mut rig, 10), "the first round was long");
+    assert!(!freezes_after(&mut rig, 10), "entry 8 is missing");
+    rig.append(2, 2, (7, 2), vec![noop(8, 2)], 9);
+    assert!(freezes_after(&mut rig, 10));
+    assert!(!freezes_after(&mut rig, 10));
+}
+
+#[test]
+fn the_wait_ends_after_five_minutes_or_when_the_disk_is_short_of_room() {
+    let mut rig = behind(2000);
+    assert!(!freezes_for_overdue_log(&mut rig) && !freezes_after(&mut rig, 299_000));
+    assert!(freezes_after(&mut rig, 1000));
+
+    assert!(!freezes_for_overdue_log(&mut rig));
+    rig.replica.on_shortage(Some(Shortage { is_full: true, what: "no space is left".into() }));
+    assert!(freezes_after(&mut rig, 10));
+}
+
+#[test]
+fn another_snapshot_takes_the_place_of_the_postponed_one() {
+    let mut rig = behind(2000);
+    assert!(!freezes_for_overdue_log(&mut rig));
+    rig.turn(|replica, now, effects| replica.on_writing(now, true, effects));
+    assert!(!freezes_after(&mut rig, 300_000));
+}
