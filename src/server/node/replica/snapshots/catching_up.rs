@@ -3,7 +3,7 @@
 //! A frozen state keeps the old value of each key that changes. A node that applies a backlog changes its keys much faster than it
 //! writes them, so it could need twice the memory of its data. Refusing writes does not help, because the backlog is committed.
 //!
-//! The node measures its backlog in *rounds*. A round ends when the node has applied all entries that it knew of at its beginning.
+//! The node measures its backlog in *rounds*. A round ends when the node has applied the backlog that it had at its beginning.
 //!
 //! | event during a round | result |
 //! |---|---|
@@ -48,28 +48,32 @@ impl Replica {
         } else if self.has_room_for_a_copy() {
             self.go_on_with_snapshot(now, growth, effects);
         } else {
-            let round_last = self.last_known_index();
+            let round_last = self.end_of_backlog();
             self.postponed_snapshot = Some(PostponedSnapshot { growth, since: now, round_since: now, round_last });
         }
     }
 
     pub(crate) fn tend_postponed_snapshot(&mut self, now: Moment, effects: &mut Effects) {
         let Some(mut postponed) = self.postponed_snapshot.take() else { return };
-        // A new leader may have cut the log.
-        let has_round_ended = self.applied >= postponed.round_last.min(self.last_known_index());
+        // The end of the log may have turned out to be uncommitted.
+        let has_round_ended = self.applied >= postponed.round_last.min(self.end_of_backlog());
         let has_caught_up = has_round_ended && now.since(postponed.round_since) <= ROUND_MAX;
         if has_caught_up || self.shortage.is_some() || now.since(postponed.since) >= WAIT_MAX {
             return self.go_on_with_snapshot(now, postponed.growth, effects);
         }
         if has_round_ended {
             postponed.round_since = now;
-            postponed.round_last = self.last_known_index();
+            postponed.round_last = self.end_of_backlog();
         }
         self.postponed_snapshot = Some(postponed);
     }
 
-    fn last_known_index(&self) -> LogIndex {
-        self.raft.view().last.max(self.raft.leader_commit())
+    /// Uncommitted entries are no backlog: under full load, each round would wait for their disks. But after its start, a node
+    /// does not know yet how much of its log is committed.
+    fn end_of_backlog(&self) -> LogIndex {
+        let (view, leader_commit) = (self.raft.view(), self.raft.leader_commit());
+        let knows_commit = leader_commit > LogIndex::ZERO || self.has_applied_own_entry();
+        if knows_commit { view.commit.max(leader_commit) } else { view.last }
     }
 
     fn go_on_with_snapshot(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {

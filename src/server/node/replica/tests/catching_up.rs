@@ -45,6 +45,13 @@ fn a_full_node_waits_until_it_applies_its_backlog_in_a_short_round() {
 }
 
 #[test]
+fn uncommitted_entries_delay_no_snapshot() {
+    let mut rig = behind(2000);
+    rig.append(2, 2, (5, 2), (6..=9).map(|index| noop(index, 2)).collect(), 7);
+    assert!(freezes_for_overdue_log(&mut rig) || freezes_after(&mut rig, 10));
+}
+
+#[test]
 fn the_wait_ends_after_five_minutes_or_when_the_disk_is_short_of_room() {
     let mut rig = behind(2000);
     assert!(!freezes_for_overdue_log(&mut rig) && !freezes_after(&mut rig, 299_000));
