@@ -372,6 +372,8 @@ guards! {
     WatchResumesAfterLast,
     /// A waiting poll moves past the revisions without a change for it, so a trim of those does not end the watch.
     PollFollowsRevision,
+    /// A watcher gets the page of a shared poll only if it lacks every change in that page.
+    SharedPageFits,
     /// While anything can expire, the leader stamps the log now and then. So a restart does not begin a lifetime again.
     TimeInLog,
     /// The leader proposes an expiry as soon as it is due, and not with the next periodic stamp.

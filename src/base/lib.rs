@@ -40,6 +40,8 @@ pub mod moment;
 #[doc(hidden)]
 pub mod packing;
 #[doc(hidden)]
+pub mod page_encodings;
+#[doc(hidden)]
 pub mod past;
 #[doc(hidden)]
 pub mod prefetch;
@@ -107,6 +109,7 @@ pub use self::{
     ids::{ClusterId, InstanceId, PersistSeq},
     members::{Joining, Member, Members, Moved},
     moment::Moment,
+    page_encodings::{PageEncodings, PageForm},
     random::Random,
     range::{KeyRange, Order, Scan, ScanContent, ScanPage},
     record::{Found, Record, RecordMaker, RecordParts},

@@ -281,6 +281,8 @@ pub const CHANGE_PAGE_CHANGES_MAX: usize = SCAN_VISITS_MAX + TRANSACTION_KEYS_MA
 /// follows at once.
 pub const TURN_POLLS_MAX: usize = 256;
 pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
+/// The pages of shared polls that wait in one loop for their push. Reached: the watchers of a further page poll alone.
+pub const SHARED_PAGES_BYTES_MAX: usize = 4 * CHANGE_PAGE_BYTES_MAX;
 
 // ---- TLS ---------------------------------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::api::Error;
 use super::limits::FOUND_OVERHEAD_BYTES;
+use super::page_encodings::EncodingsLink;
 use super::{Found, KeyRange, LeaseId, Revision};
 
 /// Selects the changes that a watcher gets.
@@ -99,6 +100,12 @@ pub struct WatchPoll {
 }
 
 impl WatchPoll {
+    /// A poll that does not wait.
+    #[doc(hidden)]
+    pub fn of(watch: Watch) -> WatchPoll {
+        WatchPoll { watch, ..WatchPoll::default() }
+    }
+
     /// The same poll with another [`WatchPoll::wait`].
     #[doc(hidden)]
     pub fn waiting(self, wait: Duration) -> WatchPoll {
@@ -127,12 +134,13 @@ pub struct ChangePage {
     pub next: Revision,
     /// Usually empty. Otherwise the revision `next` is too large for one page, and continues with this key.
     pub next_key: Bytes,
+    pub(crate) encodings: EncodingsLink,
 }
 
 impl ChangePage {
     #[doc(hidden)]
     pub fn new(changes: Vec<Change>, next: Revision, next_key: Bytes) -> ChangePage {
-        ChangePage { changes, next, next_key }
+        ChangePage { changes, next, next_key, encodings: EncodingsLink::default() }
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_base::api::{ChangePage, ErrorCode, KeyRange, Order, Outcome, Watch, WatchCursor};
-use raftkv_base::{Revision, api};
+use raftkv_base::{PageForm, Revision, api};
 use raftkv_server::net::Circumstances;
 
 use super::query::{self, Query};
@@ -91,7 +91,8 @@ fn poll(mut cursor: WatchCursor, opening: Option<Opening>) -> Handled {
             if opening.is_some() {
                 stream_head(EVENT_STREAM).write_head(&mut out);
             }
-            write_events(&page, &mut out).expect("the buffer grows");
+            let encode = |out: &mut BytesMut| write_events(&page, out).expect("the buffer grows");
+            page.write_as(PageForm::ServerSentEvents, &mut out, encode);
             cursor.advance(revision, &page);
             Ok(HttpStep::Stream(out.into(), Some(Box::new(poll(cursor, None)?))))
         }

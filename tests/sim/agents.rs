@@ -233,7 +233,7 @@ impl Call {
 
 impl World {
     pub fn start_agents(&mut self) {
-        let behaviours: [Box<dyn Behaviour>; 10] = [
+        let behaviours: [Box<dyn Behaviour>; 13] = [
             Box::<Counter>::default(),
             Box::new(Scripter),
             Box::new(Scripter),
@@ -241,6 +241,9 @@ impl World {
             Box::<Tenant>::default(),
             Box::<Watcher>::default(),
             Box::new(Watcher::of_laggards()),
+            Box::new(Watcher::in_crowd()),
+            Box::new(Watcher::in_crowd()),
+            Box::new(Watcher::in_crowd()),
             Box::<LockCandidate>::default(),
             Box::<LockCandidate>::default(),
             Box::<LockCandidate>::default(),

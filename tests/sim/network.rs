@@ -8,6 +8,7 @@
 
 mod links;
 mod moves;
+mod polls;
 mod serving;
 mod sessions;
 mod shown;

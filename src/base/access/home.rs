@@ -218,6 +218,7 @@ impl Home {
             Outcome::Routine(result) => self.leave_instruction(&mut result.returned),
             Outcome::WatchSet { page, .. } => page.events.iter_mut().for_each(|(change, _)| self.leave_key(&mut change.key)),
             Outcome::Changes { page, .. } => {
+                page.unshare();
                 page.changes.iter_mut().for_each(|change| self.leave_key(&mut change.key));
                 self.leave_key(&mut page.next_key);
             }

@@ -67,7 +67,7 @@ pub fn page_to_proto(page: &ChangePage) -> proto::ChangePage {
 
 pub fn page_from_proto(page: proto::ChangePage) -> ChangePage {
     let changes = page.changes.into_iter().map(change_from_proto).collect();
-    ChangePage { changes, next: Revision(page.next), next_key: page.next_key }
+    ChangePage::new(changes, Revision(page.next), page.next_key)
 }
 
 pub fn set_call_to_proto(call: &WatchSetCall) -> proto::WatchSetCall {

@@ -18,6 +18,7 @@
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
 //! | `sessions` | the same loop for the HTTP port, on a thread of its own |
 //! | `loop_group` | several loops for one port, if the operator asks for them |
+//! | `shared_polls`, `pushing` | one poll for all watchers of the same keys; the writes of its page |
 //! | `flights` | notices slow requests, and builds the timelines of traced ones |
 //! | `local`, `roster` | what other threads may know; the members for them |
 //! | `limits` | the limits of this thread, so that tests can lower them |
@@ -45,8 +46,10 @@ mod limits;
 mod local;
 mod loop_group;
 mod peers;
+mod pushing;
 mod roster;
 mod sessions;
+mod shared_polls;
 #[cfg(test)]
 mod tests;
 
@@ -81,6 +84,7 @@ pub use roster::SharedRoster;
 pub use sessions::{
     Answer, Circumstances, ClientSession, Desk, Remote, SessionSettings, Standing, Tag, Visit, is_ticket,
 };
+pub use shared_polls::{PollAnswer, SharedPolls, is_shared_poll};
 
 use crate::metrics::Stages;
 use crate::reads::Served;

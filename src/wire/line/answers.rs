@@ -8,7 +8,7 @@ use raftkv_base::api::{
     TimeLeft, TransactionResult, Written,
 };
 use raftkv_base::views::{ActionResultView, OutcomeView};
-use raftkv_base::{brief, counted};
+use raftkv_base::{PageForm, brief, counted};
 
 use super::quote::{sentence, write_key, write_value};
 use super::timelines::timelines_text;
@@ -76,7 +76,9 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         OutcomeView::Lease { result: LeaseResult::Granted(id), .. } => write_line(out, "", &id.to_string()),
         OutcomeView::Lease { .. } | OutcomeView::LoggedIn(_) => out.put_slice(b"OK\n"),
         OutcomeView::TimeLeft { left, .. } => write_line(out, "", &left.map_or("(nil)".to_string(), time_left_text)),
-        OutcomeView::Changes { page, .. } => page.changes.iter().for_each(|change| write_change(change, out)),
+        OutcomeView::Changes { page, .. } => {
+            page.write_as(PageForm::Lines, out, |out| page.changes.iter().for_each(|change| write_change(change, out)))
+        }
         OutcomeView::Status(status) => write_status(status, out),
         OutcomeView::Latency(latency) => write_latency(latency, out),
         OutcomeView::Trace(timelines) => {

@@ -97,7 +97,7 @@ impl Lines {
                 self.begin(PagedAnswer { rest: Unlisted::Versions(versions), read_by: ReadBy::Leader })
             }
             Ok(LineCommand::Watch(watch)) => {
-                let watch = Box::new(WatchAnswer::new(watch));
+                let mut watch = Box::new(WatchAnswer::new(watch));
                 let request = watch.next_poll();
                 self.open_answers_bytes += watch.cursor.held_bytes();
                 self.open.push(OpenAnswer::Watch(watch));

@@ -14,16 +14,25 @@ pub struct WatchAnswer {
     pub cursor: WatchCursor,
     /// Another command follows. The watch ends as soon as it has delivered all changes so far.
     pub is_ending: bool,
+    /// The open poll was made after that command. The page of an earlier poll may have waited, and may lack newer changes.
+    is_poll_after_end: bool,
     has_begun: bool,
     written_bytes: usize,
 }
 
 impl WatchAnswer {
     pub fn new(watch: Watch) -> WatchAnswer {
-        WatchAnswer { cursor: WatchCursor::new(watch), is_ending: false, has_begun: false, written_bytes: 0 }
+        WatchAnswer {
+            cursor: WatchCursor::new(watch),
+            is_ending: false,
+            is_poll_after_end: false,
+            has_begun: false,
+            written_bytes: 0,
+        }
     }
 
-    pub fn next_poll(&self) -> Request {
+    pub fn next_poll(&mut self) -> Request {
+        self.is_poll_after_end = self.is_ending;
         self.cursor.request(if self.is_ending { Duration::ZERO } else { POLL_WAIT_MAX })
     }
 
@@ -36,7 +45,8 @@ impl WatchAnswer {
                 self.written_bytes += out.len() - start;
                 self.cursor.advance(*revision, page);
                 self.has_begun = true;
-                let ends = self.is_ending && page.next > *revision;
+                let is_current = self.is_poll_after_end || page.changes.is_empty();
+                let ends = self.is_ending && is_current && page.next > *revision;
                 out.extend_from_slice(if ends { b"END\n" } else { b"" });
                 !ends
             }

@@ -99,6 +99,28 @@ fn a_watch_resumes_after_the_last_event_and_ends_with_its_node() {
 }
 
 #[test]
+fn watches_of_the_same_keys_get_the_events_from_their_own_revisions_on() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put w/a 1");
+    let open = |from: u64| {
+        let mut talk = Talk(BufReader::new(connect(&site.http(1))));
+        talk.say(&format!("GET /v1/watch?prefix=w/&from={from} HTTP/1.1\n")).hear("HTTP/1.1 200 OK");
+        while !talk.line().is_empty() {}
+        talk.hear(&format!("id: {}\n\n", from - 1));
+        talk
+    };
+    let (mut early, mut late) = ([2; 3].map(open), [3; 2].map(open));
+    let event = |revision: u64| json!({ "event": "DELETE", "key": "w/a", "more": false, "revision": revision });
+    site.succeed("raftkv delete w/a");
+    early.iter_mut().for_each(|talk| talk.hear(&format!("id: 2\ndata: {}\n", event(2))));
+    site.succeed("raftkv put w/a 3");
+    for talk in early.iter_mut().chain(&mut late) {
+        let next = std::iter::repeat_with(|| talk.line()).find(|line| line.starts_with("data:")).unwrap();
+        assert!(next.contains(r#""revision":3"#) && next.contains(r#""event":"PUT""#), "{next}");
+    }
+}
+
+#[test]
 fn requests_on_one_connection_keep_their_order_until_a_length_is_doubtful() {
     let site = Site::prepare(1).start(&[]);
     let put = |headers| format!("PUT /v1/kv/k HTTP/1.1\r\nX-Raftkv: 1\r\nContent-Length: 3\r\n{headers}\r\nnew");

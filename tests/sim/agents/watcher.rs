@@ -43,11 +43,17 @@ pub struct Watcher {
     watch: Option<CheckedWatch>,
     /// This watcher always waits in the node that lags most, because that node may install a snapshot.
     seeks_laggards: bool,
+    /// The watchers of the crowd watch the same keys, so that they share their polls.
+    is_in_crowd: bool,
 }
 
 impl Watcher {
     pub fn of_laggards() -> Watcher {
-        Watcher { watch: None, seeks_laggards: true }
+        Watcher { seeks_laggards: true, ..Watcher::default() }
+    }
+
+    pub fn in_crowd() -> Watcher {
+        Watcher { is_in_crowd: true, ..Watcher::of_laggards() }
     }
 }
 
@@ -75,7 +81,13 @@ fn draw_watch(world: &mut World) -> Watch {
 
 impl Behaviour for Watcher {
     fn request(&mut self, world: &mut World) -> Request {
-        let watch = self.watch.get_or_insert_with(|| CheckedWatch::new(draw_watch(world)));
+        let watch = self.watch.get_or_insert_with(|| {
+            let mut watch = draw_watch(world);
+            if self.is_in_crowd {
+                watch = Watch::new(KeyRange::key("k0"), watch.from, false);
+            }
+            CheckedWatch::new(watch)
+        });
         if self.seeks_laggards {
             watch.cursor.skip_confirmation();
         }

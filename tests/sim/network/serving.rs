@@ -8,7 +8,8 @@ use raftkv_base::Moment;
 use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_server::net::{
-    Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, Requester, is_confirmation, is_ticket,
+    Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, Requester, is_confirmation,
+    is_shared_poll, is_ticket,
 };
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
@@ -72,7 +73,8 @@ impl World {
         }
         // Only agents send polls that wait.
         if self.conns[conn as usize].client >= FIRST_AGENT {
-            self.tell_consensus(at, ConsensusEvent::FromNet(FromNet::EndWait { connection }));
+            self.pass_to_consensus(at, FromNet::EndWait { connection });
+            self.arm(at);
         }
     }
 
@@ -80,6 +82,9 @@ impl World {
         let Some(net) = self.net(at) else { return };
         if is_ticket(&origin) {
             return net.http.on_reply(origin, reply);
+        }
+        if is_shared_poll(&origin) {
+            return self.on_shared_reply(at, &origin, reply);
         }
         if is_confirmation(&origin) {
             return self.on_confirmation(at, origin, reply);
@@ -127,7 +132,9 @@ impl World {
             rounds.add((connection, held));
             return exits.to_consensus(ConsensusEvent::FromNet(rounds.close_round().expect("it has reads")));
         }
-        ask_consensus(connection, &client.conversation, &mut client.asked, &mut exits);
+        for request in take_requests(connection, &client.conversation, &mut client.asked) {
+            self.pass_to_consensus(at, request);
+        }
     }
 
     /// A loop answers the reads of its rounds, from the state that it finds now.
@@ -144,7 +151,9 @@ impl World {
                 };
                 let count = |_: &_, reply: &Reply| answered += u64::from(reply.result.is_ok());
                 conversation.answer_held(&mut held, &confirmation, &served, admission, count);
-                ask_consensus(connection, conversation, &mut held, &mut exits);
+                for request in take_requests(connection, conversation, &mut held) {
+                    exits.to_consensus(ConsensusEvent::FromNet(request));
+                }
                 if !net.touched.contains(&connection) {
                     net.touched.push(connection);
                 }
@@ -235,18 +244,13 @@ impl World {
     }
 }
 
-fn ask_consensus(
-    connection: ConnectionId,
-    conversation: &Conversation,
-    asked: &mut Vec<Asked>,
-    exits: &mut impl Exits,
-) {
+fn take_requests(connection: ConnectionId, conversation: &Conversation, asked: &mut Vec<Asked>) -> Vec<FromNet> {
     let requester = Requester::local(conversation.caller());
-    for Asked { sequence, request, if_not_leading, requests, admitted, .. } in asked.drain(..) {
+    let event = |Asked { sequence, request, if_not_leading, requests, admitted, .. }| {
         let origin = Origin { requests, admitted, requester, ..Origin::single(connection, sequence) };
-        let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
-        exits.to_consensus(ConsensusEvent::FromNet(request));
-    }
+        FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO }
+    };
+    asked.drain(..).map(event).collect()
 }
 
 /// The last completed step of a batch of reads that the net thread answers itself.

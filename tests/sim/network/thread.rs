@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
 use raftkv_server::net::{
     Admission, Asked, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, LoopId, Me, NetLimits,
-    PeerAddresses, PeerCredit, ReadRounds,
+    PeerAddresses, PeerCredit, ReadRounds, SharedPolls,
 };
 use raftkv_server::reads::Served;
 
@@ -30,6 +30,7 @@ pub struct NodeNet {
     pub touched: Vec<ConnectionId>,
     pub served: Arc<Served>,
     pub http: HttpPort,
+    pub shared_polls: SharedPolls,
     /// Those of each loop of clients. Empty: the node has one loop.
     pub rounds: Vec<ReadRounds<(ConnectionId, Vec<Asked>)>>,
 }
@@ -92,6 +93,7 @@ impl NodeNet {
             touched: Vec::new(),
             rounds: Vec::new(),
             http: HttpPort::new(Arc::clone(&served)),
+            shared_polls: SharedPolls::new(LoopId::FIRST, Arc::clone(&served)),
             served,
         }
     }

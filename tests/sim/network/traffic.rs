@@ -52,6 +52,7 @@ impl World {
 
     /// Sends everything that is queued for peers and clients.
     pub fn finish_net(&mut self, at: usize) -> Verdict {
+        self.push_pages(at);
         let Life::Up(running) = &mut self.nodes[at].life else { return Ok(()) };
         let net = &mut running.actors.net;
         let id = net.me.id;

@@ -44,7 +44,12 @@ impl World {
                     let busy = actors.background_busy.as_ref().map(|(until, _)| *until);
                     busy.or_else(|| lanes.into_iter().chain(by_clock).min())
                 }
-                Actor::Net | Actor::Scripts => lanes,
+                Actor::Net if actors.net.shared_polls.has_answers() => Some(self.now),
+                Actor::Net => {
+                    let by_clock = actors.net.shared_polls.deadline().map(|moment| node.clock.when(moment));
+                    lanes.into_iter().chain(by_clock).min()
+                }
+                Actor::Scripts => lanes,
             };
             let Some(due) = due else { continue };
             let due = due.max(self.now).max(stands_until[actor as usize]);

@@ -32,23 +32,23 @@ const KEY: &str = "watched";
 const WRITERS: [usize; 2] = [1, 64];
 /// Room for the writers' connections.
 const OTHER_CONNECTIONS: u64 = 1000;
-/// The case with most watchers has few writes each second, so it runs this many times as long.
+/// The cases with most watchers have few writes each second, so they run this many times as long.
 const LONG_CASE_FACTOR: u64 = 4;
 
 #[derive(Args, Debug)]
 #[command(mut_arg("seconds", |seconds| seconds.default_value("2")), after_help = "\
 Examples:
-  compare watch --out results              all cases, 5 rounds: about 3 minutes
+  compare watch --out results              all cases, 5 rounds: about 4 minutes
   compare watch --only idle --seconds 10   only the cost of idle watchers
 
 Names for --only: events, idle, sets.")]
 pub struct Arguments {
     #[command(flatten)]
     common: Common,
-    /// Number of watchers in the largest case, and number of idle watchers
+    /// Number of watchers in the largest cases, and number of idle watchers
     #[arg(long, value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=25_000))]
     watchers: u64,
-    /// Writes per second in the largest case
+    /// Writes per second in the largest cases
     #[arg(long, value_name = "PER_SECOND", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=1000))]
     rate: u64,
 }
@@ -71,11 +71,19 @@ impl Nodes {
     }
 }
 
+/// The protocol of raftkv's watchers. etcd's always use gRPC.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Form {
+    Frames,
+    Lines,
+}
+
 /// One client writes at a fixed pace, and all watchers receive every write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Case {
     watchers: u64,
     nodes: Nodes,
+    form: Form,
     /// Writes per second.
     rate: u64,
     seconds: u64,
@@ -112,7 +120,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let option = format!("--connections-max={connections_max}");
     let settings = format!(
         "3 nodes, raftkv with {option}; loopback; 128-byte values; one connection for each watcher; raftkv's watchers \
-         poll in frames, etcd's use gRPC streams; one thread writes to the leader, another drives all watchers"
+         poll in frames unless a row names lines, etcd's use gRPC streams; one thread writes to the leader, another drives all watchers"
     );
     let mut running = vec![Running::cluster(&programs, directory.path(), 3, &[option])?];
     if programs.etcd.is_some() {
@@ -141,9 +149,12 @@ fn measure_events(arguments: &Arguments, running: &[Running], programs: &Program
     let Arguments { common: Common { rounds, seconds, .. }, watchers, rate } = *arguments;
     let mut turns = Vec::new();
     for (watchers, nodes, rate) in [(1, Nodes::Leader, 200), (1, Nodes::Follower, 200), (100, Nodes::All, 50)] {
-        turns.extend(running.iter().map(|on| (Case { watchers, nodes, rate, seconds }, on)));
+        turns.extend(running.iter().map(|on| (Case { watchers, nodes, form: Form::Frames, rate, seconds }, on)));
     }
-    turns.push((Case { watchers, nodes: Nodes::All, rate, seconds: seconds * LONG_CASE_FACTOR }, &running[0]));
+    for form in [Form::Frames, Form::Lines] {
+        turns
+            .push((Case { watchers, nodes: Nodes::All, form, rate, seconds: seconds * LONG_CASE_FACTOR }, &running[0]));
+    }
     let mut results = EventRounds::new();
     for round in 1..=rounds {
         for &(case, on) in &turns {
@@ -177,13 +188,17 @@ fn trace_raftkv(case: Case, on: &Running) -> io::Result<(Trace, Option<f64>)> {
         Nodes::Follower => &addresses[1..2],
         Nodes::All => &addresses[..],
     };
-    let mut watchers = Watchers::connect(watched, (0..case.watchers).map(|_| Watch::key(KEY)))?;
+    let mut writer = Client::new(vec![addresses[0].clone()], ClientSettings::default()).without_session();
+    let (count, last) = (case.watchers as usize, writer.put(KEY, "before").map_err(io::Error::other)?);
+    let mut watchers = match case.form {
+        Form::Frames => Watchers::in_frames(watched, vec![Watch::key(KEY); count])?,
+        Form::Lines => Watchers::on_lines(watched, count, KEY, last)?,
+    };
     let begun = Instant::now();
-    with_busy_percent(|| watchers.during(begun, case.all_writes(), || write_paced(case, &addresses[0], begun)))
+    with_busy_percent(|| watchers.during(begun, case.all_writes(), || write_paced(case, writer, begun)))
 }
 
-fn write_paced(case: Case, leader: &str, begun: Instant) -> io::Result<Vec<Written>> {
-    let mut client = Client::new(vec![leader.to_string()], ClientSettings::default()).without_session();
+fn write_paced(case: Case, mut client: Client, begun: Instant) -> io::Result<Vec<Written>> {
     let write = |number: usize| {
         std::thread::sleep(Duration::from_secs_f64(number as f64 / case.rate as f64).saturating_sub(begun.elapsed()));
         let sent_us = begun.elapsed().as_micros() as u64;
@@ -217,7 +232,8 @@ fn measure_idle(arguments: &Arguments, round: u32, on: &Running, programs: &Prog
     for variant in [round, round + 1].map(|turn| turn as usize % 2) {
         let count = [0, arguments.watchers][variant];
         eprintln!("round {} of {}: {count} idle watchers", round + 1, common.rounds);
-        let mut watchers = Watchers::connect(&on.addresses, (0..count).map(|at| Watch::key(format!("idle/{at}"))))?;
+        let watches = (0..count).map(|at| Watch::key(format!("idle/{at}")));
+        let mut watchers = Watchers::in_frames(&on.addresses, watches.collect())?;
         let (figures, events) = watchers.during(Instant::now(), 0, || WRITERS.into_iter().map(p99_us).collect())?;
         trace::check(&[], &events)?;
         result[variant] = figures;
@@ -236,9 +252,10 @@ fn events_table(results: &EventRounds) -> String {
          |---|---|---|---|---|---|---|---|---|---|\n",
         trace::DELAYS
     );
-    for ((Case { watchers, nodes, rate, seconds }, system), rounds) in results {
+    for ((Case { watchers, nodes, form, rate, seconds }, system), rounds) in results {
         let cells: Vec<_> = (0..6).map(|at| cell(rounds.iter().filter_map(|round| round.get(at).copied()))).collect();
-        let (watchers, nodes, system) = (number(*watchers as f64), nodes.name(), system.name());
+        let watchers = number(*watchers as f64) + if *form == Form::Lines { ", on lines" } else { "" };
+        let (nodes, system) = (nodes.name(), system.name());
         out += &format!("| {watchers} | {nodes} | {rate}/s for {seconds} s | {system} | {} |\n", cells.join(" | "));
     }
     out + "\nEach watcher got each write once. An event before the acknowledgement counts as 0.\n\

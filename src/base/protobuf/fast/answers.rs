@@ -1,12 +1,13 @@
 //! The fast path for the answers to frequent requests. The rules of `fast.rs` hold here too.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::super::fields::{Fields, Measured, Message, Reader};
 use super::super::generated::raft_message::Type;
+use super::super::watches::page_to_proto;
 use super::{encode_frame, transactions};
 use crate::api::{ActionResult, Found, Leader, Outcome, Reply};
-use crate::{NodeId, RecordParts, Revision};
+use crate::{ChangePage, NodeId, PageForm, RecordParts, Revision};
 
 struct ReplyMessage<R> {
     answering: NodeId,
@@ -37,6 +38,9 @@ pub struct GetDone<'a>(pub Option<Measured<RecordParts<'a>>>);
 
 struct Committed<'a>(&'a [ActionResult]);
 
+/// The fields of a `ChangePage`, as prost has written them.
+struct EncodedPage(Bytes);
+
 impl Done for PutDone {
     const FIELD: u32 = 20;
 }
@@ -51,6 +55,10 @@ impl Done for GetDone<'_> {
 
 impl Done for Committed<'_> {
     const FIELD: u32 = 33;
+}
+
+impl Done for EncodedPage {
+    const FIELD: u32 = 37;
 }
 
 impl<R: Message> Message for ReplyMessage<R> {
@@ -100,6 +108,12 @@ impl Message for Committed<'_> {
     }
 }
 
+impl Message for EncodedPage {
+    fn write(&self, out: &mut impl Fields) {
+        out.raw(&self.0);
+    }
+}
+
 #[inline(always)]
 pub fn encode_done(
     id: u64,
@@ -143,8 +157,24 @@ pub fn encode_reply(id: u64, reply: &Reply, answering: NodeId, out: &mut BytesMu
         Ok(Outcome::Transaction(ref result)) if transactions::is_frequent_result(result) => {
             encode_done(id, answering, leader, result.revision, Committed(&result.results), out)
         }
+        Ok(Outcome::Changes { revision, ref page }) => encode_shared_page(id, answering, leader, revision, page, out),
         _ => false,
     }
+}
+
+/// Returns false for a page that has only one watcher.
+#[inline(never)]
+fn encode_shared_page(
+    id: u64,
+    answering: NodeId,
+    leader: Option<&Leader>,
+    revision: Revision,
+    page: &ChangePage,
+    out: &mut BytesMut,
+) -> bool {
+    let encode = |out: &mut BytesMut| prost::Message::encode(&page_to_proto(page), out).expect("the buffer grows");
+    page.shared_encoding(PageForm::Protobuf, encode)
+        .is_some_and(|encoded| encode_done(id, answering, leader, revision, EncodedPage(encoded), out))
 }
 
 /// Returns the request's id and the answer. `known_leader` is the leader that the last answer named. If this answer

@@ -81,6 +81,29 @@ fn the_fast_encoders_write_the_same_bytes_as_prost() {
 }
 
 #[test]
+fn a_shared_page_is_written_with_the_same_bytes_as_any_other() {
+    for seed in 0..ROUNDS {
+        let random = &mut Random::new(seed);
+        let (mut page, leader) = (testing::change_page(random), testing::reply(random).leader);
+        let frame = |id, page: &crate::ChangePage| {
+            let result = Ok(Outcome::Changes { revision: Revision(seed), page: Box::new(page.clone()) });
+            let mut out = BytesMut::new();
+            crate::protobuf::encode_reply(
+                id,
+                Style::Typed,
+                &Reply { result, leader: leader.clone() },
+                node(3),
+                &mut out,
+            );
+            out
+        };
+        let by_prost = [1, 300].map(|id| frame(id, &page));
+        let _encodings = page.share();
+        assert_eq!([1, 300].map(|id| frame(id, &page)), by_prost, "seed {seed}");
+    }
+}
+
+#[test]
 fn the_fast_decoders_read_what_the_fast_encoders_write() {
     let mut read = [0; 3];
     for seed in 0..ROUNDS {

@@ -142,9 +142,8 @@ impl Net {
             }
             connection.has_watch_set |= matches!(request, Request::WatchSet(_));
             let is_first_poll = matches!(request, Request::Changes(_)) && connection.waiting_poll.is_none();
-            if (is_first_poll || request.describe().wait().is_some())
-                && connection.waiting_poll.replace(sequence).is_none()
-            {
+            let is_poll = is_first_poll || request.describe().wait().is_some();
+            if is_poll && connection.waiting_poll.replace(sequence).is_none() {
                 self.admission.waiting_polls += 1;
             }
             let mut origin = Origin { connection: id, sequence, requests, admitted, requester, flight: FlightId::NONE };
@@ -157,7 +156,12 @@ impl Net {
                 handed_on,
                 is_traced: connection.trace.is_some(),
             });
-            self.to_consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on });
+            let event = FromNet::Request { origin, request, if_not_leading, handed_on };
+            if is_poll {
+                self.pushing.pass(self.now, event, &mut *self.to_consensus);
+            } else {
+                self.to_consensus.deliver(event);
+            }
         }
         answered
     }

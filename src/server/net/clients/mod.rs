@@ -136,7 +136,7 @@ impl Net {
     pub(in crate::net) fn end_wait(&mut self, id: ConnectionId) {
         if self.connections.get_mut(id).and_then(|connection| connection.waiting_poll.take()).is_some() {
             self.admission.waiting_polls -= 1;
-            self.to_consensus.deliver(FromNet::EndWait { connection: id });
+            self.pushing.pass(self.now, FromNet::EndWait { connection: id }, &mut *self.to_consensus);
         }
     }
 

@@ -22,6 +22,7 @@ impl Net {
             links,
             memory,
             self.postponed.deadline(self.now),
+            self.pushing.deadline(),
             self.listener.retry_at(),
             self.gate.deadline(self.now),
             self.stopping,

@@ -102,6 +102,15 @@ impl Net {
         }
     }
 
+    /// Runs `answer`, which touches one client at most. Finishes that client now, unless it has its place on the list already.
+    pub(in crate::net) fn finish_at_once(&mut self, answer: impl FnOnce(&mut Net)) {
+        let earlier = self.lanes.clients.touched.len();
+        answer(self);
+        if let Some(id) = self.lanes.clients.touched.remove(earlier) {
+            self.finish(id);
+        }
+    }
+
     fn serve(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         connection.is_ready = false;

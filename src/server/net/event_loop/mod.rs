@@ -12,6 +12,7 @@
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
 //!            clients: encode answers and write; deliver waiting requests     bounded for all clients together
+//!            watchers: push the pages of shared polls                        bounded
 //!            close the largest clients, if the buffers were nearly full for too long
 //!            wake consensus, if anything was delivered since
 //!            make connections ready that waited for memory or credit, if there is enough now
@@ -81,10 +82,11 @@ use crate::net::loop_group::{LoopGroup, LoopRole, PortCounts};
 use crate::net::peers::handshake::Me;
 use crate::net::peers::links::Link;
 use crate::net::peers::rivals::Rivalry;
+use crate::net::pushing::Pushing;
 use crate::net::sessions::SessionPort;
 use crate::net::{
     ConnectionId, Deliver, FromNet, Gate, HostParts, LoopId, NetConfig, NetLimits, PeerCredit, ReadRounds,
-    SharedRoster, ToNet, resp_host,
+    SharedRoster, ToNet, is_shared_poll, resp_host,
 };
 use crate::reads::Served;
 use crate::threads::{Inbox, Spin, inbox_with};
@@ -135,6 +137,7 @@ pub struct Net {
     pub(in crate::net) spent_bytes: usize,
     pub(in crate::net) memory: MemoryBudget,
     pub(in crate::net) postponed: PostponedPages,
+    pub(in crate::net) pushing: Pushing,
     deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
     pub(in crate::net) admission: Admission,
     pub(in crate::net) counts: Arc<PortCounts>,
@@ -227,6 +230,7 @@ impl Net {
             lanes: Lanes::default(),
             spent_bytes: 0,
             postponed: PostponedPages::default(),
+            pushing: Pushing::new(id, Arc::clone(&config.served), now),
             memory: MemoryBudget::new(peer_credit),
             deadlines: BinaryHeap::new(),
             admission: Admission::new(limits.requests_max),
@@ -309,6 +313,9 @@ impl Net {
         self.to_consensus.turn_ends();
         self.close_overdue();
         self.finish_clients();
+        if !self.pushing.polls.is_empty() {
+            self.push_pages();
+        }
         self.maybe_close_largest();
         self.deliver_gathered();
         // Some requests waited for an answer that came in this turn. `finish_clients` has delivered them just now.
@@ -344,10 +351,10 @@ impl Net {
     }
 
     fn sleep(&mut self) -> io::Result<()> {
-        if self.spin()? {
+        let has_work_left = !self.lanes.are_idle() || self.pushing.polls.has_answers();
+        if !has_work_left && self.spin()? {
             return Ok(());
         }
-        let has_work_left = !self.lanes.are_idle();
         self.saturation.counts.turns_with_work_left += u64::from(has_work_left);
         let idle = !has_work_left && !self.may_accept() && self.notices.is_empty();
         // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
@@ -371,7 +378,7 @@ impl Net {
             && self.letters_taken <= SPIN_EVENTS_MAX
             && self.from_peers_bytes <= SPIN_PEER_BYTES_MAX;
         let was_mere_time = self.events.is_empty() && self.letters_taken == 0;
-        if self.spin.is_off() || !is_light || was_mere_time || !self.lanes.are_idle() {
+        if self.spin.is_off() || !is_light || was_mere_time {
             return Ok(false);
         }
         let Net { spin, inbox, poll, events, .. } = self;
@@ -425,6 +432,9 @@ impl Net {
                 Letter::Drain => self.on_drain(),
                 Letter::FromGroup(letter) => self.on_group_letter(letter),
                 Letter::Resolved(resolved) => self.on_resolved(resolved),
+                Letter::Event(ToNet::Reply { origin, reply, ready }) if is_shared_poll(&origin) => {
+                    self.on_shared_reply(&origin, reply, ready)
+                }
                 Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
                 Letter::Event(ToNet::Send { message }) => self.on_send(message),
                 Letter::Event(ToNet::Forward { to, id, term, caller, request }) => {
@@ -472,6 +482,7 @@ impl Net {
     fn on_stop(&mut self) {
         log::debug!("net: stopping");
         self.listener.stop(self.poll.registry());
+        self.push_last_pages();
         self.stopping.get_or_insert(self.now + self.limits.linger_deadline);
         self.stop_sessions();
         for id in self.connections.ids() {

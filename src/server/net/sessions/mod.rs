@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 pub use desk::{Circumstances, Desk, Remote, Visit, is_ticket};
 pub use raftkv_base::api::Answer;
-use raftkv_base::api::Reply;
+use raftkv_base::api::{Reply, Request};
 use raftkv_base::{CloseReason, Moment};
 use raftkv_tls::Anonymous;
 pub use session::{ClientSession, Standing, Tag};
@@ -186,7 +186,11 @@ impl Net {
                     });
                 }
             }
-            self.to_consensus.deliver(event);
+            if matches!(event, FromNet::Request { request: Request::Changes(_), .. } | FromNet::EndWait { .. }) {
+                self.pushing.pass(self.now, event, &mut *self.to_consensus);
+            } else {
+                self.to_consensus.deliver(event);
+            }
         }
     }
 

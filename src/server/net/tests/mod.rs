@@ -10,6 +10,7 @@ mod leases;
 mod links;
 mod stages;
 mod turns;
+mod watchers;
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! Drives many watchers on one thread. Each watcher has a connection, and sends the same polls as the client library.
+//! Drives many watchers on one thread. Each watcher has a connection. In frames, it sends the same polls as the client library.
 //! A watcher never retries, so any error ends the run.
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use raftkv_base::Revision;
 use raftkv_base::api::{IfNotLeading, Outcome, Watch, WatchCursor};
 use raftkv_client::Pipeline;
 
@@ -29,22 +30,59 @@ pub struct Watchers {
 
 struct Watcher {
     stream: TcpStream,
+    dialogue: Dialogue,
+    events: Vec<Event>,
+}
+
+enum Dialogue {
+    Polls(Box<Polls>),
+    /// The node pushes a line for each change. These bytes begin the next line.
+    Lines(Vec<u8>),
+}
+
+struct Polls {
     pipeline: Pipeline,
     cursor: WatchCursor,
-    events: Vec<Event>,
 }
 
 impl Watchers {
     /// Spreads the watches over `addresses`. Returns after all watches have begun.
-    pub fn connect(addresses: &[String], watches: impl Iterator<Item = Watch>) -> io::Result<Watchers> {
-        let watchers = watches.zip(addresses.iter().cycle()).map(|(watch, address)| Watcher::connect(address, watch));
-        let mut watchers = watchers.collect::<io::Result<Vec<_>>>()?;
-        let (poll, count) = (Poll::new()?, watchers.len());
-        for (at, watcher) in watchers.iter_mut().enumerate() {
-            watcher.stream.set_nonblocking(true)?;
-            poll.registry().register(&mut SourceFd(&watcher.stream.as_raw_fd()), Token(at), Interest::READABLE)?;
+    pub fn in_frames(addresses: &[String], watches: Vec<Watch>) -> io::Result<Watchers> {
+        let count = watches.len();
+        let mut begun = Vec::new();
+        for (watch, address) in watches.into_iter().zip(addresses.iter().cycle()) {
+            let mut stream = connect(address)?;
+            let mut polls = Box::new(Polls { pipeline: Pipeline::default(), cursor: WatchCursor::new(watch) });
+            polls.send(&mut stream, Duration::ZERO)?;
+            polls.receive(&mut stream)?;
+            begun.push((stream, polls));
+        }
+        let watchers = (1..).zip(begun).map(|(place, (mut stream, mut polls))| {
             // Equal waits would end in one burst, and a short measurement could miss that burst.
-            watcher.send(POLL_WAIT.mul_f64((at + 1) as f64 / count as f64))?;
+            polls.send(&mut stream, POLL_WAIT.mul_f64(f64::from(place) / count as f64))?;
+            Ok((stream, Dialogue::Polls(polls)))
+        });
+        Watchers::register(watchers)
+    }
+
+    /// Spreads `count` watchers of `key` over `addresses`. The last change of `key` has the revision `last`, and its line shows
+    /// that a watch has begun.
+    pub fn on_lines(addresses: &[String], count: usize, key: &str, last: Revision) -> io::Result<Watchers> {
+        Watchers::register(addresses.iter().cycle().take(count).map(|address| {
+            let (mut stream, mut unfinished) = (connect(address)?, Vec::new());
+            stream.write_all(format!("KEY WATCH {key} FROM {last}\n").as_bytes())?;
+            receive_lines(&mut stream, &mut unfinished)?;
+            Ok((stream, Dialogue::Lines(unfinished)))
+        }))
+    }
+
+    fn register(begun: impl Iterator<Item = io::Result<(TcpStream, Dialogue)>>) -> io::Result<Watchers> {
+        let (poll, mut watchers) = (Poll::new()?, Vec::new());
+        for watcher in begun {
+            let (stream, dialogue) = watcher?;
+            stream.set_nonblocking(true)?;
+            poll.registry().register(&mut SourceFd(&stream.as_raw_fd()), Token(watchers.len()), Interest::READABLE)?;
+            watchers.push(Watcher { stream, dialogue, events: Vec::new() });
         }
         Ok(Watchers { poll, watchers })
     }
@@ -79,7 +117,7 @@ impl Watchers {
         }
         for Token(at) in ready.iter().map(|event| event.token()) {
             match self.watchers[at].receive(begun) {
-                Ok(()) => self.watchers[at].send(POLL_WAIT)?,
+                Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(io::Error::other(format!("watcher {at}: {error}"))),
             }
@@ -89,41 +127,78 @@ impl Watchers {
 }
 
 impl Watcher {
-    fn connect(address: &str, watch: Watch) -> io::Result<Watcher> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        let cursor = WatchCursor::new(watch);
-        let mut watcher = Watcher { stream, pipeline: Pipeline::default(), cursor, events: Vec::new() };
-        watcher.send(Duration::ZERO)?;
-        watcher.receive(Instant::now())?;
-        Ok(watcher)
-    }
-
-    /// Only one small request is in flight, so the socket always has room.
-    fn send(&mut self, wait: Duration) -> io::Result<()> {
-        self.pipeline.queue(&self.cursor.request(wait), IfNotLeading::Read);
-        self.stream.write_all(&self.pipeline.outgoing().split())
-    }
-
-    /// Reads one answer. After `WouldBlock`, the next call continues that answer.
     fn receive(&mut self, begun: Instant) -> io::Result<()> {
+        let revisions = match &mut self.dialogue {
+            Dialogue::Polls(polls) => polls.receive(&mut self.stream)?,
+            Dialogue::Lines(unfinished) => receive_lines(&mut self.stream, unfinished)?,
+        };
+        let arrived_us = begun.elapsed().as_micros() as u64;
+        self.events.extend(revisions.into_iter().map(|revision| (revision, arrived_us)));
+        match &mut self.dialogue {
+            Dialogue::Polls(polls) => polls.send(&mut self.stream, POLL_WAIT),
+            Dialogue::Lines(_) => Ok(()),
+        }
+    }
+}
+
+impl Polls {
+    /// Only one small request is in flight, so the socket always has room.
+    fn send(&mut self, stream: &mut TcpStream, wait: Duration) -> io::Result<()> {
+        self.pipeline.queue(&self.cursor.request(wait), IfNotLeading::Read);
+        stream.write_all(&self.pipeline.outgoing().split())
+    }
+
+    /// Reads one answer, and returns the revisions of its changes. After `WouldBlock`, the next call continues that answer.
+    fn receive(&mut self, stream: &mut TcpStream) -> io::Result<Vec<u64>> {
         let mut chunk = [0; READ_BYTES];
         let reply = loop {
-            match self.stream.read(&mut chunk)? {
-                0 => return Err(io::Error::other("the node closed the connection")),
-                length => self.pipeline.incoming().extend_from_slice(&chunk[..length]),
-            }
+            self.pipeline.incoming().extend_from_slice(read_some(stream, &mut chunk)?);
             if let Some((_, reply)) = self.pipeline.take_reply().map_err(io::Error::other)? {
                 break reply;
             }
         };
-        let arrived_us = begun.elapsed().as_micros() as u64;
         let Ok(Outcome::Changes { revision, page }) = &reply.result else {
             return Err(io::Error::other(format!("a poll got the answer {:?}", reply.result)));
         };
         self.cursor.advance(*revision, page);
-        self.events.extend(page.changes.iter().map(|change| (change.revision.0, arrived_us)));
-        Ok(())
+        Ok(page.changes.iter().map(|change| change.revision.0).collect())
+    }
+}
+
+/// Reads until the socket is empty after a whole line, and returns the revisions of the lines. After `WouldBlock`, the next call
+/// continues with `unfinished`.
+fn receive_lines(stream: &mut TcpStream, unfinished: &mut Vec<u8>) -> io::Result<Vec<u64>> {
+    let mut chunk = [0; READ_BYTES];
+    loop {
+        match read_some(stream, &mut chunk) {
+            Ok(read) => {
+                unfinished.extend_from_slice(read);
+                if read.len() < READ_BYTES && read.ends_with(b"\n") {
+                    break;
+                }
+            }
+            // The last chunk was full by chance.
+            Err(error) if error.kind() == ErrorKind::WouldBlock && unfinished.ends_with(b"\n") => break,
+            Err(error) => return Err(error),
+        }
+    }
+    let revision_of = |line: &str| {
+        let revision = line.split(' ').next().and_then(|word| word.parse().ok());
+        revision.ok_or_else(|| io::Error::other(format!("a watch got the line {line:?}")))
+    };
+    String::from_utf8_lossy(&std::mem::take(unfinished)).lines().map(revision_of).collect()
+}
+
+fn connect(address: &str) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address)?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    Ok(stream)
+}
+
+fn read_some<'a>(stream: &mut TcpStream, chunk: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    match stream.read(chunk)? {
+        0 => Err(io::Error::other("the node closed the connection")),
+        length => Ok(&chunk[..length]),
     }
 }
