@@ -109,7 +109,7 @@
 //! | | refuse writes that exceed the memory budget | `refuse_growth` | `node/replica/writes/budget.rs` | consensus |
 //! | | encode the writes, once; a run is only copied | `Admitted::take_entries` | `node/replica/requests/admit.rs` | consensus |
 //! | | append them to the log as entries | `on_propose` | `raft/replication.rs` | consensus |
-//! | | pass the entries to the wal and to the peers | `Consensus::pass_on` | `node/consensus.rs` | consensus |
+//! | | pass the entries to the wal and to the peers | `Consensus::pass_on` | `node/consensus/passing_on.rs` | consensus |
 //! | 5 | write the entries to disk | `WalWork::persist` | `node/wal.rs` | wal |
 //! | | at the same time, send them to the followers | `on_send` | `net/peers/links/sending.rs` | net |
 //! | | each follower appends them, and writes them to disk | `on_append` | `raft/follow.rs` | consensus |

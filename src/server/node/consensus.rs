@@ -8,6 +8,7 @@
 //! entries of many appends together, while the store is in the processor's cache. Every other kind of turn begins by
 //! applying the deferred entries, so no read, election or snapshot notices the delay.
 
+mod passing_on;
 mod tracer;
 mod witness;
 
@@ -26,14 +27,12 @@ use raftkv_raft::{Body, DiskEvent};
 
 use self::tracer::Tracer;
 use self::witness::Witness;
-use super::background::BackgroundEvent;
 use super::background::snapshotting::EndedSnapshot;
 use super::end::{End, Ender};
 use super::exits::{Channels, Exits};
 use super::logging::journal::Journal;
 use super::replica::{Effects, LogGrowth, MemoryUse, Replica};
 use super::scripts::ScriptResult;
-use super::wal::WalEvent;
 use crate::metrics::{ConsensusMeter, Stages};
 use crate::net::{FromNet, PeerCredit, ToNet};
 use crate::threads::{Inbox, WokenBy};
@@ -65,7 +64,7 @@ pub enum ConsensusEvent {
     SnapshotWriting(bool),
     /// A snapshot for which clients may wait.
     SnapshotEnded(Box<EndedSnapshot>),
-    /// The answer to a [`BackgroundEvent::Request`].
+    /// The answer to a [`BackgroundEvent::Request`](super::background::BackgroundEvent::Request).
     Answered {
         request: u64,
         result: Result<Outcome, Error>,
@@ -392,95 +391,6 @@ impl Consensus {
         self.effects.net.extend(messages.map(|message| ToNet::Send { message }));
         self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
         true
-    }
-
-    /// Starts with the disk, which takes longest. The network then works in parallel with the disk.
-    fn pass_on(&mut self, exits: &mut impl Exits) {
-        let effects = &mut self.effects;
-        self.replica.finish_audit(effects);
-        if !effects.raft.persists.is_empty() {
-            let persists = std::mem::take(&mut effects.raft.persists);
-            exits.to_wal(WalEvent::Persist { persists });
-        }
-        if let Some(members) = effects.known_members.take() {
-            effects.net.push(ToNet::SetMembers { members });
-        }
-        effects.members = None;
-        if let Some(cluster) = effects.record_cluster.take() {
-            effects.net.push(ToNet::SetClusterId { cluster });
-            exits.to_background(BackgroundEvent::RecordCluster { cluster });
-        }
-        if !effects.net.is_empty() {
-            exits.to_net(&mut effects.net);
-        }
-        if let Some(job) = effects.password_job.take() {
-            exits.to_passwords(job);
-        }
-        if let Some(job) = effects.script_job.take() {
-            exits.to_scripts(job);
-        }
-        if !effects.audit.is_empty() {
-            exits.to_audit(std::mem::take(&mut effects.audit));
-        }
-        pass_to_background(&self.replica, effects, exits);
-        if !effects.raft.role_changes.is_empty() {
-            effects.raft.role_changes.clear();
-            exits.role_changed();
-        }
-    }
-}
-
-#[inline]
-fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl Exits) {
-    for fetch in effects.raft.fetches.drain(..) {
-        let event = if replica.is_only_for_learners(fetch) {
-            BackgroundEvent::FetchForLearners
-        } else {
-            BackgroundEvent::Fetch
-        };
-        exits.to_background(event(fetch));
-    }
-    if !effects.raft.refilled.is_empty() {
-        exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
-    }
-    if let Some(at_least) = effects.snapshot_wanted.take() {
-        exits.to_background(BackgroundEvent::SnapshotWanted { at_least });
-    }
-    for (number, request) in effects.node_requests.drain(..) {
-        exits.to_background(BackgroundEvent::Request { number, request });
-    }
-    if let Some(state) = effects.frozen.take() {
-        exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
-    }
-    if std::mem::take(&mut effects.is_snapshot_awaited) {
-        exits.to_background(BackgroundEvent::SnapshotAwaited);
-    }
-    if std::mem::take(&mut effects.are_copies_costly) {
-        exits.to_background(BackgroundEvent::CopiesCostly);
-    }
-    if let Some(last) = effects.raft.log_begins_after.take() {
-        exits.to_background(BackgroundEvent::DropLog { last });
-    }
-    if let Some(right_until) = effects.raft.right_until.take() {
-        exits.to_background(BackgroundEvent::StateIsWrong { right_until });
-    }
-    for wanted in effects.raft.snapshot_reads.drain(..) {
-        exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
-    }
-    for transfer in effects.raft.useless_transfers.drain(..) {
-        exits.to_background(BackgroundEvent::ForgetParts { transfer });
-    }
-    for (transfer, part) in effects.raft.snapshot_parts.drain(..) {
-        exits.to_background(BackgroundEvent::StorePart { transfer, part });
-    }
-    if let Some(old) = effects.replaced.take() {
-        exits.to_background(BackgroundEvent::FreeState(old));
-    }
-    if std::mem::take(&mut effects.scrub) {
-        exits.to_background(BackgroundEvent::Scrub);
-    }
-    if std::mem::take(&mut effects.raft.cleared) {
-        exits.to_background(BackgroundEvent::ClearMark);
     }
 }
 

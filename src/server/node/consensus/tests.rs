@@ -4,14 +4,16 @@ use std::cell::Cell;
 
 use raftkv_base::api::IfNotLeading;
 use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX};
-use raftkv_base::{EntryKind, Envelope, LogIndex, Operation, Term};
+use raftkv_base::{EntryKind, LogIndex, Operation, Term};
 use raftkv_raft::{Check, Fetch, Message};
 
 use raftkv_base::api::Request;
 
 use super::*;
 use crate::net::Origin;
-use crate::node::replica::testing::{CLIENT, Rig, entry, get, instance, node, put};
+use crate::node::background::BackgroundEvent;
+use crate::node::replica::testing::{CLIENT, Rig, entry, get, instance, node, put, put_entry};
+use crate::node::wal::WalEvent;
 
 /// Keeps the events for the network and for the background thread.
 #[derive(Default)]
@@ -108,9 +110,7 @@ fn follower() -> (Consensus, Moment) {
 
 /// Appends and commits the entry `index`, which puts a value of `bytes` bytes.
 fn committed_put(index: u64, bytes: usize) -> ConsensusEvent {
-    let commands = vec![Operation::Put { key: "k".into(), value: vec![0; bytes].into() }.into()];
-    let data = raftkv_wire::encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
-    let entries = vec![entry(index, 1, EntryKind::Commands, data)];
+    let entries = vec![put_entry(index, 1, bytes)];
     let (prev_index, commit) = (LogIndex(index - 1), LogIndex(index));
     from_peer(2, Body::Append { prev_index, prev_term: Term(1), entries, commit, round: 0 })
 }

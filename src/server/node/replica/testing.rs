@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_base::api::{IfNotLeading, Request};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PROMISE_MAX, SNAPSHOTS_LEVEL};
 use raftkv_base::{
-    ClusterId, Entry, EntryKind, HardState, InstanceId, LogIndex, Member, Members, Moment, NodeId, Operation,
+    ClusterId, Entry, EntryKind, Envelope, HardState, InstanceId, LogIndex, Member, Members, Moment, NodeId, Operation,
     PersistSeq, Role, Term,
 };
 use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Recovered};
@@ -29,6 +29,12 @@ pub fn node(id: u32) -> NodeId {
 
 pub fn instance(id: u32) -> InstanceId {
     InstanceId(id.into())
+}
+
+pub fn put_entry(index: u64, term: u64, value_bytes: usize) -> Entry {
+    let commands = vec![Operation::Put { key: "k".into(), value: vec![0; value_bytes].into() }.into()];
+    let data = raftkv_wire::encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
+    entry(index, term, EntryKind::Commands, data)
 }
 
 pub fn entry(index: u64, term: u64, kind: EntryKind, data: Bytes) -> Entry {

@@ -2,19 +2,17 @@
 
 use std::time::Duration;
 
-use raftkv_base::{EntryKind, Envelope, Operation, Shortage};
+use raftkv_base::Shortage;
 
 use super::snapshot_requests::following;
 use crate::node::replica::LogGrowth;
-use crate::node::replica::testing::{Rig, entry, noop};
+use crate::node::replica::testing::{Rig, noop, put_entry};
 
 /// A follower with a value of 1,000 bytes in entry 5. The leader has committed entry 7.
 fn behind(data_bytes_max: u64) -> Rig {
     let mut rig = following();
     rig.replica = rig.replica.limited(Some(data_bytes_max));
-    let commands = vec![Operation::Put { key: "k".into(), value: vec![0; 1000].into() }.into()];
-    let data = raftkv_wire::encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
-    rig.append(2, 2, (4, 2), vec![entry(5, 2, EntryKind::Commands, data)], 7);
+    rig.append(2, 2, (4, 2), vec![put_entry(5, 2, 1000)], 7);
     rig
 }
 
