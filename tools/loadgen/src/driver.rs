@@ -70,6 +70,14 @@ struct Slot {
     unread: bool,
 }
 
+impl Slot {
+    fn take_next_address(&mut self, addresses: &[String]) -> String {
+        let address = addresses[self.next % addresses.len()].clone();
+        self.next += 1;
+        address
+    }
+}
+
 pub struct Driver<'a> {
     settings: Settings,
     read_by: ReadBy,
@@ -347,8 +355,7 @@ impl<'a> Driver<'a> {
     fn seek_leader(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         if self.settings.leader.is_some() && self.settings.protocol == Protocol::Frames && slot.moves_to.is_none() {
-            slot.moves_to = Some(self.settings.addresses[slot.next % self.settings.addresses.len()].clone());
-            slot.next += 1;
+            slot.moves_to = Some(slot.take_next_address(&self.settings.addresses));
         }
     }
 
@@ -394,8 +401,7 @@ impl<'a> Driver<'a> {
         self.avoided.insert(slot.address.clone(), now + AVOID);
         slot.moves_to = None;
         slot.unread = false;
-        slot.address = self.settings.addresses[slot.next % self.settings.addresses.len()].clone();
-        slot.next += 1;
+        slot.address = slot.take_next_address(&self.settings.addresses);
         slot.dial_at = now + PAUSE;
     }
 
@@ -425,8 +431,7 @@ impl<'a> Driver<'a> {
             Err(_) => {
                 self.report.on_failed("cannot_connect", Applied::No);
                 let slot = &mut self.slots[at];
-                slot.address = self.settings.addresses[slot.next % self.settings.addresses.len()].clone();
-                slot.next += 1;
+                slot.address = slot.take_next_address(&self.settings.addresses);
                 slot.dial_at = now + PAUSE;
             }
         }
