@@ -203,6 +203,9 @@ impl Net {
 
     /// Makes connections ready that waited for memory or credit, if there is enough now.
     pub(super) fn resume_waiting(&mut self) {
+        if self.memory.waiting_clients.is_empty() && self.memory.waiting_peers.is_empty() {
+            return;
+        }
         for id in self.memory.take_resumable(&self.limits) {
             if let Some(connection) = self.connections.get_mut(id) {
                 connection.waits_for_credit = false;
