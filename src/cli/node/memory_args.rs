@@ -58,8 +58,8 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
     let safe = default + memory / 100 * DATA_MARGIN_PERCENT;
     if data > safe {
         warnings.push(format!(
-            "{what} {} % of this node's memory, {}: while the node writes a snapshot, it may refuse all puts; {room}",
-            (100 * u128::from(safe) + u128::from(memory / 2)) / u128::from(memory),
+            "{what} {:.0} % of this node's memory, {}: while the node writes a snapshot, it may refuse all puts; {room}",
+            100.0 * safe as f64 / memory as f64,
             mebibytes(memory)
         ));
     }

@@ -57,7 +57,7 @@ impl Net {
         self.counts.clients.fetch_add(1, Ordering::Relaxed);
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
         if self.sessions.is_some() && self.clients_open() >= self.limits.connections_max {
-            self.report_sessions_full();
+            self.report_full();
         }
         if self.is_overfull() && self.sessions.is_some() {
             self.close_idle_session();
@@ -94,22 +94,20 @@ impl Net {
         ConnectionRole::Client(Box::new(conversation))
     }
 
-    fn report_sessions_full(&mut self) {
-        if self.full_warnings.allows(self.now) {
-            log::warn!(
-                "net: all {} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
-                 --http-connections-max and the limit on open files, or find the clients that hold the connections",
-                self.limits.connections_max
-            );
-        }
-    }
-
     fn report_full(&mut self) {
-        if self.full_warnings.allows(self.now) {
+        if !self.full_warnings.allows(self.now) {
+            return;
+        }
+        let slots = self.limits.connections_max;
+        if self.sessions.is_some() {
             log::warn!(
-                "net: all {} connections for clients are taken, and further clients are refused; raise \
-                 --connections-max, or find the clients that hold the connections",
-                self.limits.connections_max
+                "net: all {slots} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
+                 --http-connections-max and the limit on open files, or find the clients that hold the connections"
+            );
+        } else {
+            log::warn!(
+                "net: all {slots} connections for clients are taken, and further clients are refused; raise \
+                 --connections-max, or find the clients that hold the connections"
             );
         }
     }

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use raftkv_base::api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_base::{Moment, mebibytes};
 use raftkv_disk::{Incoming, IncomingStep, Loading, LoadingStep, Pace, Snapshot, Snapshots};
@@ -21,7 +22,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The part of `percent` that is done.
 fn share((done, total): (u64, u64), percent: u64) -> u64 {
-    percent * done.min(total) / total.max(1)
+    percent * u64::from(OperationProgress::percent(done, total)) / 100
 }
 
 #[derive(Default)]

@@ -1,9 +1,11 @@
 //! Paces the snapshots that this node sends to other nodes, and the old log that it sends to learners. It only keeps the requests
 //! and the time; it reads no file.
 //!
-//! While clients write, all transfers together get [`BYTES_PER_SECOND`], and in addition the growth of the log: once for
-//! each waiting request, and once more. So the pace never keeps a receiver from gaining on the log. A receiver asks for one part at a time, so a distant one gets
-//! larger parts. It still gets at most `SNAPSHOT_PART_BYTES` in each round trip.
+//! While clients write, all transfers together get [`BYTES_PER_SECOND`]. They also get the growth of the log: once for each
+//! waiting request, and once more. So the pace never keeps a receiver from gaining on the log.
+//!
+//! A receiver asks for one part at a time, so a distant one gets larger parts. It still gets at most `SNAPSHOT_PART_BYTES` in
+//! each round trip.
 
 use std::collections::VecDeque;
 use std::time::Duration;

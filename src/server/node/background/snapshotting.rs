@@ -1,7 +1,8 @@
 //! Takes snapshots of the state on the background thread, and drops the log that they replace.
 //!
 //! When the log has grown enough, this thread asks consensus for a frozen copy of the state. Consensus may first wait for
-//! this node's turn, or until the node has caught up. The thread writes the copy in small steps. Between two steps it rests, and does its other work.
+//! this node's turn, or until the node has caught up. The thread writes the copy in small steps. Between two steps it
+//! rests, and does its other work.
 //!
 //! A client may ask for a snapshot although nothing has changed since the last one. The thread then reads the snapshots
 //! again before it answers, because the disk may have damaged them.

@@ -6,8 +6,8 @@
 //!
 //! | stage | event | next stage |
 //! |---|---|---|
-//! | watching or settling | a frozen copy exists | settling |
-//! | settling | the copy is gone, and the allocator has had the time to return its pages | watching |
+//! | watching | a snapshot or a backup holds a frozen copy of the state | settling |
+//! | settling | the last copy has ended so long ago that the allocator has returned its pages | watching |
 //! | watching | the holes are large | moving |
 //! | moving | all records have moved | returning |
 //! | returning | the allocator has had the time to return its empty pages | watching |

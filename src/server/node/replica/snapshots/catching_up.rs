@@ -3,7 +3,8 @@
 //! A frozen state keeps the old value of each key that changes. A node that applies a backlog changes its keys much faster than it
 //! writes them, so it could need twice the memory of its data. Refusing writes does not help, because the backlog is committed.
 //!
-//! The node measures its backlog in *rounds*. A round ends when the node has applied the backlog that it had at its beginning.
+//! The node measures its backlog in *rounds*. At the start of a round, it notes the last entry of its backlog. The round ends
+//! when the node has applied that entry.
 //!
 //! | event during a round | result |
 //! |---|---|
