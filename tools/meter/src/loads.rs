@@ -34,6 +34,8 @@ pub enum Kind {
     InSession(fn(u64) -> Request),
     /// A call of etcd's gRPC, on the HTTP port.
     Grpc(Method),
+    /// The event of one watcher on a line. A batch is one put, which all watchers get.
+    Event,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,7 +69,7 @@ const PUT_GRPC: Kind = Kind::Grpc(Method { path: "/etcdserverpb.KV/Put", request
 const GET_GRPC: Kind =
     Kind::Grpc(Method { path: "/etcdserverpb.KV/Range", request: range_request, response_part: VALUE });
 
-pub const ALL: [Load; 24] = [
+pub const ALL: [Load; 25] = [
     load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
     load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
     load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
@@ -86,6 +88,7 @@ pub const ALL: [Load; 24] = [
     load("single GET", Kind::Frame(get), Setting::Single, None),
     load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, None),
     load("GET in gRPC", GET_GRPC, Setting::Pipelined, None),
+    load("event on a line", Kind::Event, Setting::Pipelined, None),
     load("user's PUT in frames", Kind::Frame(put), Setting::AsUser, None),
     load("user's GET in frames", Kind::Frame(get), Setting::AsUser, None),
     load("user's SET", SET, Setting::AsUser, None),
@@ -99,7 +102,7 @@ const fn load(name: &'static str, kind: Kind, setting: Setting, goal: Option<u64
 }
 
 /// A key of 11 bytes. Any [`KEYS`] consecutive numbers give all keys, in a scattered order.
-fn key(number: u64) -> String {
+pub fn key(number: u64) -> String {
     format!("key:{:07}", number * 7919 % KEYS)
 }
 

@@ -6,12 +6,12 @@ use std::ops::Range;
 use std::time::Instant;
 
 use raftkv_base::api::{Credentials, IfNotLeading, Outcome, Request, WriteId};
-use raftkv_base::{InstructionResult, SessionId};
+use raftkv_base::{InstructionResult, Revision, SessionId};
 use raftkv_client::Pipeline;
 use raftkv_tls::{Certificates, TlsSession};
 
 use crate::grpc::GrpcTalk;
-use crate::loads::Kind;
+use crate::loads::{DEPTH, Kind, key, put};
 use crate::nodes::PATIENCE;
 use crate::users::CALLER;
 
@@ -20,6 +20,7 @@ pub struct Talk {
     pipeline: Pipeline,
     session: Option<SessionId>,
     grpc: Option<GrpcTalk>,
+    watchers: Vec<Talk>,
 }
 
 struct Stream {
@@ -34,13 +35,37 @@ impl Talk {
         socket.set_read_timeout(Some(PATIENCE))?;
         let mut stream = Stream { socket, tls: certificates.map(|own| own.dial(address)).transpose()? };
         stream.shake_hands()?;
-        Ok(Talk { stream: BufReader::new(stream), pipeline: Pipeline::default(), session: None, grpc: None })
+        Ok(Talk {
+            stream: BufReader::new(stream),
+            pipeline: Pipeline::default(),
+            session: None,
+            grpc: None,
+            watchers: Vec::new(),
+        })
     }
 
     /// Adds a connection to the HTTP port, for [`Kind::Grpc`].
     pub fn open_grpc(&mut self, address: &str, token: Option<&str>) -> io::Result<()> {
         self.grpc = Some(GrpcTalk::open(address, token)?);
         Ok(())
+    }
+
+    /// Adds [`DEPTH`] connections that watch one key, for [`Kind::Event`].
+    pub fn open_watchers(&mut self, address: &str) -> io::Result<()> {
+        let revision = self.put_watched()?;
+        for _ in 0..DEPTH {
+            let mut watcher = Talk::open(address, None)?;
+            watcher.texts(vec![format!("KEY WATCH {} FROM {revision}\n", key(0))], &format!("{revision} PUT"))?;
+            self.watchers.push(watcher);
+        }
+        Ok(())
+    }
+
+    fn put_watched(&mut self) -> io::Result<Revision> {
+        match self.frames([put(0)], IfNotLeading::Refuse)? {
+            Some(Outcome::Put { revision }) => Ok(revision),
+            other => Err(io::Error::other(format!("a put got the answer {other:?}"))),
+        }
     }
 
     /// Logs in, in the protocol of `kind`.
@@ -59,6 +84,10 @@ impl Talk {
             Kind::Resp(words, answer) => self.texts(numbers.map(|number| resp(&words(number))).collect(), answer),
             Kind::Frame(request) => self.frames(numbers.map(request), IfNotLeading::Refuse).map(drop),
             Kind::Grpc(method) => self.grpc.as_mut().expect("a load in gRPC opens it").batch(method, numbers),
+            Kind::Event => {
+                let expected = format!("{} PUT", self.put_watched()?);
+                self.watchers.iter_mut().try_for_each(|watcher| watcher.read_text(&expected))
+            }
             Kind::InSession(request) => {
                 let (session, confirmed) = (self.session()?, numbers.start);
                 let numbered =
@@ -110,16 +139,18 @@ impl Talk {
 
     fn texts(&mut self, requests: Vec<String>, expected: &str) -> io::Result<()> {
         self.stream.get_mut().write_all(requests.concat().as_bytes())?;
-        for _ in &requests {
-            let mut answer = String::new();
-            self.stream.read_line(&mut answer)?;
-            if !answer.starts_with(expected) {
-                return Err(io::Error::other(format!("the node answers {answer:?}")));
-            }
-            // Redis's protocol has the value on a second line.
-            if answer.starts_with('$') {
-                self.stream.skip_until(b'\n')?;
-            }
+        requests.iter().try_for_each(|_| self.read_text(expected))
+    }
+
+    fn read_text(&mut self, expected: &str) -> io::Result<()> {
+        let mut answer = String::new();
+        self.stream.read_line(&mut answer)?;
+        if !answer.starts_with(expected) {
+            return Err(io::Error::other(format!("the node answers {answer:?}")));
+        }
+        // Redis's protocol has the value on a second line.
+        if answer.starts_with('$') {
+            self.stream.skip_until(b'\n')?;
         }
         Ok(())
     }
