@@ -9,13 +9,16 @@ use raftkv_base::limits::POLL_WAIT_MAX;
 
 use super::lines;
 
+/// A poll without any wait would need a leader.
+const LAST_WAIT: Duration = Duration::from_millis(1);
+
 #[derive(Debug)]
 pub struct WatchAnswer {
     pub cursor: WatchCursor,
     /// Another command follows. The watch ends as soon as it has delivered all changes so far.
     pub is_ending: bool,
-    /// The open poll was made after that command. The page of an earlier poll may have waited, and may lack newer changes.
-    is_poll_after_end: bool,
+    /// The open poll began to wait before that command. Its page may have waited for its push, and may lack newer changes.
+    may_lag: bool,
     has_begun: bool,
     written_bytes: usize,
 }
@@ -25,15 +28,24 @@ impl WatchAnswer {
         WatchAnswer {
             cursor: WatchCursor::new(watch),
             is_ending: false,
-            is_poll_after_end: false,
+            may_lag: false,
             has_begun: false,
             written_bytes: 0,
         }
     }
 
     pub fn next_poll(&mut self) -> Request {
-        self.is_poll_after_end = self.is_ending;
-        self.cursor.request(if self.is_ending { Duration::ZERO } else { POLL_WAIT_MAX })
+        let wait = match (self.is_ending, self.may_lag) {
+            (false, _) => POLL_WAIT_MAX,
+            (true, false) => Duration::ZERO,
+            (true, true) => {
+                self.cursor.skip_confirmation();
+                LAST_WAIT
+            }
+        };
+        let request = self.cursor.request(wait);
+        self.may_lag = !self.is_ending && request.describe().wait().is_some();
+        request
     }
 
     /// Writes one page. Returns whether the watch goes on.
@@ -45,8 +57,7 @@ impl WatchAnswer {
                 self.written_bytes += out.len() - start;
                 self.cursor.advance(*revision, page);
                 self.has_begun = true;
-                let is_current = self.is_poll_after_end || page.changes.is_empty();
-                let ends = self.is_ending && is_current && page.next > *revision;
+                let ends = self.is_ending && !self.may_lag && page.next > *revision;
                 out.extend_from_slice(if ends { b"END\n" } else { b"" });
                 !ends
             }

@@ -2,11 +2,12 @@
 
 use bytes::BytesMut;
 use raftkv_base::CloseReason;
-use raftkv_base::limits::TURN_HANDSHAKES_MAX;
+use raftkv_base::limits::{POLL_WAIT_MAX, TURN_HANDSHAKES_MAX};
 use raftkv_tls::{Certificates, TlsFiles, TlsMode};
 use raftkv_wire::{Hello, HelloReply, PeerFrame};
 
 use super::links::{heartbeat, identity};
+use super::watchers::page;
 use super::*;
 use crate::net::event_loop::connection::ConnectionRole;
 
@@ -105,6 +106,24 @@ impl Client {
             total += length;
         }
         total
+    }
+}
+
+#[test]
+fn a_turn_pushes_a_shared_page_within_its_budgets_of_connections_and_bytes() {
+    let few_connections = NetLimits { turn_connections_max: 3, ..NetLimits::default() };
+    let few_bytes = NetLimits { turn_client_bytes_max: 1, ..NetLimits::default() };
+    for (limits, pushes) in [(few_connections, 3), (few_bytes, 1)] {
+        let mut node = Stepped::start(limits);
+        let mut watchers: Vec<Client> = (0..CLIENTS).map(|_| Client::connect(node.address)).collect();
+        watchers.iter_mut().for_each(|client| client.poll(1, POLL_WAIT_MAX));
+        let origin = node.next_request();
+        while node.net.admission.waiting_polls < CLIENTS {
+            node.net.turn().unwrap();
+        }
+        node.mailbox.send_all(&mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: page(&[5], 6) }]);
+        node.net.turn().unwrap();
+        assert_eq!(node.net.admission.waiting_polls, CLIENTS - pushes);
     }
 }
 

@@ -8,7 +8,7 @@ use raftkv_base::limits::POLL_WAIT_MAX;
 use super::*;
 
 /// Deletes of the key `k` at `revisions`, read at the revision before `next`.
-fn page(revisions: &[u64], next: u64) -> Reply {
+pub(super) fn page(revisions: &[u64], next: u64) -> Reply {
     let changes = revisions.iter().map(|revision| Change::new(Revision(*revision), "k".into(), None, None));
     let page = Box::new(ChangePage::new(changes.collect(), Revision(next), Bytes::new()));
     Reply { result: Ok(Outcome::Changes { revision: Revision(next - 1), page }), leader: None }
@@ -39,15 +39,16 @@ impl Node {
     }
 
     fn end_of_wait(&self) -> ConnectionId {
-        self.expect("the end of a wait", |event| match event {
-            FromNet::EndWait { connection } => Some(connection),
-            _ => None,
-        })
+        // A longer timeout would let the poll's own deadline pass for an end of its wait.
+        match self.from_net.recv_timeout(POLL_WAIT_MAX / 2) {
+            Ok(FromNet::EndWait { connection }) => connection,
+            other => panic!("no wait has ended: {other:?}"),
+        }
     }
 }
 
 impl Client {
-    fn poll(&mut self, id: u64, wait: Duration) {
+    pub(super) fn poll(&mut self, id: u64, wait: Duration) {
         let poll = WatchPoll::of(Watch::key("k").from_revision(Revision(2))).waiting(wait);
         let mut frame = BytesMut::new();
         raftkv_wire::encode_request(id, &Request::Changes(Box::new(poll)), IfNotLeading::Read, &mut frame);
@@ -91,9 +92,7 @@ fn a_further_request_of_a_connection_ends_the_wait_of_the_shared_poll() {
     client.poll(1, POLL_WAIT_MAX);
     let shared = node.shared_poll();
     client.poll(2, POLL_WAIT_MAX);
-    // The loop has read the second poll before it answers the later client.
-    node.assert_alive();
-    assert!(matches!(node.from_net.try_recv(), Ok(FromNet::EndWait { connection }) if connection == shared.connection));
+    assert_eq!(node.end_of_wait(), shared.connection);
     node.answer(shared, page(&[], 9));
     assert_eq!(client.reply(), (1, page(&[], 9)));
     node.answer(node.shared_poll(), page(&[9], 10));
@@ -108,9 +107,8 @@ fn a_line_gets_the_newest_changes_before_the_end_of_its_watch() {
     client.write("PING\n");
     node.end_of_wait();
     // Consensus may have built this page long before the command.
-    node.answer(shared, page(&[5], 6));
-    assert_eq!(client.line(), "5 DELETE k");
-    node.answer(node.request().0, page(&[6], 7));
+    node.answer(shared, page(&[], 2));
+    node.answer(node.shared_poll(), page(&[6], 7));
     assert_eq!([client.line(), client.line(), client.line()], ["6 DELETE k", "END", "PONG"]);
 }
 
