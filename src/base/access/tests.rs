@@ -1,12 +1,14 @@
 //! The bytes of changes, queries and reports, and the way of answers out of a home. `raftkv_auth` tests the needs.
 
+use bytes::BytesMut;
+
 use std::fmt::Debug;
 
 use super::*;
 use crate::api::{ErrorCode, Outcome, Request};
 use crate::limits::KEY_BYTES_MAX;
 use crate::packing::Unpacker;
-use crate::{Instruction, InstructionResult, KeyRange, Random, Revision, testing};
+use crate::{Change, ChangePage, Instruction, InstructionResult, KeyRange, PageForm, Random, Revision, testing};
 
 fn assert_round_trip<T: Debug + PartialEq>(value: T, packed: &[u8], unpack: impl Fn(&mut Unpacker<'_>) -> Option<T>) {
     for length in 0..packed.len() {
@@ -102,4 +104,19 @@ fn an_answer_shows_neither_the_home_nor_a_key_outside_it() {
 fn a_count_of_all_keys_counts_the_home() {
     let entered = Home("h/".into()).enter(Instruction::CountKeys.into());
     assert_eq!(entered, Ok(Instruction::Count(KeyRange::prefix("h/")).into()));
+}
+
+#[test]
+fn a_page_that_leaves_a_home_does_not_keep_the_encoding_of_its_whole_keys() {
+    let mut page = ChangePage::new(vec![Change::new(Revision(1), "h/k".into(), None, None)], Revision(2), Bytes::new());
+    let _encodings = page.share();
+    let first_key = |page: &ChangePage| {
+        let mut out = BytesMut::new();
+        page.write_as(PageForm::Lines, &mut out, |out| out.extend_from_slice(&page.changes[0].key));
+        out
+    };
+    assert_eq!(first_key(&page), "h/k");
+    let mut outcome = Outcome::Changes { revision: Revision(1), page: Box::new(page) };
+    Home("h/".into()).leave(&mut outcome);
+    assert!(matches!(outcome, Outcome::Changes { page, .. } if first_key(&page) == "k"));
 }

@@ -1,7 +1,7 @@
 //! Lets the watchers of the same keys wait with one poll. Pure: the caller brings the clock. Each loop has its own table.
 //!
 //! The waiting poll of a watcher, the *poller*, stays in its loop. Consensus gets one *shared poll* for all pollers with the same
-//! [`Selection`], and builds one page. The loop passes that page on, one poller after the other.
+//! [`PollSelection`], and builds one page. The loop passes that page on, one poller after the other.
 //!
 //! Watchers of quiet keys have come to different revisions. So a poller joins a shared poll that begins earlier too.
 //!
@@ -12,10 +12,11 @@
 //! | an empty page, because the wait of some pollers is over | is one of those | gets the page |
 //! | the same | has time left | stays, and the shared poll goes on after the page |
 //! | any other empty page | | gets the page |
-//! | an error, or a page that finds no room in the queue | | polls consensus alone |
+//! | an error, after it has gone on | has time left | gets an empty page that ends where the shared poll began again |
+//! | any other error, or a page that finds no room in the queue | | polls consensus alone |
 //!
 //! Only consensus knows how far a quiet watch has come. So the end of a poller's wait ends the wait of its shared poll. An error
-//! may not hold for every poller, and its place in the audit log names the client. So no poller gets the error of another.
+//! may not hold for every poller, and the audit log must name each refused client. So no poller gets the error of another.
 
 mod answers;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_base::access::{AccessMode, Caller};
 use raftkv_base::api::{IfNotLeading, KeyRange, Request, Watch, WatchPoll};
 use raftkv_base::limits::POLL_WAIT_MAX;
 use raftkv_base::{Moment, Revision};
@@ -43,13 +45,13 @@ pub fn is_shared_poll(origin: &Origin) -> bool {
 
 /// Polls with equal selections get equal changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Selection {
-    requester: Requester,
+struct PollSelection {
+    caller: Caller,
     range: KeyRange,
     with_previous: bool,
 }
 
-impl Selection {
+impl PollSelection {
     fn request(&self, from: Revision, wait: Duration) -> Request {
         let watch = Watch::new(self.range.clone(), Some(from), self.with_previous);
         Request::Changes(Box::new(WatchPoll::of(watch).waiting(wait)))
@@ -69,7 +71,7 @@ struct Poller {
 
 #[derive(Debug)]
 struct SharedPoll {
-    selection: Selection,
+    selection: PollSelection,
     /// The selection has no change from `first` up to, but without, `from`. Consensus searches from `from` on.
     first: Revision,
     from: Revision,
@@ -86,7 +88,7 @@ pub struct SharedPolls {
     /// The shared polls that consensus has, by their numbers.
     open: BTreeMap<u32, SharedPoll>,
     /// The same by their selection and their first revision.
-    joinable: BTreeSet<(Selection, Revision, u32)>,
+    joinable: BTreeSet<(PollSelection, Revision, u32)>,
     answered: VecDeque<AnsweredPoll>,
     /// The memory of the pages in `answered`.
     answered_bytes: usize,
@@ -94,7 +96,7 @@ pub struct SharedPolls {
     deadlines: BTreeSet<(Moment, ConnectionId)>,
 }
 
-/// Signals, sets and the rest of a large revision are too special to be equal.
+/// A [`PollSelection`] can't express signals, sets, leases, or a start within a revision.
 fn is_shareable(poll: &WatchPoll) -> bool {
     poll.waits() && poll.from_key.is_empty() && !poll.only_signals && !poll.with_leases && poll.set.is_none()
 }
@@ -121,7 +123,7 @@ impl SharedPolls {
                 if is_shareable(&poll) && self.may_share(&origin) =>
             {
                 let Watch { range, from, with_previous, .. } = poll.watch;
-                let selection = Selection { requester: self.requester_of(&origin), range, with_previous };
+                let selection = PollSelection { caller: origin.requester.caller, range, with_previous };
                 let from = from.expect("a poll that waits has a revision");
                 let until = Some(now + poll.wait.min(POLL_WAIT_MAX));
                 let poller = Poller { origin, if_not_leading, from, until, number: 0 };
@@ -132,26 +134,20 @@ impl SharedPolls {
         }
     }
 
-    /// A traced request needs its own way through consensus. A connection still has a poller only if a stop has refused that one.
+    /// A trace, and a trial of the rules, must see each client's own request in consensus. After a stop has refused a poll, its
+    /// poller stays, and a second one would overwrite it.
     fn may_share(&self, origin: &Origin) -> bool {
-        origin.flight == FlightId::NONE && !self.pollers.contains_key(&origin.connection)
+        origin.flight == FlightId::NONE
+            && self.served.access_mode() != AccessMode::Trial
+            && !self.pollers.contains_key(&origin.connection)
     }
 
     fn is_waiting(&self, connection: ConnectionId) -> bool {
         self.pollers.get(&connection).is_some_and(|poller| poller.until.is_some())
     }
 
-    /// Rights belong to the caller. But a trial of the rules must log the address of each client without a user.
-    fn requester_of(&self, Origin { requester, .. }: &Origin) -> Requester {
-        if requester.caller.is_anonymous() && self.served.access_changes() > 0 {
-            *requester
-        } else {
-            Requester::local(requester.caller)
-        }
-    }
-
     /// Adds `poller` to the latest shared poll that begins from `first_min` up to the poller's revision, or to a new one.
-    fn join(&mut self, mut poller: Poller, selection: Selection, first_min: Revision, consensus: &mut dyn Deliver) {
+    fn join(&mut self, mut poller: Poller, selection: PollSelection, first_min: Revision, consensus: &mut dyn Deliver) {
         let last = (selection, poller.from, u32::MAX);
         let latest = self.joinable.range(..=&last).next_back();
         poller.number = match latest.filter(|(selection, first, _)| *selection == last.0 && *first >= first_min) {
@@ -170,7 +166,7 @@ impl SharedPolls {
     }
 
     /// Returns the number of the new shared poll.
-    fn begin(&mut self, selection: Selection, poller: &Poller, consensus: &mut dyn Deliver) -> u32 {
+    fn begin(&mut self, selection: PollSelection, poller: &Poller, consensus: &mut dyn Deliver) -> u32 {
         let number = self.free_number();
         self.joinable.insert((selection.clone(), poller.from, number));
         let (waiting, ended) = Default::default();

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::guarded::{Guarded, PASSWORD, get, put, tenant};
 use crate::common::id;
 use crate::common::site::{Site, eventually};
+use crate::common::talk::netcat;
 
 fn audited(nodes: usize, options: &[&str]) -> Guarded {
     let mut site = Site::prepare(nodes);
@@ -112,6 +113,22 @@ fn the_log_has_changes_of_members_and_the_refusals_of_a_trial() {
         1,
         json!({ "event": "members", "members": [format!("1={}", cluster.site.cluster.address(1))] }),
     );
+}
+
+#[test]
+fn each_watcher_that_loses_its_right_gets_one_line() {
+    let mut cluster = audited(1, &[]);
+    cluster.root.add_user(tenant("shop"));
+    let token = cluster.root.add_token("shop", "web");
+    cluster.root.ask(&put("shop/k", "v")).unwrap();
+    let mut watchers = [(); 2].map(|()| netcat(&cluster.site.cluster, 1));
+    watchers.iter_mut().for_each(|talk| talk.say(&format!("LOGIN {token}\nWATCH FROM 1")).hear("OK\n1 PUT k v"));
+    cluster.root.change(AccessChange::RevokeRole { user: "shop".into(), role: "home".into() });
+    watchers.iter_mut().for_each(|talk| assert!(talk.line().starts_with("ERR permission_denied")));
+    // The lines are in order, so this one shows that all earlier ones are written.
+    cluster.link(1, None).log_in(Credentials::password("last", "a-wrong-password")).unwrap_err();
+    await_line(&cluster, 1, json!({ "event": "login", "result": "login_failed" }));
+    assert_eq!(lines_like(&cluster, 1, &json!({ "event": "refusal", "user": "shop" })).len(), 2);
 }
 
 #[test]

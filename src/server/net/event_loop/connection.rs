@@ -48,7 +48,7 @@ pub struct OpenConnection {
     /// closes it at this time if no peer's handshake has come. A client gets `busy` here, unless another client has
     /// left meanwhile.
     pub must_be_peer_by: Option<Instant>,
-    /// The sequence of the poll that may wait in consensus.
+    /// The sequence of the poll that may wait in consensus, or in this loop's shared polls.
     pub waiting_poll: Option<u64>,
     /// Consensus may keep a set of watches for this connection.
     pub has_watch_set: bool,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raftkv_base::api::{ChangePage, Outcome, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{POLL_WAIT_MAX, SHARED_PAGES_BYTES_MAX};
@@ -49,6 +50,11 @@ impl SharedPoll {
         self.waiting.len() + self.ended.len()
     }
 
+    fn split_off_ended(&mut self) -> SharedPoll {
+        let ended = std::mem::take(&mut self.ended);
+        SharedPoll { selection: self.selection.clone(), waiting: BTreeSet::new(), ended, ..*self }
+    }
+
     fn take_poller(&mut self) -> Option<ConnectionId> {
         self.ended.pop().or_else(|| self.waiting.pop_first())
     }
@@ -59,23 +65,41 @@ impl SharedPolls {
     pub fn on_reply(&mut self, origin: &Origin, mut reply: Reply, ready: Moment, consensus: &mut dyn Deliver) {
         let number = origin.connection.generation;
         let Some(mut poll) = self.open.remove(&number) else { return };
-        let page = page_of(&mut reply);
-        if let Some(page) = &page {
-            // The history may be trimmed up to here, so no poller must ask for an earlier revision again.
-            poll.from = first_revision(page).unwrap_or(page.next);
-        }
-        if page.is_some_and(|page| page.changes.is_empty()) && !poll.ended.is_empty() && !poll.waiting.is_empty() {
-            let ended = std::mem::take(&mut poll.ended);
-            let done = SharedPoll { selection: poll.selection.clone(), waiting: BTreeSet::new(), ended, ..poll };
+        let Some(page) = page_of(&mut reply) else { return self.on_refusal(number, poll, reply, ready) };
+        // The history may be trimmed up to here, so no poller must ask for an earlier revision again.
+        poll.from = first_revision(page).unwrap_or(page.next);
+        if page.changes.is_empty() && !poll.ended.is_empty() && !poll.waiting.is_empty() {
+            self.queue(poll.split_off_ended(), reply, ready);
             self.ask(number, &poll, origin.requester, consensus);
             self.open.insert(number, poll);
-            return self.queue(done, reply, ready);
+        } else {
+            self.close(number, &poll);
+            self.queue(poll, reply, ready);
         }
+    }
+
+    /// The waiting pollers may not know yet how far their shared poll has come. An error would make them resume too early, where
+    /// the history may be trimmed. So they get an empty page, and the error comes with their next poll.
+    fn on_refusal(&mut self, number: u32, mut poll: SharedPoll, refusal: Reply, ready: Moment) {
+        self.close(number, &poll);
+        if poll.from == poll.first {
+            return self.queue(poll, refusal, ready);
+        }
+        let page = Box::new(ChangePage::new(Vec::new(), poll.from, Bytes::new()));
+        let result = Ok(Outcome::Changes { revision: poll.from.prev(), page });
+        let progress = Reply { result, leader: refusal.leader.clone() };
+        self.queue(poll.split_off_ended(), refusal, ready);
+        self.queue(poll, progress, ready);
+    }
+
+    fn close(&mut self, number: u32, poll: &SharedPoll) {
         self.joinable.remove(&(poll.selection.clone(), poll.first, number));
-        self.queue(poll, reply, ready);
     }
 
     fn queue(&mut self, poll: SharedPoll, mut reply: Reply, ready: Moment) {
+        if poll.poller_count() == 0 {
+            return;
+        }
         let mut answered = AnsweredPoll { poll, reply: None, bytes: 0, ready, _encodings: None };
         if let Some(page) = page_of(&mut reply)
             && (page.changes.is_empty() || self.answered_bytes < SHARED_PAGES_BYTES_MAX)
@@ -102,7 +126,7 @@ impl SharedPolls {
         self.pollers.is_empty() && self.answered.is_empty()
     }
 
-    /// Serves one poller of the oldest answered poll. `None`: that poller polls again, or no poller was left. Encode the answer
+    /// Serves one poller of the oldest answered poll. `None`: no client gets an answer in this step. Encode the answer
     /// before the next call, which may free the shared encodings.
     pub fn answer_next(&mut self, now: Moment, consensus: &mut dyn Deliver) -> Option<PollAnswer> {
         if let Some(done) = self.answered.front().filter(|answered| answered.poll.poller_count() == 0) {

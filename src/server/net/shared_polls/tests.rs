@@ -1,7 +1,9 @@
 //! The tests play consensus and the loop.
 
 use bytes::Bytes;
-use raftkv_base::access::Caller;
+use raftkv_auth::Access;
+use raftkv_base::SetId;
+use raftkv_base::access::{AccessChange, NewUser};
 use raftkv_base::api::{Change, ChangePage, ErrorCode, Outcome, Reply};
 use raftkv_base::limits::SHARED_PAGES_BYTES_MAX;
 
@@ -133,17 +135,37 @@ fn polls_of_other_keys_users_or_options_or_of_an_earlier_revision_are_not_joined
 }
 
 #[test]
-fn reads_signals_traced_polls_and_the_rest_of_a_revision_go_to_consensus_as_they_are() {
+fn traced_polls_and_those_of_other_kinds_go_to_consensus_as_they_are() {
     let mut rig = Rig::new();
-    let mut within_revision = poll("k", 3);
-    within_revision.from_key = "k".into();
-    rig.ask(origin(0), poll("k", 3).waiting(Duration::ZERO));
-    rig.ask(origin(1), WatchPoll::signal(KeyRange::key("k"), Revision(3), WAIT));
-    rig.ask(Origin { flight: FlightId::new(0, true), ..origin(2) }, poll("k", 3));
-    rig.ask(origin(3), within_revision);
-    assert_eq!(rig.sent(), [0, 1, 2, 3].map(|slot| Sent::PollOf(slot, 3)));
+    let changes: [fn(&mut WatchPoll); 5] = [
+        |poll| poll.wait = Duration::ZERO,
+        |poll| poll.only_signals = true,
+        |poll| poll.with_leases = true,
+        |poll| poll.set = Some(SetId(1)),
+        |poll| poll.from_key = "k".into(),
+    ];
+    for (slot, change) in (0..).zip(changes) {
+        let mut poll = poll("k", 3);
+        change(&mut poll);
+        rig.ask(origin(slot), poll);
+    }
+    rig.ask(Origin { flight: FlightId::new(0, true), ..origin(5) }, poll("k", 3));
+    assert_eq!(rig.sent(), [0, 1, 2, 3, 4, 5].map(|slot| Sent::PollOf(slot, 3)));
     rig.end_wait(3);
     assert_eq!(rig.sent(), [Sent::EndOf(3)]);
+}
+
+#[test]
+fn a_trial_of_the_rules_sees_the_poll_of_each_client() {
+    let mut access = Access::default();
+    let root = NewUser { name: "root".into(), roles: vec!["root".into()], ..NewUser::default() };
+    for change in [AccessChange::AddUser(root), AccessChange::SetMode(AccessMode::Trial)] {
+        access.apply(Caller::ANONYMOUS, &change).unwrap();
+    }
+    let mut rig = Rig::new();
+    rig.polls.served.publish_access(&access);
+    rig.ask(origin(0), poll("k", 3));
+    assert_eq!(rig.sent(), [Sent::PollOf(0, 3)]);
 }
 
 #[test]
@@ -196,16 +218,27 @@ fn an_empty_page_that_nobody_has_asked_for_reaches_all_watchers() {
 }
 
 #[test]
-fn after_an_error_each_watcher_polls_alone_from_the_last_quiet_revision() {
-    let mut rig = Rig::with_pollers(&[3, 3, 30]);
-    rig.end_wait(0);
-    rig.reply_page(&[], 20);
-    rig.answers();
-    rig.reply(Reply::refused(ErrorCode::RevisionCompacted, "a snapshot has replaced the history", None));
+fn after_an_error_each_watcher_polls_alone() {
+    let mut rig = Rig::with_pollers(&[3, 4, 30]);
+    rig.reply(Reply::refused(ErrorCode::RevisionCompacted, "revision 3 is trimmed", None));
     rig.sent();
     rig.end_wait(1);
     assert_eq!(rig.answers(), []);
-    assert_eq!(rig.sent(), [Sent::PollOf(1, 20), Sent::EndOf(1), Sent::PollOf(2, 30)]);
+    assert_eq!(rig.sent(), [Sent::PollOf(0, 3), Sent::PollOf(1, 4), Sent::EndOf(1), Sent::PollOf(2, 30)]);
+    rig.assert_nothing_is_left();
+}
+
+#[test]
+fn an_error_loses_no_progress_of_a_shared_poll() {
+    let mut rig = Rig::with_pollers(&[3, 3, 3]);
+    rig.end_wait(0);
+    rig.reply_page(&[], 20);
+    rig.answers();
+    rig.end_wait(1);
+    rig.sent();
+    rig.reply(Reply::refused(ErrorCode::ShuttingDown, "the node is stopping", None));
+    assert_eq!(rig.answers(), [(2, vec![], 20)]);
+    assert_eq!(rig.sent(), [Sent::PollOf(1, 20), Sent::EndOf(1)]);
     rig.assert_nothing_is_left();
 }
 

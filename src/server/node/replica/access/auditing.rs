@@ -11,7 +11,7 @@ use raftkv_kv::{CommandResult, View};
 
 use super::AccessControl;
 use crate::audit::{AuditEvent, AuditScope, Detail};
-use crate::net::{Origin, Requester, ToNet};
+use crate::net::{Origin, Requester, ToNet, is_shared_poll};
 use crate::node::replica::requests::in_progress::Waiter;
 use crate::node::replica::{Effects, Replica};
 
@@ -233,7 +233,8 @@ impl Replica {
             let ToNet::Reply { origin, reply: Reply { result, .. }, .. } = event else { continue };
             let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
             for error in results.iter().filter_map(|result| result.as_ref().err()) {
-                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) {
+                // Each watcher of a refused shared poll asks again by itself.
+                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) && !is_shared_poll(origin) {
                     let user = self.user_of(origin.requester.caller);
                     self.access.audit_refusal("refusal", *origin, user.as_deref(), error);
                 }
