@@ -115,11 +115,40 @@ fn fill_and_catch_up(memory_mib: u64, data_percent: u64) {
     cluster.spawn(3);
     cluster.await_log(3, "another node's snapshot", 1);
     cluster.converge();
-    // The system can drop the pages of the program's code at any time, so they cause no lack of memory.
-    let peak_bytes = |node| cluster.memory_bytes(node, "VmHWM") - cluster.memory_bytes(node, "RssFile");
-    let peaks = [1, 2, 3].map(|node| peak_bytes(node) >> 20);
+    let peaks = [1, 2, 3].map(|node| peak_mib(&cluster, node));
     report(&format!("memory: full nodes with {memory_mib} MiB used at most {peaks:?} MiB in {puts} overwrites"));
     assert!(peaks.iter().all(|peak| *peak < memory_mib), "{peaks:?} MiB");
+}
+
+/// The system can drop the pages of the program's code at any time, so they cause no lack of memory.
+#[cfg(target_os = "linux")]
+fn peak_mib(cluster: &Processes, node: usize) -> u64 {
+    (cluster.memory_bytes(node, "VmHWM") - cluster.memory_bytes(node, "RssFile")) >> 20
+}
+
+/// The backlog changes every value several times. A snapshot meanwhile would keep a second copy of the data.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
+    const MEMORY_MIB: u64 = 256;
+    const SNAPSHOT_LINE: &str = "took a snapshot";
+    let mut cluster = Processes::prepare(3);
+    // The other nodes keep their log, so node 3 needs none of their snapshots.
+    (1..=2).for_each(|node| cluster.add_options(node, &["--snapshot-log-mib", "4096"]));
+    cluster.add_options(3, &["--memory-mib", &MEMORY_MIB.to_string(), "--snapshot-log-mib", "1"]);
+    cluster.start_all();
+    let keys = fill(&cluster);
+    cluster.converge();
+    cluster.kill(3);
+    let snapshots = cluster.log(3).matches(SNAPSHOT_LINE).count();
+    let mut client = cluster.client_of(&[1, 2], PATIENCE);
+    (0..4 * keys).for_each(|put| assert!(is_put(&mut client, put % keys, 1)));
+    cluster.spawn(3);
+    cluster.converge();
+    cluster.await_log(3, SNAPSHOT_LINE, snapshots + 1);
+    let peak = peak_mib(&cluster, 3);
+    report(&format!("memory: a full node with {MEMORY_MIB} MiB used at most {peak} MiB for its backlog"));
+    assert!(peak < MEMORY_MIB, "{peak} MiB");
 }
 
 /// Each page of the allocator keeps a few values, so only a defragmentation frees it. Longer values can't use the holes.

@@ -1,14 +1,15 @@
-//! Postpones the snapshot for a grown log while a well-filled node catches up.
+//! Postpones the snapshot for a grown log while a node catches up whose data exceed a third of their limit.
 //!
 //! A frozen state keeps the old value of each key that changes. A node that applies a backlog changes its keys much faster than it
-//! writes them, so it could need twice the memory of its data. Refusing writes does not help, because the backlog is committed.
+//! writes the snapshot, so it could need twice the memory of its data. Refusing writes does not help, because the backlog is
+//! committed.
 //!
 //! The node measures its backlog in *rounds*. At the start of a round, it notes the last entry of its backlog. The round ends
 //! when the node has applied that entry.
 //!
 //! | event during a round | result |
 //! |---|---|
-//! | the round ends within [`ROUND_MAX`] | the snapshot goes on |
+//! | the round ends within [`ROUND_MAX`], or no backlog is left | the snapshot goes on |
 //! | the round ends later | another round begins |
 //! | the disk is short of room, or the snapshot has waited for [`WAIT_MAX`] | the snapshot goes on |
 //! | another snapshot begins, or replaces the state | the snapshot is dropped; further growth of the log asks again |
@@ -56,15 +57,17 @@ impl Replica {
 
     pub(crate) fn tend_postponed_snapshot(&mut self, now: Moment, effects: &mut Effects) {
         let Some(mut postponed) = self.postponed_snapshot.take() else { return };
-        // The end of the log may have turned out to be uncommitted.
-        let has_round_ended = self.applied >= postponed.round_last.min(self.end_of_backlog());
-        let has_caught_up = has_round_ended && now.since(postponed.round_since) <= ROUND_MAX;
+        let end_of_backlog = self.end_of_backlog();
+        let has_round_ended = self.applied >= postponed.round_last;
+        let is_round_short = now.since(postponed.round_since) <= ROUND_MAX;
+        // With rare ticks, every round looks long. And the last entry of a round may turn out to be uncommitted.
+        let has_caught_up = (has_round_ended && is_round_short) || self.applied >= end_of_backlog;
         if has_caught_up || self.shortage.is_some() || now.since(postponed.since) >= WAIT_MAX {
             return self.go_on_with_snapshot(now, postponed.growth, effects);
         }
         if has_round_ended {
             postponed.round_since = now;
-            postponed.round_last = self.end_of_backlog();
+            postponed.round_last = end_of_backlog;
         }
         self.postponed_snapshot = Some(postponed);
     }

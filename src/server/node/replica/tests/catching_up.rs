@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::Shortage;
+use raftkv_base::{LogIndex, Shortage};
 
 use super::snapshot_requests::following;
 use crate::node::replica::LogGrowth;
@@ -66,4 +66,24 @@ fn another_snapshot_takes_the_place_of_the_postponed_one() {
     assert!(!freezes_for_overdue_log(&mut rig));
     rig.turn(|replica, now, effects| replica.on_writing(now, true, effects));
     assert!(!freezes_after(&mut rig, 300_000));
+}
+
+#[test]
+fn a_node_without_a_backlog_has_caught_up_although_its_ticks_are_rare() {
+    let mut rig = behind(2000);
+    assert!(!freezes_for_overdue_log(&mut rig));
+    rig.append(2, 2, (5, 2), vec![noop(6, 2), noop(7, 2)], 7);
+    assert!(freezes_after(&mut rig, 300));
+}
+
+#[test]
+fn a_due_snapshot_then_waits_for_its_turn_unless_it_has_become_overdue() {
+    for is_overdue in [false, true] {
+        let mut rig = behind(2000);
+        let due = LogGrowth::Due { newest: LogIndex::ZERO };
+        rig.turn(|replica, now, effects| replica.on_log_grown(now, due, effects));
+        assert!(!(is_overdue && freezes_for_overdue_log(&mut rig)) && !freezes_after(&mut rig, 100));
+        rig.append(2, 2, (5, 2), vec![noop(6, 2), noop(7, 2)], 7);
+        assert_eq!([10, 100].map(|ms| freezes_after(&mut rig, ms)), [is_overdue, !is_overdue]);
+    }
 }
