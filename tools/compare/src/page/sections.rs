@@ -39,6 +39,7 @@ pub fn watch(setup: &Setup<'_>) -> io::Result<String> {
     for count in [1, 100, watchers] {
         rows.extend(select(&report, &number(count as f64), &COLUMNS)?);
     }
+    rows.extend(select(&report, &format!("{}, on lines", number(watchers as f64)), &COLUMNS)?);
     Ok(table_of_rounds(setup, &select(&report, "watchers", &COLUMNS)?[0], &rows))
 }
 
