@@ -131,7 +131,7 @@ fn peak_mib(cluster: &Processes, node: usize) -> u64 {
 #[cfg(target_os = "linux")]
 fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
     const MEMORY_MIB: u64 = 256;
-    const SNAPSHOT_LINE: &str = "took a snapshot";
+    const SNAPSHOT_LINE: &str = "took a snapshot up to entry ";
     let mut cluster = Processes::prepare(3);
     // The other nodes keep their log, so node 3 needs none of their snapshots.
     (1..=2).for_each(|node| cluster.add_options(node, &["--snapshot-log-mib", "4096"]));
@@ -142,10 +142,13 @@ fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
     cluster.kill(3);
     let snapshots = cluster.log(3).matches(SNAPSHOT_LINE).count();
     let mut client = cluster.client_of(&[1, 2], PATIENCE);
-    (0..4 * keys).for_each(|put| assert!(is_put(&mut client, put % keys, 1)));
+    (0..3 * keys).for_each(|put| assert!(is_put(&mut client, put % keys, 1)));
+    let backlog_end = client.status(&cluster.address(1)).unwrap().commit.0;
     cluster.spawn(3);
-    cluster.converge();
     cluster.await_log(3, SNAPSHOT_LINE, snapshots + 1);
+    let log = cluster.log(3);
+    let (entry, _) = log.split(SNAPSHOT_LINE).nth(snapshots + 1).unwrap().split_once(':').unwrap();
+    assert!(entry.parse::<u64>().unwrap() >= backlog_end, "the snapshot ends at {entry}, the backlog at {backlog_end}");
     let peak = peak_mib(&cluster, 3);
     report(&format!("memory: a full node with {MEMORY_MIB} MiB used at most {peak} MiB for its backlog"));
     assert!(peak < MEMORY_MIB, "{peak} MiB");
