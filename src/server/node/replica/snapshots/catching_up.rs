@@ -40,7 +40,8 @@ pub(crate) struct PostponedSnapshot {
     growth: LogGrowth,
     since: Moment,
     round_since: Moment,
-    round_last: LogIndex,
+    /// `None`: the first round has not begun.
+    round_last: Option<LogIndex>,
 }
 
 impl Replica {
@@ -58,26 +59,27 @@ impl Replica {
     pub(crate) fn tend_postponed_snapshot(&mut self, now: Moment, effects: &mut Effects) {
         let Some(mut postponed) = self.postponed_snapshot.take() else { return };
         let end_of_backlog = self.end_of_backlog();
-        let has_round_ended = self.applied >= postponed.round_last;
+        let has_applied = |last: Option<LogIndex>| last.is_some_and(|last| self.applied >= last);
+        let has_round_ended = has_applied(postponed.round_last);
         let is_round_short = now.since(postponed.round_since) <= ROUND_MAX;
-        // With rare ticks, every round looks long. And the last entry of a round may turn out to be uncommitted.
-        let has_caught_up = (has_round_ended && is_round_short) || self.applied >= end_of_backlog;
+        // With rare ticks, every round looks long.
+        let has_caught_up = (has_round_ended && is_round_short) || has_applied(end_of_backlog);
         if has_caught_up || self.shortage.is_some() || now.since(postponed.since) >= WAIT_MAX {
             return self.go_on_with_snapshot(now, postponed.growth, effects);
         }
-        if has_round_ended {
+        if has_round_ended || postponed.round_last.is_none() {
             postponed.round_since = now;
             postponed.round_last = end_of_backlog;
         }
         self.postponed_snapshot = Some(postponed);
     }
 
-    /// Uncommitted entries are no backlog: under full load, each round would wait for their disks. But after its start, a node
-    /// does not know yet how much of its log is committed.
-    fn end_of_backlog(&self) -> LogIndex {
-        let (view, leader_commit) = (self.raft.view(), self.raft.leader_commit());
+    /// Uncommitted entries are no backlog: under full load, each round would wait for their disks. `None`: the node has just
+    /// started, and no leader has named its commit yet.
+    fn end_of_backlog(&self) -> Option<LogIndex> {
+        let leader_commit = self.raft.leader_commit();
         let knows_commit = leader_commit > LogIndex::ZERO || self.has_applied_own_entry();
-        if knows_commit { view.commit.max(leader_commit) } else { view.last }
+        knows_commit.then(|| self.raft.view().commit.max(leader_commit))
     }
 
     fn go_on_with_snapshot(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {

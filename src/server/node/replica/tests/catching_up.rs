@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, Shortage};
+use bytes::Bytes;
+use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_base::{EntryKind, LogIndex, Operation, Shortage};
 
 use super::snapshot_requests::following;
 use crate::node::replica::LogGrowth;
-use crate::node::replica::testing::{Rig, noop, put_entry};
+use crate::node::replica::testing::{Rig, entry, noop, put_entry};
 
 /// A follower with a value of 1,000 bytes in entry 5. The leader has committed entry 7.
 fn behind(data_bytes_max: u64) -> Rig {
@@ -86,4 +88,18 @@ fn a_due_snapshot_then_waits_for_its_turn_unless_it_has_become_overdue() {
         rig.append(2, 2, (5, 2), vec![noop(6, 2), noop(7, 2)], 7);
         assert_eq!([10, 100].map(|ms| freezes_after(&mut rig, ms)), [is_overdue, !is_overdue]);
     }
+}
+
+#[test]
+fn a_restarted_node_does_not_take_its_own_log_for_the_whole_backlog() {
+    let mut rig = Rig::start(0);
+    rig.replica = rig.replica.limited(Some(2000));
+    // The snapshot of the node has this value.
+    rig.served.write().store.apply(&Operation::Put { key: "k".into(), value: vec![0; 1000].into() }.into());
+    assert!(!freezes_for_overdue_log(&mut rig));
+    let level = Bytes::copy_from_slice(&SNAPSHOTS_LEVEL.to_be_bytes());
+    rig.append(2, 2, (1, 1), vec![entry(2, 2, EntryKind::Level, level)], 3);
+    assert!(!freezes_after(&mut rig, 10) && !freezes_after(&mut rig, 10), "entry 3 is missing");
+    rig.append(2, 2, (2, 2), vec![noop(3, 2)], 9);
+    assert!(freezes_after(&mut rig, 10));
 }
