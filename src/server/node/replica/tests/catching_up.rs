@@ -84,7 +84,10 @@ fn a_due_snapshot_then_waits_for_its_turn_unless_it_has_become_overdue() {
         let mut rig = behind(2000);
         let due = LogGrowth::Due { newest: LogIndex::ZERO };
         rig.turn(|replica, now, effects| replica.on_log_grown(now, due, effects));
-        assert!(!(is_overdue && freezes_for_overdue_log(&mut rig)) && !freezes_after(&mut rig, 100));
+        if is_overdue {
+            assert!(!freezes_for_overdue_log(&mut rig));
+        }
+        assert!(!freezes_after(&mut rig, 100));
         rig.append(2, 2, (5, 2), vec![noop(6, 2), noop(7, 2)], 7);
         assert_eq!([10, 100].map(|ms| freezes_after(&mut rig, ms)), [is_overdue, !is_overdue]);
     }
