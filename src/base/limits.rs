@@ -283,6 +283,8 @@ pub const TURN_POLLS_MAX: usize = 256;
 pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
 /// The pages of shared polls that wait in one loop for their push. Reached: the watchers of a further page poll alone.
 pub const SHARED_PAGES_BYTES_MAX: usize = 4 * CHANGE_PAGE_BYTES_MAX;
+/// A loop remembers the last poll of this many selections of keys. Reached: the next watcher of a forgotten one polls alone.
+pub const POLL_COMPANY_CELLS: usize = 4096;
 
 // ---- TLS ---------------------------------------------------------------------------------------------------
 

@@ -1,7 +1,8 @@
 //! Lets the watchers of the same keys wait with one poll. Pure: the caller brings the clock. Each loop has its own table.
 //!
 //! The waiting poll of a watcher, the *poller*, stays in its loop. Consensus gets one *shared poll* for all pollers with the same
-//! [`PollSelection`], and builds one page. The loop passes that page on, one poller after the other.
+//! [`PollSelection`], and builds one page. The loop passes that page on, one poller after the other. The poll of a watcher
+//! without [`company`] goes to consensus as it is.
 //!
 //! Watchers of quiet keys have come to different revisions. So a poller joins a shared poll that begins earlier too.
 //!
@@ -19,6 +20,7 @@
 //! may not hold for every poller, and the audit log must name each refused client. So no poller gets the error of another.
 
 mod answers;
+mod company;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +35,7 @@ use raftkv_base::{Moment, Revision};
 
 use self::answers::AnsweredPoll;
 pub use self::answers::PollAnswer;
+use self::company::Company;
 use crate::net::{ConnectionId, Deliver, FlightId, FromNet, LoopId, Origin, Requester};
 use crate::reads::Served;
 
@@ -82,6 +85,7 @@ struct SharedPoll {
 
 pub struct SharedPolls {
     served: Arc<Served>,
+    company: Company,
     /// The slot in the origin of each shared poll.
     slot: u32,
     last_number: u32,
@@ -105,6 +109,7 @@ impl SharedPolls {
     pub fn new(owner: LoopId, served: Arc<Served>) -> SharedPolls {
         SharedPolls {
             served,
+            company: Company::default(),
             slot: owner.first_slot() | LoopId::PLACE_MASK,
             last_number: 0,
             open: BTreeMap::new(),
@@ -120,7 +125,9 @@ impl SharedPolls {
     pub fn pass(&mut self, now: Moment, event: FromNet, consensus: &mut dyn Deliver) {
         match event {
             FromNet::Request { origin, request: Request::Changes(poll), if_not_leading, .. }
-                if is_shareable(&poll) && self.may_share(&origin) =>
+                if is_shareable(&poll)
+                    && self.may_share(&origin)
+                    && self.company.meets_another(origin.connection.slot, origin.requester.caller, &poll.watch) =>
             {
                 let Watch { range, from, with_previous, .. } = poll.watch;
                 let selection = PollSelection { caller: origin.requester.caller, range, with_previous };

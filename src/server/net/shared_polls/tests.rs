@@ -50,7 +50,13 @@ impl Rig {
         self.polls.pass(self.now, event, &mut |event| self.events.push(event));
     }
 
+    /// The watcher has company.
     fn ask(&mut self, origin: Origin, poll: WatchPoll) {
+        self.polls.company.meets_another(u32::MAX, origin.requester.caller, &poll.watch);
+        self.ask_as_it_comes(origin, poll);
+    }
+
+    fn ask_as_it_comes(&mut self, origin: Origin, poll: WatchPoll) {
         let request = Request::Changes(Box::new(poll));
         self.pass(FromNet::Request { origin, request, if_not_leading: IfNotLeading::Read, handed_on: Moment::ZERO });
     }
@@ -120,6 +126,39 @@ fn watchers_of_the_same_keys_share_one_poll_and_its_page() {
     assert_eq!(rig.answers(), [0, 1, 2].map(|slot| (slot, vec![7, 8], 9)));
     assert_eq!(rig.sent(), []);
     rig.assert_nothing_is_left();
+}
+
+#[test]
+fn a_watcher_without_company_polls_alone() {
+    let mut rig = Rig::new();
+    let mut with_previous = poll("k", 3);
+    with_previous.watch.with_previous = true;
+    for _ in 0..2 {
+        rig.ask_as_it_comes(origin(0), poll("k", 3));
+        rig.ask_as_it_comes(origin(1), poll("l", 3));
+        rig.ask_as_it_comes(Origin { requester: Requester::local(Caller(9)), ..origin(2) }, poll("k", 3));
+        rig.ask_as_it_comes(origin(3), with_previous.clone());
+        assert_eq!(rig.sent(), [0, 1, 2, 3].map(|slot| Sent::PollOf(slot, 3)));
+    }
+    rig.assert_nothing_is_left();
+}
+
+#[test]
+fn a_watcher_shares_while_it_has_company_and_no_longer() {
+    let mut rig = Rig::new();
+    (0..3).for_each(|slot| rig.ask_as_it_comes(origin(slot), poll("k", 3)));
+    assert_eq!(rig.sent(), [Sent::PollOf(0, 3), Sent::SharedPoll(3)]);
+    rig.reply_page(&[3], 4);
+    assert_eq!(rig.answers(), [1, 2].map(|slot| (slot, vec![3], 4)));
+
+    rig.ask_as_it_comes(origin(0), poll("k", 4));
+    assert_eq!(rig.sent(), [Sent::SharedPoll(4)]);
+    rig.reply_page(&[4], 5);
+    assert_eq!(rig.answers(), [(0, vec![4], 5)]);
+
+    rig.ask_as_it_comes(origin(0), poll("k", 5));
+    rig.end_wait(0);
+    assert_eq!(rig.sent(), [Sent::PollOf(0, 5), Sent::EndOf(0)]);
 }
 
 #[test]
