@@ -34,8 +34,10 @@ pub enum Kind {
     InSession(fn(u64) -> Request),
     /// A call of etcd's gRPC, on the HTTP port.
     Grpc(Method),
-    /// The event of one watcher on a line. A batch is one put, which all watchers get.
-    Event,
+    /// The event of one watcher on a line. The watchers are spread over the keys, and a batch puts each key once.
+    Event {
+        key_count: u64,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,7 +71,7 @@ const PUT_GRPC: Kind = Kind::Grpc(Method { path: "/etcdserverpb.KV/Put", request
 const GET_GRPC: Kind =
     Kind::Grpc(Method { path: "/etcdserverpb.KV/Range", request: range_request, response_part: VALUE });
 
-pub const ALL: [Load; 25] = [
+pub const ALL: [Load; 26] = [
     load("PUT in lines", PUT_LINE, Setting::Pipelined, Some(4800)),
     load("PUT in frames", Kind::Frame(put), Setting::Pipelined, Some(4800)),
     load("GET in lines", GET_LINE, Setting::Pipelined, Some(1750)),
@@ -88,7 +90,8 @@ pub const ALL: [Load; 25] = [
     load("single GET", Kind::Frame(get), Setting::Single, None),
     load("PUT in gRPC", PUT_GRPC, Setting::Pipelined, None),
     load("GET in gRPC", GET_GRPC, Setting::Pipelined, None),
-    load("event on a line", Kind::Event, Setting::Pipelined, None),
+    load("event on a line", Kind::Event { key_count: 1 }, Setting::Pipelined, None),
+    load("PUT and its one event", Kind::Event { key_count: DEPTH }, Setting::Pipelined, None),
     load("user's PUT in frames", Kind::Frame(put), Setting::AsUser, None),
     load("user's GET in frames", Kind::Frame(get), Setting::AsUser, None),
     load("user's SET", SET, Setting::AsUser, None),

@@ -163,8 +163,8 @@ impl Meter {
             talk.open_grpc(address, token.as_deref())?;
         } else if let Some(token) = &token {
             talk.log_in(load.kind, token)?;
-        } else if matches!(load.kind, Kind::Event) {
-            talk.open_watchers(&leader)?;
+        } else if let Kind::Event { key_count } = load.kind {
+            talk.open_watchers(&leader, key_count)?;
         }
         send(&mut talk, load.kind, 0, all_keys)?;
         nodes.begin_count()?;

@@ -50,20 +50,21 @@ impl Talk {
         Ok(())
     }
 
-    /// Adds [`DEPTH`] connections that watch one key, for [`Kind::Event`].
-    pub fn open_watchers(&mut self, address: &str) -> io::Result<()> {
-        let revision = self.put_watched()?;
-        for _ in 0..DEPTH {
-            let mut watcher = Talk::open(address, None)?;
-            watcher.texts(vec![format!("KEY WATCH {} FROM {revision}\n", key(0))], &format!("{revision} PUT"))?;
+    /// Adds [`DEPTH`] connections that watch one key each, for [`Kind::Event`].
+    pub fn open_watchers(&mut self, address: &str, key_count: u64) -> io::Result<()> {
+        let first = self.put_watched(key_count)?;
+        for number in (0..key_count).cycle().take(DEPTH as usize) {
+            let (mut watcher, revision) = (Talk::open(address, None)?, first + number);
+            watcher.texts(vec![format!("KEY WATCH {} FROM {revision}\n", key(number))], &format!("{revision} PUT"))?;
             self.watchers.push(watcher);
         }
         Ok(())
     }
 
-    fn put_watched(&mut self) -> io::Result<Revision> {
-        match self.frames([put(0)], IfNotLeading::Refuse)? {
-            Some(Outcome::Put { revision }) => Ok(revision),
+    /// Returns the revision of the first put.
+    fn put_watched(&mut self, key_count: u64) -> io::Result<u64> {
+        match self.frames((0..key_count).map(put), IfNotLeading::Refuse)? {
+            Some(Outcome::Put { revision: Revision(last) }) => Ok(last + 1 - key_count),
             other => Err(io::Error::other(format!("a put got the answer {other:?}"))),
         }
     }
@@ -84,9 +85,10 @@ impl Talk {
             Kind::Resp(words, answer) => self.texts(numbers.map(|number| resp(&words(number))).collect(), answer),
             Kind::Frame(request) => self.frames(numbers.map(request), IfNotLeading::Refuse).map(drop),
             Kind::Grpc(method) => self.grpc.as_mut().expect("a load in gRPC opens it").batch(method, numbers),
-            Kind::Event => {
-                let expected = format!("{} PUT", self.put_watched()?);
-                self.watchers.iter_mut().try_for_each(|watcher| watcher.read_text(&expected))
+            Kind::Event { key_count } => {
+                let first = self.put_watched(key_count)?;
+                let mut revisions = self.watchers.iter_mut().zip((first..first + key_count).cycle());
+                revisions.try_for_each(|(watcher, revision)| watcher.read_text(&format!("{revision} PUT")))
             }
             Kind::InSession(request) => {
                 let (session, confirmed) = (self.session()?, numbers.start);
