@@ -121,14 +121,15 @@ fn each_watcher_that_loses_its_right_gets_one_line() {
     cluster.root.add_user(tenant("shop"));
     let token = cluster.root.add_token("shop", "web");
     cluster.root.ask(&put("shop/k", "v")).unwrap();
-    let mut watchers = [(); 2].map(|()| netcat(&cluster.site.cluster, 1));
+    // One watcher polls alone, and two share a poll.
+    let mut watchers = [(); 3].map(|()| netcat(&cluster.site.cluster, 1));
     watchers.iter_mut().for_each(|talk| talk.say(&format!("LOGIN {token}\nWATCH FROM 1")).hear("OK\n1 PUT k v"));
     cluster.root.change(AccessChange::RevokeRole { user: "shop".into(), role: "home".into() });
     watchers.iter_mut().for_each(|talk| assert!(talk.line().starts_with("ERR permission_denied")));
     // The lines are in order, so this one shows that all earlier ones are written.
     cluster.link(1, None).log_in(Credentials::password("last", "a-wrong-password")).unwrap_err();
     await_line(&cluster, 1, json!({ "event": "login", "result": "login_failed" }));
-    assert_eq!(lines_like(&cluster, 1, &json!({ "event": "refusal", "user": "shop" })).len(), 2);
+    assert_eq!(lines_like(&cluster, 1, &json!({ "event": "refusal", "user": "shop" })).len(), 3);
 }
 
 #[test]

@@ -115,7 +115,11 @@ fn a_turn_pushes_a_shared_page_within_its_budgets_of_connections_and_bytes() {
     let few_bytes = NetLimits { turn_client_bytes_max: 1, ..NetLimits::default() };
     for (limits, pushes) in [(few_connections, 3), (few_bytes, 1)] {
         let mut node = Stepped::start(limits);
-        let mut watchers: Vec<Client> = (0..CLIENTS).map(|_| Client::connect(node.address)).collect();
+        // The first watcher polls alone, and gets no answer here.
+        let mut first = Client::connect(node.address);
+        first.poll(1, POLL_WAIT_MAX);
+        node.next_request();
+        let mut watchers: Vec<Client> = (1..CLIENTS).map(|_| Client::connect(node.address)).collect();
         watchers.iter_mut().for_each(|client| client.poll(1, POLL_WAIT_MAX));
         let origin = node.next_request();
         while node.net.admission.waiting_polls < CLIENTS {

@@ -19,6 +19,17 @@ impl Node {
         self.send(ToNet::Reply { origin, reply, ready: Moment::ZERO });
     }
 
+    /// A client that has polled for `k` alone, and has its answer. So the next watcher of `k` has company, and shares its poll.
+    fn company(&self) -> Client {
+        let mut client = self.connect();
+        client.poll(1, POLL_WAIT_MAX);
+        let (origin, request) = self.request();
+        assert!(!is_shared_poll(&origin), "{request:?}");
+        self.answer(origin, page(&[], 2));
+        assert_eq!(client.reply(), (1, page(&[], 2)));
+        client
+    }
+
     /// A watcher on a line that waits for revision 2.
     fn watcher(&self) -> Client {
         let mut client = self.connect();
@@ -59,6 +70,7 @@ impl Client {
 #[test]
 fn one_poll_serves_the_watchers_of_all_protocols_although_they_need_several_turns() {
     let node = Node::alone(NetLimits { turn_connections_max: 2, ..NetLimits::default() });
+    let _company = node.company();
     let mut lines = vec![node.watcher()];
     let shared = node.shared_poll();
     lines.extend((0..8).map(|_| node.watcher()));
@@ -77,6 +89,7 @@ fn one_poll_serves_the_watchers_of_all_protocols_although_they_need_several_turn
 #[test]
 fn the_loop_ends_the_wait_of_a_poll_at_its_deadline() {
     let node = Node::alone(NetLimits::default());
+    let _company = node.company();
     let mut client = node.connect();
     client.poll(1, Duration::from_millis(5));
     let shared = node.shared_poll();
@@ -88,6 +101,7 @@ fn the_loop_ends_the_wait_of_a_poll_at_its_deadline() {
 #[test]
 fn a_further_request_of_a_connection_ends_the_wait_of_the_shared_poll() {
     let node = Node::alone(NetLimits::default());
+    let _company = node.company();
     let mut client = node.connect();
     client.poll(1, POLL_WAIT_MAX);
     let shared = node.shared_poll();
@@ -95,26 +109,28 @@ fn a_further_request_of_a_connection_ends_the_wait_of_the_shared_poll() {
     assert_eq!(node.end_of_wait(), shared.connection);
     node.answer(shared, page(&[], 9));
     assert_eq!(client.reply(), (1, page(&[], 9)));
-    node.answer(node.shared_poll(), page(&[9], 10));
+    node.answer(node.request().0, page(&[9], 10));
     assert_eq!(client.reply(), (2, page(&[9], 10)));
 }
 
 #[test]
 fn a_line_gets_the_newest_changes_before_the_end_of_its_watch() {
     let node = Node::alone(NetLimits::default());
+    let _company = node.company();
     let mut client = node.watcher();
     let shared = node.shared_poll();
     client.write("PING\n");
     node.end_of_wait();
     // Consensus may have built this page long before the command.
     node.answer(shared, page(&[], 2));
-    node.answer(node.shared_poll(), page(&[6], 7));
+    node.answer(node.request().0, page(&[6], 7));
     assert_eq!([client.line(), client.line(), client.line()], ["6 DELETE k", "END", "PONG"]);
 }
 
 #[test]
 fn the_last_page_of_a_stopping_node_tells_all_watchers_how_far_they_have_come() {
     let node = Node::alone(NetLimits { turn_connections_max: 1, ..NetLimits::default() });
+    let _company = node.company();
     let mut lines = vec![node.watcher()];
     let origin = node.shared_poll();
     lines.extend((0..4).map(|_| node.watcher()));
