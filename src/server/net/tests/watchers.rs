@@ -23,9 +23,7 @@ impl Node {
     fn company(&self) -> Client {
         let mut client = self.connect();
         client.poll(1, POLL_WAIT_MAX);
-        let (origin, request) = self.request();
-        assert!(!is_shared_poll(&origin), "{request:?}");
-        self.answer(origin, page(&[], 2));
+        self.answer(self.lone_poll(), page(&[], 2));
         assert_eq!(client.reply(), (1, page(&[], 2)));
         client
     }
@@ -41,6 +39,12 @@ impl Node {
         self.answer(read, page(&[1], 2));
         assert_eq!(client.line(), "1 DELETE k");
         client
+    }
+
+    fn lone_poll(&self) -> Origin {
+        let (origin, request) = self.request();
+        assert!(!is_shared_poll(&origin), "{request:?}");
+        origin
     }
 
     fn shared_poll(&self) -> Origin {
@@ -109,7 +113,7 @@ fn a_further_request_of_a_connection_ends_the_wait_of_the_shared_poll() {
     assert_eq!(node.end_of_wait(), shared.connection);
     node.answer(shared, page(&[], 9));
     assert_eq!(client.reply(), (1, page(&[], 9)));
-    node.answer(node.request().0, page(&[9], 10));
+    node.answer(node.lone_poll(), page(&[9], 10));
     assert_eq!(client.reply(), (2, page(&[9], 10)));
 }
 
@@ -123,7 +127,7 @@ fn a_line_gets_the_newest_changes_before_the_end_of_its_watch() {
     node.end_of_wait();
     // Consensus may have built this page long before the command.
     node.answer(shared, page(&[], 2));
-    node.answer(node.request().0, page(&[6], 7));
+    node.answer(node.lone_poll(), page(&[6], 7));
     assert_eq!([client.line(), client.line(), client.line()], ["6 DELETE k", "END", "PONG"]);
 }
 
