@@ -6,7 +6,7 @@
 //! | asking | all answers | the same; resting, if the node has done nothing for a passing reason |
 //! | asking | no answer in time | ended |
 //! | resting | the end of a pause | asking, with the same requests |
-//! | any | [`Call::cancel`] | ended |
+//! | any | [`Call::cancel`], or the client's deadline | ended |
 //!
 //! etcd's clients repeat no write, and nothing after `too many requests`. So a call of gRPC rests through an election and through
 //! an overload, unless its client asks for a leader.
@@ -24,8 +24,8 @@ use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::methods::{self, Method};
-use crate::status::CallError;
+use crate::methods::{self, Method, Shape};
+use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Exchange, Flow, Step, Then, Until};
 
 /// A handler goes on only while the output holds less.
@@ -121,6 +121,13 @@ pub struct Call {
     exchange: Exchange,
     /// The memory of the client's messages in the inbox, and of the last one that the handler has taken.
     input_bytes: usize,
+    deadline: Option<ClientDeadline>,
+}
+
+struct ClientDeadline {
+    at: Moment,
+    /// The call has sent a write to the node.
+    may_have_written: bool,
 }
 
 enum CallState {
@@ -179,7 +186,17 @@ impl Call {
                 if_canceled,
             },
             input_bytes: 0,
+            deadline: None,
         }
+    }
+
+    /// From this time on, the call sends no request to the node. It ends at the next sweep, at the latest.
+    pub fn set_deadline(&mut self, at: Moment) {
+        self.deadline = Some(ClientDeadline { at, may_have_written: false });
+    }
+
+    pub fn has_ended(&self) -> bool {
+        matches!(self.state, CallState::Ended(_))
     }
 
     /// Takes the value of the metadata `token` or `authorization`.
@@ -195,7 +212,7 @@ impl Call {
 
     /// Takes a message without its prefix.
     pub fn on_message(&mut self, message: Bytes) {
-        if !matches!(self.state, CallState::Ended(_)) {
+        if !self.has_ended() {
             self.input_bytes = self.unread_bytes() + message.len() + size_of::<Bytes>();
             self.exchange.inbox.push_back(message);
         }
@@ -222,9 +239,12 @@ impl Call {
         }
     }
 
-    /// Ends the call if the node hangs, or lacks the leader that the client requires.
+    /// Ends the call after its deadline, or if the node hangs, or lacks the leader that the client requires.
     pub fn on_sweep(&mut self, node: &mut dyn CallHost) {
         let now = node.now();
+        if let Some(status) = self.expiry(now).filter(|_| !self.is_joining_queue()) {
+            return self.fail(node, status);
+        }
         let has_lost_leader = self.exchange.options.requires_leader
             && node.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX);
         match &mut self.state {
@@ -239,12 +259,30 @@ impl Call {
         }
     }
 
+    /// The status of a call whose deadline has passed. The deadline may be that of a proxy, so the client may still listen.
+    fn expiry(&self, now: Moment) -> Option<CallError> {
+        let deadline = self.deadline.as_ref().filter(|deadline| deadline.at <= now)?;
+        // The only writes of a stream are keep-alives, which a client may repeat.
+        Some(if deadline.may_have_written && !self.method.shape().has_output_stream() {
+            CallError::of(ErrorCode::OutcomeUnknown, "the call has reached its grpc-timeout")
+        } else {
+            CallError::new(Code::DeadlineExceeded, "context deadline exceeded")
+        })
+    }
+
+    /// A waiter for a lock can withdraw its key only after the answer to its put.
+    fn is_joining_queue(&self) -> bool {
+        self.method.shape() == Shape::Queued
+            && self.exchange.if_canceled.is_none()
+            && matches!(self.state, CallState::Asking(_))
+    }
+
     /// Ends the call with `status`, unless it has ended.
     pub fn fail(&mut self, node: &mut dyn CallHost, status: CallError) {
         if let CallState::Asking(Questions { is_waiting: true, .. }) = self.state {
             node.end_wait();
         }
-        if !matches!(self.state, CallState::Ended(_)) {
+        if !self.has_ended() {
             self.end(Err(status), node);
         }
     }
@@ -326,9 +364,11 @@ impl Call {
         self.send(Questions { caller, parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
     }
 
-    fn end(&mut self, status: Result<(), CallError>, node: &mut dyn CallHost) {
+    fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
         if let Some(request) = self.exchange.if_canceled.take().filter(|_| status.is_err()) {
             node.ask(u16::MAX, self.exchange.caller(), request);
+            // The withdrawal may fail too. A repeated call without a lease would then wait behind its own first key.
+            status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
         }
         let report = |status: CallError| {
             let has_lost_user = self.exchange.identity.is_some() && status.requires_login();
@@ -341,13 +381,20 @@ impl Call {
 
     /// Asks the requests that have no answer.
     fn send(&mut self, mut questions: Questions, node: &mut dyn CallHost) {
+        let now = node.now();
+        if let Some(status) = self.expiry(now) {
+            return self.end(Err(status), node);
+        }
+        if let Some(deadline) = &mut self.deadline {
+            deadline.may_have_written |= questions.parts.iter().any(|question| question.request.is_write());
+        }
         let wait = questions.parts.first().and_then(|first| first.request.describe().wait());
         for (part, question) in (0..).zip(&mut questions.parts).filter(|(_, question)| question.answer.is_none()) {
             question.answer = node.ask(part, questions.caller, question.request.clone());
             questions.open += usize::from(question.answer.is_none());
         }
         questions.is_waiting = wait.is_some();
-        questions.deadline = node.now() + node.answers_within() + wait.unwrap_or_default();
+        questions.deadline = now + node.answers_within() + wait.unwrap_or_default();
         self.state = CallState::Asking(questions);
     }
 

@@ -8,6 +8,8 @@ use raftkv_kv::RevisionError;
 pub enum Code {
     Unknown = 2,
     InvalidArgument = 3,
+    /// etcd's client for Go repeats any call after this code, so it must never follow a write.
+    DeadlineExceeded = 4,
     NotFound = 5,
     PermissionDenied = 7,
     ResourceExhausted = 8,
@@ -65,6 +67,12 @@ impl CallError {
     /// The form in which etcd puts an error into the `cancel_reason` of a watch.
     pub(crate) fn as_cancel_reason(&self) -> String {
         format!("rpc error: code = {:?} desc = {}", self.code, self.message)
+    }
+
+    /// Whether clients take this error as a refusal that has changed nothing, and send the call again.
+    pub(crate) fn invites_retry(&self) -> bool {
+        matches!(self.code, Code::Unavailable | Code::ResourceExhausted | Code::Unauthenticated)
+            || self.requires_login()
     }
 
     /// Replaces an error that came after the write. A client must not conclude that nothing was done.

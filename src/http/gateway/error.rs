@@ -16,6 +16,7 @@ fn http_status(code: Code) -> u16 {
         Code::Unknown | Code::Internal => 500,
         Code::Unimplemented => 501,
         Code::Unavailable => 503,
+        Code::DeadlineExceeded => 504,
     }
 }
 
