@@ -11,12 +11,19 @@
 
 #![allow(unsafe_code)]
 
+mod long_fields;
+
 use std::ffi::{CStr, c_int, c_void};
 use std::ptr::{self, NonNull};
 use std::slice;
 
 use bytes::{Buf, BytesMut};
 use libnghttp2_sys as sys;
+pub use long_fields::FIELD_BYTES_MAX;
+use long_fields::LongFieldFilter;
+
+/// Most further frames of one header block. They hold 16 MiB, which is the limit of etcd. Reached: the connection ends.
+pub const CONTINUATIONS_MAX: usize = 1024;
 
 /// The first bytes of each connection of a client.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -38,7 +45,8 @@ pub trait Streams {
     /// Either side has reset the stream, or both have ended it. It may never have been open.
     fn on_close(&mut self, stream: StreamId);
     /// Calls `take` with the unsent part of a response's body, which removes what it sends. Then calls `end` with the trailers
-    /// if the response is complete. A stream without a body waits for [`Connection::resume`]. Returns false for an unknown stream.
+    /// if the response is complete; they may be empty. A stream that sends nothing waits for [`Connection::resume`].
+    /// Returns false for an unknown stream.
     fn send_body(
         &mut self,
         stream: StreamId,
@@ -71,7 +79,13 @@ impl std::fmt::Display for Broken {
 
 /// A call for a stream that is closed has no effect.
 #[derive(Debug)]
-pub struct Connection(NonNull<sys::nghttp2_session>);
+pub struct Connection {
+    session: NonNull<sys::nghttp2_session>,
+    long_fields: LongFieldFilter,
+    /// The last stream in the first GOAWAY. A later GOAWAY must not name a higher one.
+    last_accepted: Option<StreamId>,
+    is_broken: bool,
+}
 
 // SAFETY: a session has no ties to a thread, and `&mut self` guards each use.
 unsafe impl Send for Connection {}
@@ -94,6 +108,7 @@ impl Connection {
             sys::nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, Some(on_close));
             assert_eq!(sys::nghttp2_option_new(&mut option), 0, "out of memory");
             sys::nghttp2_option_set_no_auto_window_update(option, 1);
+            sys::nghttp2_option_set_max_continuations(option, CONTINUATIONS_MAX);
             // Some versions of etcd's client send an `:authority` that HTTP does not allow.
             sys::nghttp2_option_set_no_http_messaging(option, 1);
             sys::nghttp2_option_set_stream_reset_rate_limit(option, settings.resets_burst, settings.resets_per_second);
@@ -111,38 +126,46 @@ impl Connection {
                 "the settings are valid"
             );
         }
-        let mut connection = Connection(NonNull::new(session).expect("the constructor has succeeded"));
+        let mut connection = Connection {
+            session: NonNull::new(session).expect("the constructor has succeeded"),
+            long_fields: LongFieldFilter::after(PREFACE.len()),
+            last_accepted: None,
+            is_broken: false,
+        };
         connection.set_window(0, settings.connection_window_bytes);
         connection
     }
 
     /// Runs `work` while the callbacks can reach `streams`.
-    fn with_streams<T>(
+    fn with_streams(
         &mut self,
         mut streams: &mut dyn Streams,
-        work: impl FnOnce(*mut sys::nghttp2_session) -> T,
-    ) -> T {
-        let session = self.0.as_ptr();
+        work: impl FnOnce(*mut sys::nghttp2_session, &mut LongFieldFilter) -> Result<(), Broken>,
+    ) -> Result<(), Broken> {
+        let session = self.session.as_ptr();
         // SAFETY: the session is live, and the pointer is cleared before `streams` ends.
         unsafe { sys::nghttp2_session_set_user_data(session, ptr::from_mut(&mut streams).cast()) };
-        let result = work(session);
+        let result = work(session, &mut self.long_fields);
         // SAFETY: the session is live.
         unsafe { sys::nghttp2_session_set_user_data(session, ptr::null_mut()) };
+        self.is_broken |= result.is_err();
         result
     }
 
-    /// Takes all of `input`. After an error, only drop the connection.
+    /// Takes all of `input`. After an error, only close the connection.
     pub fn receive(&mut self, input: &[u8], streams: &mut dyn Streams) -> Result<(), Broken> {
-        // SAFETY: the library reads `input` only during this call.
-        let taken = self.with_streams(streams, |session| unsafe {
-            sys::nghttp2_session_mem_recv2(session, input.as_ptr(), input.len())
-        });
-        if taken < 0 { Err(Broken(taken as c_int)) } else { Ok(()) }
+        self.with_streams(streams, |session, long_fields| {
+            long_fields.filter(input, |input| {
+                // SAFETY: the library reads `input` only during this call.
+                let taken = unsafe { sys::nghttp2_session_mem_recv2(session, input.as_ptr(), input.len()) };
+                if taken < 0 { Err(Broken(taken as c_int)) } else { Ok(()) }
+            })
+        })
     }
 
-    /// Appends frames to `out` until it has `bytes_max`, or until no frame may go. After an error, only drop the connection.
+    /// Appends frames to `out` until it has `bytes_max`, or until no frame may go. After an error, only close the connection.
     pub fn send(&mut self, out: &mut BytesMut, bytes_max: usize, streams: &mut dyn Streams) -> Result<(), Broken> {
-        self.with_streams(streams, |session| {
+        self.with_streams(streams, |session, _| {
             while out.len() < bytes_max {
                 let mut data = ptr::null();
                 // SAFETY: the session is live.
@@ -162,13 +185,19 @@ impl Connection {
     /// Whether [`Connection::send`] has a frame.
     pub fn wants_to_send(&self) -> bool {
         // SAFETY: the session is live, and the call changes nothing.
-        unsafe { sys::nghttp2_session_want_write(self.0.as_ptr()) != 0 }
+        unsafe { sys::nghttp2_session_want_write(self.session.as_ptr()) != 0 }
+    }
+
+    /// Whether the client's window for the whole connection has room for data.
+    pub fn has_window(&self) -> bool {
+        // SAFETY: the session is live, and the call changes nothing.
+        unsafe { sys::nghttp2_session_get_remote_window_size(self.session.as_ptr()) > 0 }
     }
 
     /// Whether a GOAWAY has ended the connection, and no stream is left.
     pub fn is_over(&self) -> bool {
         // SAFETY: the session is live, and the call changes nothing.
-        !self.wants_to_send() && unsafe { sys::nghttp2_session_want_read(self.0.as_ptr()) == 0 }
+        !self.wants_to_send() && unsafe { sys::nghttp2_session_want_read(self.session.as_ptr()) == 0 }
     }
 
     /// Begins a response whose body comes from [`Streams::send_body`].
@@ -177,7 +206,7 @@ impl Connection {
             sys::nghttp2_data_provider2 { source: sys::nghttp2_data_source { fd: 0 }, read_callback: Some(read_body) };
         // SAFETY: the library copies the headers and the provider.
         with_pairs(headers, |pairs| unsafe {
-            sys::nghttp2_submit_response2(self.0.as_ptr(), stream, pairs.as_ptr(), pairs.len(), &provider)
+            sys::nghttp2_submit_response2(self.session.as_ptr(), stream, pairs.as_ptr(), pairs.len(), &provider)
         });
     }
 
@@ -185,61 +214,82 @@ impl Connection {
     pub fn respond_and_end(&mut self, stream: StreamId, headers: &[Header<'_>]) {
         // SAFETY: the library copies the headers.
         with_pairs(headers, |pairs| unsafe {
-            sys::nghttp2_submit_response2(self.0.as_ptr(), stream, pairs.as_ptr(), pairs.len(), ptr::null())
+            sys::nghttp2_submit_response2(self.session.as_ptr(), stream, pairs.as_ptr(), pairs.len(), ptr::null())
+        });
+    }
+
+    /// Sends the interim status 100.
+    pub fn send_continue(&mut self, stream: StreamId) {
+        let session = self.session.as_ptr();
+        // SAFETY: the library copies the headers.
+        with_pairs(&[(":status", "100")], |pairs| unsafe {
+            sys::nghttp2_submit_headers(session, 0, stream, ptr::null(), pairs.as_ptr(), pairs.len(), ptr::null_mut())
         });
     }
 
     /// The body of a response has grown, or is complete.
     pub fn resume(&mut self, stream: StreamId) {
         // SAFETY: the session is live.
-        unsafe { sys::nghttp2_session_resume_data(self.0.as_ptr(), stream) };
+        unsafe { sys::nghttp2_session_resume_data(self.session.as_ptr(), stream) };
     }
 
     /// Lets the client send this many further bytes on `stream`.
     pub fn consume(&mut self, stream: StreamId, bytes: usize) {
         // SAFETY: the session is live.
-        unsafe { sys::nghttp2_session_consume_stream(self.0.as_ptr(), stream, bytes) };
+        unsafe { sys::nghttp2_session_consume_stream(self.session.as_ptr(), stream, bytes) };
     }
 
     /// Sets how many bytes the client may send on `stream` before the server takes them. 0 stands for the whole connection.
     pub fn set_window(&mut self, stream: StreamId, bytes: u32) {
         let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
         // SAFETY: the session is live.
-        unsafe { sys::nghttp2_session_set_local_window_size(self.0.as_ptr(), 0, stream, bytes) };
+        unsafe { sys::nghttp2_session_set_local_window_size(self.session.as_ptr(), 0, stream, bytes) };
     }
 
+    /// The stream may have written. Clients repeat a request after REFUSED_STREAM, and etcd's client for Go also after CANCEL.
     pub fn reset(&mut self, stream: StreamId) {
         // SAFETY: the session is live.
-        unsafe { sys::nghttp2_submit_rst_stream(self.0.as_ptr(), 0, stream, sys::NGHTTP2_CANCEL) };
+        unsafe { sys::nghttp2_submit_rst_stream(self.session.as_ptr(), 0, stream, sys::NGHTTP2_INTERNAL_ERROR) };
     }
 
     /// Takes no further stream. The open ones go on, and the client may repeat the later ones elsewhere.
     pub fn go_away(&mut self) {
-        let session = self.0.as_ptr();
+        let last = self.fix_last_accepted();
         // SAFETY: the session is live, and the frame has no further data.
-        unsafe {
-            let last = sys::nghttp2_session_get_last_proc_stream_id(session);
-            sys::nghttp2_submit_goaway(session, 0, last, sys::NGHTTP2_NO_ERROR, ptr::null(), 0);
-        }
+        unsafe { sys::nghttp2_submit_goaway(self.session.as_ptr(), 0, last, sys::NGHTTP2_NO_ERROR, ptr::null(), 0) };
+    }
+
+    /// Appends the GOAWAY before a close. It bypasses the library's queue, so it also works after an error.
+    pub fn write_last_frame(&mut self, out: &mut BytesMut) {
+        let code = if self.is_broken { sys::NGHTTP2_PROTOCOL_ERROR } else { sys::NGHTTP2_NO_ERROR };
+        let payload = [self.fix_last_accepted().to_be_bytes(), code.to_be_bytes()];
+        out.extend_from_slice(&long_fields::frame(sys::NGHTTP2_GOAWAY as u8, 0, 0, payload.as_flattened()));
+    }
+
+    /// The client repeats each later stream. So this is the last stream that was opened, whether or not it has its answer.
+    fn fix_last_accepted(&mut self) -> StreamId {
+        // SAFETY: the session is live, and the call changes nothing.
+        *self
+            .last_accepted
+            .get_or_insert(unsafe { sys::nghttp2_session_get_last_proc_stream_id(self.session.as_ptr()) })
     }
 
     /// The number of frames without data that wait to be sent.
     pub fn queued_frames(&self) -> usize {
         // SAFETY: the session is live, and the call changes nothing.
-        unsafe { sys::nghttp2_session_get_outbound_queue_size(self.0.as_ptr()) }
+        unsafe { sys::nghttp2_session_get_outbound_queue_size(self.session.as_ptr()) }
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
         // SAFETY: this is the last use of the session, and the library calls nothing back for it.
-        unsafe { sys::nghttp2_session_del(self.0.as_ptr()) };
+        unsafe { sys::nghttp2_session_del(self.session.as_ptr()) };
     }
 }
 
 /// Calls `submit` with `headers` in the library's form. The library only reads through the pointers.
 fn with_pairs<T>(headers: &[Header<'_>], submit: impl FnOnce(&[sys::nghttp2_nv]) -> T) -> T {
-    const HEADERS_MAX: usize = 8;
     let pair = |(name, value): Header<'_>| sys::nghttp2_nv {
         name: name.as_ptr().cast_mut(),
         value: value.as_ptr().cast_mut(),
@@ -247,8 +297,12 @@ fn with_pairs<T>(headers: &[Header<'_>], submit: impl FnOnce(&[sys::nghttp2_nv])
         valuelen: value.len(),
         flags: 0,
     };
-    let pairs: [_; HEADERS_MAX] = std::array::from_fn(|at| pair(headers.get(at).copied().unwrap_or_default()));
-    submit(&pairs[..headers.len()])
+    // A successful call of gRPC needs no allocation.
+    match *headers {
+        [only] => submit(&[pair(only)]),
+        [first, second] => submit(&[pair(first), pair(second)]),
+        _ => submit(&headers.iter().copied().map(pair).collect::<Vec<_>>()),
+    }
 }
 
 // ---- callbacks ---------------------------------------------------------------------------------------------
@@ -379,7 +433,7 @@ unsafe extern "C" fn read_body(
 ) -> sys::nghttp2_ssize {
     // SAFETY: the library calls this only while it sends.
     let streams = unsafe { streams_of(user_data) };
-    let (mut length, mut has_ended) = (0, false);
+    let (mut length, mut end_flags) = (0, 0);
     let mut take = |body: &mut BytesMut| {
         let bytes = body.len().min(room_bytes - length);
         // SAFETY: `into` has room for `room_bytes`, and belongs to the library.
@@ -388,18 +442,22 @@ unsafe extern "C" fn read_body(
         length += bytes;
     };
     let mut end = |trailers: &[Header<'_>]| {
+        end_flags = sys::NGHTTP2_DATA_FLAG_EOF;
+        if trailers.is_empty() {
+            return;
+        }
         // SAFETY: the library copies the trailers, and allows this call from this callback.
         with_pairs(trailers, |pairs| unsafe {
             sys::nghttp2_submit_trailer(session, stream, pairs.as_ptr(), pairs.len())
         });
-        has_ended = true;
+        end_flags |= sys::NGHTTP2_DATA_FLAG_NO_END_STREAM;
     };
     if !streams.send_body(stream, &mut take, &mut end) {
         return sys::NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE as isize;
     }
-    if has_ended {
+    if end_flags != 0 {
         // SAFETY: the library passes a valid pointer for the time of this call.
-        unsafe { *flags |= sys::NGHTTP2_DATA_FLAG_EOF | sys::NGHTTP2_DATA_FLAG_NO_END_STREAM };
+        unsafe { *flags |= end_flags };
     } else if length == 0 {
         return sys::NGHTTP2_ERR_DEFERRED as isize;
     }

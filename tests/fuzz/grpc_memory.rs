@@ -89,7 +89,7 @@ fn headers_without_an_end_close_the_connection() {
     let mut port = port_with_flooder(WINDOW_BYTES_MAX);
     port.send(FLOODER, &frame(HEADERS, 0, 1, &request_headers(RANGE, &[])));
     let further = frame(CONTINUATION, 0, 1, &literal("name", "value").repeat(100));
-    assert!(flood(&mut port, std::iter::repeat_n(further, 100)) < MIB);
+    assert!(flood(&mut port, std::iter::repeat_n(further, raftkv_http2::CONTINUATIONS_MAX + 1)) < MIB);
     assert!(!port.connections[FLOODER].is_open());
     assert!(serves_another_client(&mut port));
 }

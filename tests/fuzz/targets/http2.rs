@@ -76,6 +76,7 @@ fn act(choice: u8, connection: &mut Connection, echo: &mut Echo) {
         5 => connection.go_away(),
         6 => echo.open.entry(stream).or_default().1 = true,
         7 => connection.resume(stream),
+        8 => connection.send_continue(stream),
         _ => {
             std::mem::take(&mut echo.unanswered).iter().for_each(|id| connection.respond(*id, &[(":status", "200")]));
             echo.open.keys().for_each(|id| connection.resume(*id));

@@ -1,0 +1,198 @@
+//! Truncates the header fields that libnghttp2 can't decode. Pure.
+//!
+//! The library ends the whole connection at a name or value of more than [`FIELD_BYTES_MAX`], and has no option for that. So this
+//! filter cuts such a string to that length. Either form is too large for HPACK's dynamic table, so both sides keep equal tables.
+//!
+//! Only a header block of several frames can hold such a string. All other frames pass without a copy.
+//!
+//! ```text
+//! frame    | length u24 | kind u8 | flags u8 | stream u32 | payload |
+//! HEADERS  | padding length u8, if PADDED | 5 bytes, if PRIORITY | fragment of the block | padding |
+//! field    | kind and index: integer | name: string, if the index is 0 | value: string, if the kind is literal |
+//! string   | Huffman bit and length: integer | bytes |
+//! integer  | the low bits of one byte | if these are all set: 7 further bits in each byte, until its high bit is clear |
+//! ```
+
+/// A name or value of this length may be truncated. The owner of the streams must refuse its request.
+pub const FIELD_BYTES_MAX: usize = 64 * 1024;
+/// [`FIELD_BYTES_MAX`] as the length of a string without Huffman coding.
+const TRUNCATED_LENGTH: [u8; 4] = [0x7f, 0x81, 0xff, 0x03];
+/// The library refuses a longer integer, and a longer payload.
+const INTEGER_BYTES_MAX: usize = 6;
+const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
+
+const HEAD_BYTES: usize = 9;
+const HEADERS: u8 = 1;
+const CONTINUATION: u8 = 9;
+const END_HEADERS: u8 = 0x04;
+const PADDED: u8 = 0x08;
+const PRIORITY: u8 = 0x20;
+
+type FrameHead = [u8; HEAD_BYTES];
+
+#[derive(Debug)]
+pub struct LongFieldFilter {
+    /// The rest of the preface, or of a frame that stays unchanged.
+    passing_bytes: usize,
+    /// An incomplete head of any frame, or an incomplete frame that needs a rewrite.
+    frame: Vec<u8>,
+    block: BlockRewriter,
+}
+
+fn payload_bytes(head: &FrameHead) -> usize {
+    u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize
+}
+
+fn needs_rewrite(head: &FrameHead) -> bool {
+    let is_fragment = head[3] == CONTINUATION || (head[3] == HEADERS && head[4] & END_HEADERS == 0);
+    is_fragment && payload_bytes(head) <= PAYLOAD_BYTES_MAX
+}
+
+impl LongFieldFilter {
+    pub fn after(preface_bytes: usize) -> LongFieldFilter {
+        LongFieldFilter { passing_bytes: preface_bytes, frame: Vec::new(), block: BlockRewriter::default() }
+    }
+
+    /// Calls `pass` with the filtered input.
+    pub fn filter<E>(&mut self, mut input: &[u8], mut pass: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        while !input.is_empty() {
+            let unchanged = if self.frame.is_empty() { self.take_unchanged(&mut input) } else { &[] };
+            // Between two frames of a block, the library would count empty input as a further frame.
+            if !unchanged.is_empty() {
+                pass(unchanged)?;
+            }
+            if !input.is_empty()
+                && let Some(frames) = self.gather(&mut input)
+            {
+                pass(&frames)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_unchanged<'a>(&mut self, input: &mut &'a [u8]) -> &'a [u8] {
+        let mut end = self.passing_bytes;
+        while let Some(head) = input.get(end..).and_then(<[u8]>::first_chunk).filter(|head| !needs_rewrite(head)) {
+            end += HEAD_BYTES + payload_bytes(head);
+        }
+        self.passing_bytes = end.saturating_sub(input.len());
+        take_up_to(input, end)
+    }
+
+    /// Returns the bytes for the library, once the head or the frame is complete.
+    #[cold]
+    fn gather(&mut self, input: &mut &[u8]) -> Option<Vec<u8>> {
+        self.frame.extend_from_slice(take_up_to(input, HEAD_BYTES.saturating_sub(self.frame.len())));
+        let head = *self.frame.first_chunk()?;
+        if !needs_rewrite(&head) {
+            self.passing_bytes = payload_bytes(&head);
+            return Some(std::mem::take(&mut self.frame));
+        }
+        let frame_bytes = HEAD_BYTES + payload_bytes(&head);
+        self.frame.extend_from_slice(take_up_to(input, frame_bytes - self.frame.len()));
+        if self.frame.len() < frame_bytes {
+            return None;
+        }
+        let frame = std::mem::take(&mut self.frame);
+        Some(self.rewrite(head, &frame[HEAD_BYTES..]).unwrap_or(frame))
+    }
+
+    /// `None`: the frame is malformed. The library reports that.
+    fn rewrite(&mut self, head: FrameHead, mut fragment: &[u8]) -> Option<Vec<u8>> {
+        let [_, _, _, kind, flags, stream @ ..] = head;
+        let mut payload = Vec::new();
+        if kind == HEADERS {
+            self.block = BlockRewriter::default();
+            if flags & PADDED != 0 {
+                let (padding_bytes, rest) = fragment.split_first()?;
+                fragment = &rest[..rest.len().checked_sub(usize::from(*padding_bytes))?];
+            }
+            if flags & PRIORITY != 0 {
+                payload.extend_from_slice(fragment.split_off(..5)?);
+            }
+        }
+        self.block.rewrite(fragment, &mut payload);
+        let stream = u32::from_be_bytes(stream);
+        if payload.len() <= PAYLOAD_BYTES_MAX {
+            return Some(frame(kind, flags & !PADDED, stream, &payload));
+        }
+        // An integer that began in the previous frame has made this CONTINUATION longer.
+        let (first, rest) = payload.split_at(PAYLOAD_BYTES_MAX);
+        Some([frame(kind, 0, stream, first), frame(kind, flags, stream, rest)].concat())
+    }
+}
+
+pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+fn take_up_to<'a>(input: &mut &'a [u8], bytes: usize) -> &'a [u8] {
+    let (taken, rest) = input.split_at(bytes.min(input.len()));
+    *input = rest;
+    taken
+}
+
+/// Follows the fields of one header block (RFC 7541, section 6).
+#[derive(Debug, Default)]
+struct BlockRewriter {
+    /// The bytes of the incomplete integer.
+    integer: Vec<u8>,
+    /// The strings of the current field that have not begun.
+    awaited_strings: u8,
+    /// The rest of the current string: first the kept bytes, then the dropped ones.
+    kept_bytes: usize,
+    dropped_bytes: usize,
+}
+
+impl BlockRewriter {
+    fn rewrite(&mut self, mut fragment: &[u8], out: &mut Vec<u8>) {
+        loop {
+            let kept = take_up_to(&mut fragment, self.kept_bytes);
+            out.extend_from_slice(kept);
+            self.kept_bytes -= kept.len();
+            self.dropped_bytes -= take_up_to(&mut fragment, self.dropped_bytes).len();
+            let Some(byte) = fragment.split_off_first() else { return };
+            self.integer.push(*byte);
+            if self.awaited_strings == 0 {
+                out.push(*byte);
+                self.begin_field();
+            } else {
+                self.begin_string(out);
+            }
+        }
+    }
+
+    fn begin_field(&mut self) {
+        let (mask, is_literal) = match self.integer[0] {
+            0x80.. => (0x7f, false),
+            0x40.. => (0x3f, true),
+            0x20.. => (0x1f, false),
+            _ => (0x0f, true),
+        };
+        let Some(index) = self.decode_integer(mask) else { return };
+        self.integer.clear();
+        if is_literal {
+            self.awaited_strings = if index == 0 { 2 } else { 1 };
+        }
+    }
+
+    fn begin_string(&mut self, out: &mut Vec<u8>) {
+        let Some(bytes) = self.decode_integer(0x7f) else { return };
+        out.extend_from_slice(if bytes > FIELD_BYTES_MAX { &TRUNCATED_LENGTH } else { &self.integer });
+        self.integer.clear();
+        self.awaited_strings -= 1;
+        self.kept_bytes = bytes.min(FIELD_BYTES_MAX);
+        self.dropped_bytes = bytes - self.kept_bytes;
+    }
+
+    /// `None`: the integer is incomplete. `mask` selects its bits in the first byte.
+    fn decode_integer(&self, mask: u8) -> Option<usize> {
+        let (first, further) = self.integer.split_first()?;
+        if first & mask < mask {
+            return Some(usize::from(first & mask));
+        }
+        let is_complete = further.last()? & 0x80 == 0 || self.integer.len() == INTEGER_BYTES_MAX;
+        let excess = further.iter().rev().fold(0, |sum, byte| sum << 7 | u64::from(byte & 0x7f));
+        is_complete.then(|| usize::try_from(excess + u64::from(mask)).unwrap_or(usize::MAX))
+    }
+}
