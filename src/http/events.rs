@@ -57,10 +57,7 @@ pub fn check_room(port: &Circumstances) -> Result<(), api::Error> {
 }
 
 pub fn stream_head(content_type: &str) -> HttpResponse {
-    HttpResponse::without_body(200)
-        .with("Content-Type", content_type)
-        .with("X-Accel-Buffering", "no")
-        .with("Connection", "close")
+    HttpResponse::without_body(200).with("Content-Type", content_type).with("X-Accel-Buffering", "no")
 }
 
 pub fn watch(request: &HttpRequest, port: &Circumstances) -> Handled {
@@ -88,19 +85,17 @@ fn poll(mut cursor: WatchCursor, opening: Option<Opening>) -> Handled {
     ask(cursor.request(POLL_WAIT), move |outcome, _| match outcome {
         Ok(Outcome::Changes { revision, page }) => {
             let mut out = BytesMut::new();
-            if opening.is_some() {
-                stream_head(EVENT_STREAM).write_head(&mut out);
-            }
+            let head = opening.map(|_| Box::new(stream_head(EVENT_STREAM)));
             let encode = |out: &mut BytesMut| write_events(&page, out).expect("the buffer grows");
             page.write_as(PageForm::ServerSentEvents, &mut out, encode);
             cursor.advance(revision, &page);
-            Ok(HttpStep::Stream(out.into(), Some(Box::new(poll(cursor, None)?))))
+            Ok(HttpStep::Stream { head, part: out.into(), next: Some(Box::new(poll(cursor, None)?)) })
         }
         Ok(_) => unexpected(),
         Err(error) => match opening {
             Some(opening) => opening.refuse(error.into()),
             None if cursor.survive(&error) => poll(cursor, None),
-            None => Ok(HttpStep::Stream(end_event(&error.into()).into(), None)),
+            None => Ok(HttpStep::Stream { head: None, part: end_event(&error.into()).into(), next: None }),
         },
     })
 }

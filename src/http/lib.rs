@@ -1,12 +1,13 @@
-//! The HTTP port: HTTP/1 and gRPC. The node runs a second event loop for it, with its own limits.
+//! The HTTP port: HTTP/1, HTTP/2 and gRPC. The node runs a second event loop for it, with its own limits.
 //!
-//! This crate has the sessions of that loop, and uses no socket. A connection speaks gRPC if it begins with HTTP/2's preface.
+//! This crate has the sessions of that loop, and uses no socket. A connection speaks HTTP/2 if it begins with that preface.
 //!
 //! | file | content |
 //! |---|---|
 //! | `port` | starts the loop; the state that all sessions share |
-//! | `connection` | the states of a connection in HTTP/1 |
-//! | `request`, `query`, `response` | the forms of HTTP/1 |
+//! | `connection`, `http2` | a connection in HTTP/1, and in HTTP/2 |
+//! | `exchange` | takes a request of either version to its answer |
+//! | `request`, `query`, `response` | the forms of HTTP |
 //! | `origin` | keeps the pages of other sites out |
 //! | `login` | finds the user of a request |
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
@@ -19,9 +20,11 @@
 mod connection;
 mod etcd_node;
 mod events;
+mod exchange;
 mod gateway;
 mod grpc;
 mod history;
+mod http2;
 pub mod json;
 mod keys;
 mod login;

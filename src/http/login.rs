@@ -1,4 +1,4 @@
-//! Finds the user of a request in HTTP/1: from the header `Authorization`, or else from the connection's certificate.
+//! Finds the user of a request in HTTP: from the header `Authorization`, or else from the connection's certificate.
 //!
 //! A connection remembers its last login until the cluster's users change. So only its first request waits for the password.
 
@@ -13,7 +13,7 @@ use raftkv_server::net::Visit;
 use super::request::HttpRequest;
 use super::routes::{Handled, HttpStep, ask, is_probe};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct HttpUser {
     /// The user of the current request. `None` is anonymous, and needs no allocation.
     identity: Option<Arc<Identity>>,

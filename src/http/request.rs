@@ -1,4 +1,4 @@
-//! Finds the requests in the input of a connection (RFC 9112). Pure.
+//! A request, and the parser that finds it in the input of HTTP/1 (RFC 9112). Pure.
 //!
 //! A proxy in front of the node may read an ambiguous length in another way. So each doubtful length is an error, and the
 //! connection ends after each error.
@@ -11,14 +11,14 @@ use super::response::HttpError;
 
 /// Longest line with the size of a chunk.
 const CHUNK_LINE_BYTES_MAX: usize = 256;
+const DOUBTFUL_LENGTH: &str = "send either one Content-Length, or Transfer-Encoding: chunked";
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct HttpRequest {
     pub method: String,
     pub path: String,
     pub query: String,
-    /// The names are in lower case. A repeated header is one list.
-    headers: Vec<(String, String)>,
+    headers: HeaderList,
     pub body: BytesMut,
     /// The connection ends after the answer.
     pub is_last: bool,
@@ -30,11 +30,67 @@ pub enum HttpVersion {
     /// It knows neither chunks nor `100 Continue`. nginx speaks it to its upstream servers by default.
     Http10,
     Http11,
+    Http2,
+}
+
+/// The names are in lower case. A repeated header is one list.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct HeaderList(Vec<(String, String)>);
+
+impl HeaderList {
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn add(&mut self, name: String, value: &str) {
+        match self.0.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, list)) => list.extend([", ", value]),
+            None => self.0.push((name, value.into())),
+        }
+    }
+
+    pub fn set_host(&mut self, authority: &str) {
+        self.0.retain(|(name, _)| name != "host");
+        self.0.push(("host".into(), authority.into()));
+    }
 }
 
 impl HttpRequest {
+    pub(crate) fn new(method: &str, target: &str, headers: HeaderList, version: HttpVersion) -> HttpRequest {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let path = if path.is_empty() { "/" } else { path };
+        let mut request = HttpRequest {
+            method: method.to_ascii_uppercase(),
+            path: path.into(),
+            query: query.into(),
+            headers,
+            body: BytesMut::new(),
+            is_last: false,
+            version,
+        };
+        request.is_last = version == HttpVersion::Http10 || request.has_token("connection", "close");
+        request
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        let of_headers = self.headers.0.iter().map(|header| size_of_val(header) + header.0.len() + header.1.len());
+        self.method.len() + self.path.len() + self.query.len() + of_headers.sum::<usize>() + self.body.capacity()
+    }
+
+    pub(crate) fn expects_continue(&self) -> bool {
+        self.version != HttpVersion::Http10 && self.has_token("expect", "100-continue")
+    }
+
+    pub(crate) fn content_length(&self) -> Result<Option<usize>, HttpError> {
+        let Some(digits) = self.header("content-length") else { return Ok(None) };
+        if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(HttpError::bad(DOUBTFUL_LENGTH));
+        }
+        within_limit(digits.parse().unwrap_or(u64::MAX)).map(Some)
+    }
+
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.headers.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     pub fn only_reads(&self) -> bool {
@@ -79,7 +135,7 @@ impl RequestParser {
         {
             let request = parse_head(&head)?;
             let length = body_length(&request)?;
-            self.owes_continue = request.version == HttpVersion::Http11 && request.has_token("expect", "100-continue");
+            self.owes_continue = request.expects_continue();
             self.begun = Some((request, length));
         }
         if let Some((request, length @ BodyLength::Chunked)) = &mut self.begun
@@ -132,32 +188,16 @@ fn parse_head(head: &[u8]) -> Result<HttpRequest, HttpError> {
     let (Status::Complete(_), Some(method), Some(target)) = (status, parsed.method, parsed.path) else {
         return Err(HttpError::bad("the head of the request is incomplete"));
     };
-    let mut headers: Vec<(String, String)> = Vec::new();
+    let mut headers = HeaderList::default();
     for field in parsed.headers {
-        let (name, value) = (field.name.to_ascii_lowercase(), String::from_utf8_lossy(field.value));
-        match headers.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, list)) => list.extend([", ", &value]),
-            None => headers.push((name, value.into_owned())),
-        }
+        headers.add(field.name.to_ascii_lowercase(), &String::from_utf8_lossy(field.value));
     }
     let (authority, target) = split_target(target)?;
     if let Some(authority) = authority {
-        headers.retain(|(name, _)| name != "host");
-        headers.push(("host".into(), authority.into()));
+        headers.set_host(authority);
     }
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let path = if path.is_empty() { "/" } else { path };
-    let mut request = HttpRequest {
-        method: method.to_ascii_uppercase(),
-        path: path.into(),
-        query: query.into(),
-        headers,
-        body: BytesMut::new(),
-        is_last: false,
-        version: if parsed.version == Some(0) { HttpVersion::Http10 } else { HttpVersion::Http11 },
-    };
-    request.is_last = request.version == HttpVersion::Http10 || request.has_token("connection", "close");
-    Ok(request)
+    let version = if parsed.version == Some(0) { HttpVersion::Http10 } else { HttpVersion::Http11 };
+    Ok(HttpRequest::new(method, target, headers, version))
 }
 
 /// Splits the authority off an absolute target. The authority replaces `Host` (RFC 9112, section 3.2.2).
@@ -184,17 +224,16 @@ fn check_trailers(section: &[u8]) -> Result<(), HttpError> {
 }
 
 fn body_length(request: &HttpRequest) -> Result<BodyLength, HttpError> {
-    match (request.header("content-length"), request.header("transfer-encoding")) {
-        (None, None) => Ok(BodyLength::Bytes(0)),
-        (None, Some(coding)) if coding.eq_ignore_ascii_case("chunked") => Ok(BodyLength::Chunked),
-        (Some(digits), None) if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) => {
-            within_limit(digits.parse().unwrap_or(u64::MAX)).map(BodyLength::Bytes)
+    match request.header("transfer-encoding") {
+        None => Ok(BodyLength::Bytes(request.content_length()?.unwrap_or(0))),
+        Some(coding) if coding.eq_ignore_ascii_case("chunked") && request.header("content-length").is_none() => {
+            Ok(BodyLength::Chunked)
         }
-        _ => Err(HttpError::bad("send either one Content-Length, or Transfer-Encoding: chunked")),
+        Some(_) => Err(HttpError::bad(DOUBTFUL_LENGTH)),
     }
 }
 
-fn within_limit(bytes: u64) -> Result<usize, HttpError> {
+pub(crate) fn within_limit(bytes: u64) -> Result<usize, HttpError> {
     let too_large = || {
         HttpError::bad(format!("the body has more than {HTTP_BODY_BYTES_MAX} bytes; a value has at most 1.5 MiB"))
             .with_status(413)

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use bytes::{Bytes, BytesMut};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
+use raftkv_base::Moment;
 use raftkv_base::api::{Applied, Error, ErrorCode};
 use serde_json::Value;
 
@@ -20,8 +21,37 @@ pub struct HttpResponse {
     pub status: u16,
     /// Whole lines. They never contain a client's text.
     headers: String,
-    /// `None`: the body lasts until the connection ends, or the status has none.
+    /// `None`: the body is streamed, or the status has none.
     pub body: Option<Bytes>,
+}
+
+/// The result of one step towards an answer.
+pub enum HttpProgress {
+    Works,
+    /// For an answer of the node, or until this time.
+    Waits(Moment),
+    Responds(HttpResponse),
+    /// The whole answer is in the [`ResponseSink`].
+    Streamed,
+    /// A streamed answer has failed. The client must see that it is incomplete.
+    Aborted,
+}
+
+/// Takes a streamed answer.
+pub trait ResponseSink {
+    fn begin(&mut self, head: HttpResponse);
+    fn body(&mut self) -> &mut BytesMut;
+}
+
+/// The output of a connection in HTTP/1, which ends with the stream.
+impl ResponseSink for BytesMut {
+    fn begin(&mut self, head: HttpResponse) {
+        head.with("Connection", "close").write_head(self);
+    }
+
+    fn body(&mut self) -> &mut BytesMut {
+        self
+    }
 }
 
 impl HttpResponse {
@@ -47,14 +77,25 @@ impl HttpResponse {
 
     pub fn write_head(&self, out: &mut BytesMut) {
         write!(out, "HTTP/1.1 {} {}\r\n", self.status, phrase(self.status)).expect("the buffer grows");
-        // Without a valid time of day, an answer has no date (RFC 9110, section 6.6.1).
-        if let Ok(now) = Timestamp::try_from(SystemTime::now())
-            && let Ok(date) = DateTimePrinter::new().timestamp_to_rfc9110_string(&now)
-        {
+        if let Some(date) = date() {
             write!(out, "Date: {date}\r\n").expect("the buffer grows");
         }
         write!(out, "{}{ALWAYS}\r\n", self.headers).expect("the buffer grows");
     }
+
+    /// The same head for HTTP/2.
+    pub fn http2_fields(&self) -> Vec<(String, String)> {
+        let mut fields = vec![(":status".to_string(), self.status.to_string())];
+        fields.extend(date().map(|date| ("date".to_string(), date)));
+        let lines = self.headers.lines().chain(ALWAYS.lines()).filter_map(|line| line.split_once(": "));
+        fields.extend(lines.map(|(name, value)| (name.to_ascii_lowercase(), value.to_string())));
+        fields
+    }
+}
+
+/// Without a valid time of day, an answer has no date (RFC 9110, section 6.6.1).
+fn date() -> Option<String> {
+    DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::try_from(SystemTime::now()).ok()?).ok()
 }
 
 fn phrase(status: u16) -> &'static str {

@@ -1,4 +1,4 @@
-//! Finds the handler of a request. Handlers return steps, and the connection performs them.
+//! Finds the handler of a request. Handlers return steps, and the exchange performs them.
 
 use raftkv_base::api::{Error, ErrorCode, Request};
 use raftkv_server::net::{Answer, Circumstances};
@@ -34,8 +34,12 @@ pub enum HttpStep {
     Ask(Request, Continuation),
     /// Runs a call of etcd's gateway.
     Call(Box<GatewayCall>),
-    /// Sends a part of an answer that lasts until the connection ends. The next step follows after the client has taken it.
-    Stream(Vec<u8>, Option<Box<HttpStep>>),
+    /// Sends a part of an answer of unknown length. The first part has the head. The next step follows after the client has taken it.
+    Stream {
+        head: Option<Box<HttpResponse>>,
+        part: Vec<u8>,
+        next: Option<Box<HttpStep>>,
+    },
 }
 
 pub fn ask(request: Request, then: impl FnOnce(Answer, &Site) -> Handled + Send + 'static) -> Handled {

@@ -253,8 +253,8 @@ fn dialing(
     Arc::new(config)
 }
 
-/// The choices for ALPN on the HTTP port, the preferred one first. Only gRPC's clients offer nothing but HTTP/2.
-const HTTP_PROTOCOLS: [&str; 3] = ["http/1.1", "h2", "http/1.0"];
+/// The choices for ALPN on the HTTP port, the preferred one first. A proxy that offers both versions needs HTTP/2 for gRPC.
+const HTTP_PROTOCOLS: [&str; 3] = ["h2", "http/1.1", "http/1.0"];
 
 fn accepting(
     provider: &Arc<CryptoProvider>,

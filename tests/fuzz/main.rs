@@ -13,6 +13,9 @@ mod etcd_writer;
 mod frames;
 mod grpc_corpus;
 mod grpc_memory;
+mod http2_streams;
+#[path = "../interfaces/foreign/grpc/inflater.rs"]
+mod inflater;
 mod mutator;
 mod protobuf;
 mod targets;

@@ -7,7 +7,7 @@
 //!
 //! An answer has a `Content-Length` unless it is very large, or finds no memory. A stream has one chunk for each
 //! message, because some clients parse each chunk by itself. HTTP/1.0 has no chunks: there, the body ends with the
-//! connection.
+//! connection. HTTP/2 has its own frames.
 
 mod answers;
 mod error;
@@ -16,7 +16,6 @@ mod requests;
 use std::fmt::Write;
 
 use answers::JsonWriter;
-use bytes::BytesMut;
 use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 use raftkv_etcd::schema::SCHEMA;
@@ -24,10 +23,11 @@ use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, GATEW
 use raftkv_server::net::Circumstances;
 
 use super::events::{check_room, stream_head};
+use super::grpc::parse_timeout;
 use super::login::is_basic;
 use super::port::{PAUSE, SWEEP_INTERVAL};
 use super::request::{HttpRequest, HttpVersion};
-use super::response::HttpResponse;
+use super::response::{HttpProgress, HttpResponse, ResponseSink};
 use super::routes::HttpStep;
 
 const JSON: &str = "application/json";
@@ -49,15 +49,6 @@ pub struct GatewayCall {
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
     end: Option<Result<(), CallError>>,
-}
-
-pub enum GatewayProgress {
-    Works,
-    /// For an answer of the node, or until this time.
-    Waits(Moment),
-    Responds(HttpResponse),
-    /// The body is complete, and the connection must end.
-    Streamed,
 }
 
 /// The rest of a path that belongs to the gateway.
@@ -97,6 +88,9 @@ impl GatewayCall {
         let mut call = Call::new(method, CallOptions { dialect: Dialect::Gateway, requires_leader });
         if let Some(token) = request.header("authorization") {
             call.set_token(token.as_bytes());
+        }
+        if let Some(timeout) = request.header("grpc-timeout").and_then(|value| parse_timeout(value.as_bytes())) {
+            call.set_deadline(port.now + timeout);
         }
         messages.into_iter().for_each(|message| call.on_message(message));
         call.on_input_end();
@@ -140,11 +134,11 @@ impl GatewayCall {
     }
 
     /// Does a bounded amount of work.
-    pub fn advance(&mut self, out: &mut BytesMut, node: &mut dyn CallHost) -> GatewayProgress {
+    pub fn advance(&mut self, out: &mut dyn ResponseSink, node: &mut dyn CallHost) -> HttpProgress {
         // The call stands still while its answer waits for memory.
         let wakes_at = (!self.must_await_memory(node)).then(|| self.run(node));
         let Some(wakes_at) = wakes_at.filter(|_| !self.must_await_memory(node)) else {
-            return GatewayProgress::Waits(node.now() + PAUSE);
+            return HttpProgress::Waits(node.now() + PAUSE);
         };
         let reserved_bytes = self.text.capacity();
         while self.writer.write_some(self.call.output(), &mut self.text) {
@@ -157,24 +151,23 @@ impl GatewayCall {
         let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && has_room;
         match self.end.take() {
             Some(Ok(())) if !self.is_streaming => {
-                GatewayProgress::Responds(HttpResponse::new(200, JSON, std::mem::take(&mut self.text)))
+                HttpProgress::Responds(HttpResponse::new(200, JSON, std::mem::take(&mut self.text)))
             }
-            Some(Err(status)) if !self.is_streaming => GatewayProgress::Responds(error::response(&status)),
-            // Without its last chunk, the client sees that the answer is incomplete.
-            Some(Err(_)) if !has_messages || self.writer.is_within_message() => GatewayProgress::Streamed,
+            Some(Err(status)) if !self.is_streaming => HttpProgress::Responds(error::response(&status)),
+            Some(Err(_)) if !has_messages || self.writer.is_within_message() => HttpProgress::Aborted,
             Some(end) => {
                 self.text.extend(end.err().map(|status| error::in_stream(&status)));
                 self.send_text(out);
                 if self.version == HttpVersion::Http11 {
-                    out.extend_from_slice(b"0\r\n\r\n");
+                    out.body().extend_from_slice(b"0\r\n\r\n");
                 }
-                GatewayProgress::Streamed
+                HttpProgress::Streamed
             }
             None => {
                 if self.text.len() >= ENCODED_BYTES_TARGET && !may_gather && !self.shape.has_output_stream() {
                     self.send_text(out);
                 }
-                if self.call.is_ready() { GatewayProgress::Works } else { GatewayProgress::Waits(wakes_at) }
+                if self.call.is_ready() { HttpProgress::Works } else { HttpProgress::Waits(wakes_at) }
             }
         }
     }
@@ -212,17 +205,17 @@ impl GatewayCall {
     }
 
     /// Moves the text into the output, as one chunk.
-    fn send_text(&mut self, out: &mut BytesMut) {
+    fn send_text(&mut self, out: &mut dyn ResponseSink) {
         let has_chunks = self.version == HttpVersion::Http11;
         if !std::mem::replace(&mut self.is_streaming, true) {
             let head = stream_head(JSON);
-            if has_chunks { head.with("Transfer-Encoding", "chunked") } else { head }.write_head(out);
+            out.begin(if has_chunks { head.with("Transfer-Encoding", "chunked") } else { head });
         }
         let text = std::mem::take(&mut self.text);
         if has_chunks && !text.is_empty() {
-            write!(out, "{:x}\r\n{text}\r\n", text.len()).expect("the buffer grows");
+            write!(out.body(), "{:x}\r\n{text}\r\n", text.len()).expect("the buffer grows");
         } else {
-            out.extend_from_slice(text.as_bytes());
+            out.body().extend_from_slice(text.as_bytes());
         }
     }
 }

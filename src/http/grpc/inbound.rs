@@ -1,22 +1,56 @@
 //! Finds the messages in the input of a stream. Pure. `raftkv_etcd` describes their prefix.
 
-use bytes::{Buf, BytesMut};
+use std::io::Read;
+
+use bytes::{Buf, Bytes, BytesMut};
+use flate2::bufread::GzDecoder;
 use raftkv_base::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 use raftkv_etcd::{Call, CallError, Code, PREFIX_BYTES};
 
+/// A longer message needs reserved memory, and a larger window. HTTP/2 renews a window only after half of it is used.
+const SMALL_MESSAGE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;
+/// A stream decompresses no further message after this much work in one run, or while its call has this much unread input.
+const DECOMPRESSED_BYTES_TARGET: usize = 128 * 1024;
+/// The start of a decompressor counts as this much work.
+const DECOMPRESSOR_WORK_BYTES: usize = 512;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Compression {
+    /// The client has named no encoding, or an unknown one.
+    #[default]
+    None,
+    Gzip,
+}
+
+/// Why input is left that the call has not got.
+pub enum Backlog {
+    /// Only the client can bring the next message.
+    Empty,
+    /// The next message needs [`Inbound::reserve`].
+    NeedsMemory,
+    NeedsTurn,
+}
+
 #[derive(Default)]
 pub struct Inbound {
+    compression: Compression,
+    /// The next message is small, but its decompressed form is large.
+    expands: bool,
     input: BytesMut,
     has_ended: bool,
     has_failed: bool,
     has_passed: bool,
     /// The length of the passed messages for which the client has got no new window.
     passed_bytes: usize,
-    /// The length of the large message that has got its window.
+    /// The memory for the large message that has got its window.
     reserved_bytes: usize,
 }
 
 impl Inbound {
+    pub fn new(compression: Compression) -> Inbound {
+        Inbound { compression, ..Inbound::default() }
+    }
+
     pub fn on_data(&mut self, data: &[u8]) {
         if !self.has_failed {
             self.input.extend_from_slice(data);
@@ -28,7 +62,7 @@ impl Inbound {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.input.capacity()
+        self.input.capacity().max(self.reserved_bytes)
     }
 
     pub fn reserved_bytes(&self) -> usize {
@@ -52,25 +86,32 @@ impl Inbound {
         Some(PREFIX_BYTES + self.input.get(1..PREFIX_BYTES)?.get_u32() as usize)
     }
 
-    /// Gives `call` the complete messages, and the end of the input.
-    pub fn pass_to(&mut self, call: &mut Call) -> Result<(), CallError> {
-        let passed = self.pass_messages(call);
+    /// Gives `call` the complete messages, and the end of the input. Adds the cost of decompression to `work_bytes`.
+    pub fn pass_to(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<Backlog, CallError> {
+        let passed = self.pass_messages(call, work_bytes);
         if passed.is_err() {
             *self = Inbound { has_failed: true, ..Inbound::default() };
         }
         passed
     }
 
-    fn pass_messages(&mut self, call: &mut Call) -> Result<(), CallError> {
+    fn pass_messages(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<Backlog, CallError> {
         while let Some(bytes) = self.next_bytes() {
-            check_prefix(self.input[0], bytes - PREFIX_BYTES)?;
+            check_prefix(self.input[0], bytes - PREFIX_BYTES, self.compression)?;
             if self.input.len() < bytes {
+                if bytes > SMALL_MESSAGE_BYTES_MAX && self.reserved_bytes == 0 && !self.has_ended {
+                    return Ok(Backlog::NeedsMemory);
+                }
                 break;
             }
-            let mut message =
-                if self.input.len() == bytes { std::mem::take(&mut self.input) } else { self.input.split_to(bytes) };
-            message.advance(PREFIX_BYTES);
-            call.on_message(message.freeze());
+            if self.input[0] == 0 {
+                call.on_message(self.take_message(bytes));
+            } else if call.unread_bytes().max(*work_bytes) >= DECOMPRESSED_BYTES_TARGET {
+                return Ok(Backlog::NeedsTurn);
+            } else {
+                let Some(message) = self.decompress(bytes, work_bytes)? else { return Ok(Backlog::NeedsMemory) };
+                call.on_message(message);
+            }
             self.has_passed = true;
             self.reserved_bytes = 0;
             self.passed_bytes += bytes;
@@ -81,33 +122,66 @@ impl Inbound {
         if self.has_ended {
             call.on_input_end();
         }
-        Ok(())
+        Ok(Backlog::Empty)
     }
 
-    /// The window that the next message needs, if it is large. HTTP/2 renews a window only after half of it is used.
-    pub fn wanted_window_bytes(&self) -> Option<u32> {
-        let bytes =
-            self.next_bytes().filter(|bytes| 2 * bytes > GRPC_STREAM_WINDOW_BYTES && self.reserved_bytes == 0)?;
-        u32::try_from(2 * bytes).ok()
+    fn take_message(&mut self, bytes: usize) -> Bytes {
+        let mut message =
+            if self.input.len() == bytes { std::mem::take(&mut self.input) } else { self.input.split_to(bytes) };
+        message.advance(PREFIX_BYTES);
+        message.freeze()
     }
 
-    /// Takes the memory for the next message.
-    pub fn reserve(&mut self) {
-        self.reserved_bytes = self.next_bytes().unwrap_or(0);
-        self.input.reserve(self.reserved_bytes.saturating_sub(self.input.len()));
+    /// Takes the next message, unless its decompressed form needs reserved memory.
+    #[cold]
+    fn decompress(&mut self, bytes: usize, work_bytes: &mut usize) -> Result<Option<Bytes>, CallError> {
+        if self.expands && self.reserved_bytes == 0 {
+            return Ok(None);
+        }
+        let bytes_max = if self.reserved_bytes > 0 { GRPC_MESSAGE_BYTES_MAX } else { SMALL_MESSAGE_BYTES_MAX };
+        let mut message = Vec::new();
+        let mut rest = &self.input[PREFIX_BYTES..bytes];
+        let read = GzDecoder::new(&mut rest).take(bytes_max as u64 + 1).read_to_end(&mut message);
+        *work_bytes += DECOMPRESSOR_WORK_BYTES + message.len();
+        read.map_err(|error| {
+            CallError::new(Code::Internal, format!("grpc: failed to decompress the received message: {error}"))
+        })?;
+        if message.len() > GRPC_MESSAGE_BYTES_MAX {
+            let message =
+                format!("grpc: received message after decompression larger than max {GRPC_MESSAGE_BYTES_MAX}");
+            return Err(CallError::new(Code::ResourceExhausted, message));
+        }
+        self.expands = message.len() > bytes_max;
+        if self.expands {
+            return Ok(None);
+        }
+        // Thousands of empty members would take much time, and no client of gRPC sends a second member.
+        if !rest.is_empty() {
+            return Err(CallError::new(Code::Internal, "a compressed message must be one gzip member"));
+        }
+        self.take_message(bytes);
+        Ok(Some(message.into_boxed_slice().into()))
+    }
+
+    /// Takes the memory for the next message, and returns the window that it needs.
+    pub fn reserve(&mut self) -> u32 {
+        let bytes = self.next_bytes().expect("the message that needs memory has its prefix");
+        self.reserved_bytes = if self.input[0] == 0 { bytes } else { GRPC_MESSAGE_BYTES_MAX };
+        self.input.reserve(bytes.saturating_sub(self.input.len()));
+        (2 * bytes).max(GRPC_STREAM_WINDOW_BYTES) as u32
     }
 }
 
 /// The sentences are those of gRPC's server for Go.
-fn check_prefix(flags: u8, bytes: usize) -> Result<(), CallError> {
+fn check_prefix(flags: u8, bytes: usize, compression: Compression) -> Result<(), CallError> {
     if bytes > GRPC_MESSAGE_BYTES_MAX {
         let message = format!("grpc: received message larger than max ({bytes} vs. {GRPC_MESSAGE_BYTES_MAX})");
         return Err(CallError::new(Code::ResourceExhausted, message));
     }
-    if flags != 0 {
+    if flags > u8::from(compression == Compression::Gzip) {
         return Err(CallError::new(
             Code::Unimplemented,
-            "grpc: Decompressor is not installed; send the message uncompressed",
+            "grpc: Decompressor is not installed; send the message uncompressed, or with grpc-encoding gzip",
         ));
     }
     Ok(())

@@ -117,7 +117,8 @@ impl GrpcClient {
     }
 
     pub fn send(&mut self, stream: u32, message: &impl Message) {
-        self.send_bytes(stream, &with_prefix(message));
+        let has_gzip = self.metadata.contains(&("grpc-encoding", "gzip"));
+        self.send_bytes(stream, &if has_gzip { compressed(message) } else { with_prefix(message) });
     }
 
     /// Messages that fit one frame reach the server together.

@@ -36,10 +36,26 @@ pub fn greeting(window_bytes: u32) -> Vec<u8> {
     [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &settings, &window].concat()
 }
 
-/// A header without compression. Its name and its value must be short.
+/// A header without compression.
 pub fn literal(name: &str, value: &str) -> Vec<u8> {
-    assert!(name.len() < 127 && value.len() < 127);
-    [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
+    let mut field = vec![0];
+    for text in [name, value] {
+        field.push(text.len().min(127) as u8);
+        if let Some(excess) = text.len().checked_sub(127) {
+            prost::encoding::encode_varint(excess as u64, &mut field);
+        }
+        field.extend_from_slice(text.as_bytes());
+    }
+    field
+}
+
+pub fn header_frames(stream: u32, block: &[u8], fragment_bytes: usize) -> Vec<u8> {
+    let mut frames = Vec::new();
+    for (at, fragment) in block.chunks(fragment_bytes).enumerate() {
+        let flags = if (at + 1) * fragment_bytes >= block.len() { END_HEADERS } else { 0 };
+        frames.extend(frame(if at == 0 { HEADERS } else { CONTINUATION }, flags, stream, fragment));
+    }
+    frames
 }
 
 pub fn request_headers(path: &str, metadata: &[(&str, &str)]) -> Vec<u8> {
@@ -54,7 +70,7 @@ pub fn request_headers(path: &str, metadata: &[(&str, &str)]) -> Vec<u8> {
 }
 
 pub fn open(stream: u32, path: &str, metadata: &[(&str, &str)]) -> Vec<u8> {
-    frame(HEADERS, END_HEADERS, stream, &request_headers(path, metadata))
+    header_frames(stream, &request_headers(path, metadata), PAYLOAD_BYTES_MAX)
 }
 
 pub fn cancel(stream: u32) -> Vec<u8> {
@@ -71,6 +87,14 @@ pub fn message_prefix(length: usize) -> Vec<u8> {
 
 pub fn with_prefix(message: &impl prost::Message) -> Vec<u8> {
     [message_prefix(message.encoded_len()), message.encode_to_vec()].concat()
+}
+
+/// A message in gzip, with its prefix.
+pub fn compressed(message: &impl prost::Message) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    std::io::Write::write_all(&mut encoder, &message.encode_to_vec()).unwrap();
+    let packed = encoder.finish().unwrap();
+    [&[1], &message_prefix(packed.len())[1..], &packed].concat()
 }
 
 /// A whole call whose request fits one frame.

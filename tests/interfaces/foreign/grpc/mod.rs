@@ -6,6 +6,7 @@ mod frames;
 mod inflater;
 mod keys;
 mod operation;
+mod transport;
 mod users;
 mod watches;
 

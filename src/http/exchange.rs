@@ -1,0 +1,276 @@
+//! Takes one complete request to its answer, in any version of HTTP. The transport calls a step only when its output is empty.
+//!
+//! | state | event | next state |
+//! |---|---|---|
+//! | idle | a request | performing |
+//! | performing | a step asks the node | asking |
+//! | performing | a write's answer may be larger than the free buffers | awaiting room |
+//! | awaiting room | room; or the deadline | asking; or performing, with `busy` |
+//! | asking | the answer, or the deadline | answered |
+//! | answered | memory for the answer's text, or the deadline | performing |
+//! | performing | a request of the gateway | calling |
+//! | performing, calling | the end of the answer | idle |
+
+use std::mem::take;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use raftkv_base::Moment;
+use raftkv_base::access::AccessMode;
+use raftkv_base::api::{Error, ErrorCode, Request};
+use raftkv_base::limits::{
+    COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX,
+};
+use raftkv_server::net::{Answer, Tag, result_cost_bytes};
+
+use super::etcd_node::EtcdNode;
+use super::gateway::GatewayCall;
+use super::login::{HttpUser, after_login, challenge};
+use super::port::{PAUSE, Site, has_memory};
+use super::request::HttpRequest;
+use super::response::{HttpError, HttpProgress, ResponseSink};
+use super::routes::{Continuation, Handled, HttpStep, Visitor, is_probe, is_watch, route};
+
+/// A large answer waits this long for memory. Then the loop may close the connections that hold it.
+const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub struct HttpExchange {
+    state: ExchangeState,
+    /// The deadline of the state.
+    until: Moment,
+    /// Counts the questions to the node, so that a late answer finds no successor.
+    question: u16,
+    is_streaming: bool,
+    /// A watch takes its slot from its request on, so that a burst of watches can't pass their limit.
+    has_watch: bool,
+    /// The room for the answer to the write in progress.
+    promised_bytes: usize,
+    /// The body of the request. Its continuation may hold it.
+    request_bytes: usize,
+    user: HttpUser,
+    is_from_page: bool,
+}
+
+#[derive(Default)]
+enum ExchangeState {
+    #[default]
+    Idle,
+    Performing(Box<HttpStep>),
+    AwaitingRoom(Box<Request>, Continuation),
+    Asking {
+        then: Continuation,
+        if_lost: ErrorCode,
+    },
+    Answered(Box<Answer>, Continuation),
+    Calling(Box<GatewayCall>),
+}
+
+impl HttpExchange {
+    /// `user` comes from an earlier request of the same connection.
+    pub fn after(user: HttpUser) -> HttpExchange {
+        HttpExchange { user, ..HttpExchange::default() }
+    }
+
+    pub fn user(&self) -> &HttpUser {
+        &self.user
+    }
+
+    pub fn is_streaming(&self) -> bool {
+        self.is_streaming
+    }
+
+    pub fn has_watch(&self) -> bool {
+        self.has_watch
+    }
+
+    /// Whether only the writes of other clients let the answer go on.
+    pub fn waits_for_others(&self) -> bool {
+        (self.is_streaming && self.has_watch) || matches!(&self.state, ExchangeState::Calling(call) if call.is_queued())
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        let of_call = if let ExchangeState::Calling(call) = &self.state { call.held_bytes() } else { 0 };
+        self.request_bytes + self.promised_bytes + of_call
+    }
+
+    /// Routes a request, and takes its first step.
+    pub fn begin(
+        &mut self,
+        request: Result<HttpRequest, HttpError>,
+        out: &mut dyn ResponseSink,
+        node: &mut EtcdNode<'_, '_>,
+    ) -> HttpProgress {
+        let visit = &mut *node.visit;
+        let caller = if visit.port.is_stranger { Visitor::Stranger } else { Visitor::Trusted };
+        let handled = request.and_then(|request| {
+            self.request_bytes = request.body.len();
+            self.has_watch = is_watch(&request);
+            self.is_from_page = request.header("x-raftkv") == Some("page");
+            let credentials = self.user.begin(&request, visit);
+            let is_protected = is_probe(&request) && visit.served().access_mode() == AccessMode::On;
+            let handled = route(request, if is_protected { Visitor::Stranger } else { caller }, &visit.port, node.site);
+            match credentials {
+                Some(credentials) => {
+                    visit.has_seen_secret = true;
+                    after_login(credentials, handled)
+                }
+                None => handled,
+            }
+        });
+        self.perform(handled, out, node)
+    }
+
+    pub fn step(&mut self, out: &mut dyn ResponseSink, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
+        match take(&mut self.state) {
+            ExchangeState::Performing(step) => self.perform(Ok(*step), out, node),
+            ExchangeState::AwaitingRoom(request, then) => self.ask(*request, then, node),
+            ExchangeState::Asking { then, if_lost } if node.visit.port.now >= self.until => {
+                self.take_answer(Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping")), then)
+            }
+            asking @ ExchangeState::Asking { .. } => self.wait_in(asking, self.until),
+            ExchangeState::Answered(answer, then) => self.go_on(answer, then, out, node),
+            ExchangeState::Calling(call) => self.run_call(call, out, node),
+            ExchangeState::Idle => HttpProgress::Aborted,
+        }
+    }
+
+    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+        self.state = match take(&mut self.state) {
+            ExchangeState::Asking { then, .. } if part == self.question => {
+                ExchangeState::Answered(Box::new(answer), then)
+            }
+            ExchangeState::Calling(mut call) => {
+                call.on_answer(part, answer);
+                ExchangeState::Calling(call)
+            }
+            other => other,
+        };
+    }
+
+    /// The client has given up, or is gone.
+    pub fn cancel(&mut self, node: &mut EtcdNode<'_, '_>) {
+        self.release_promise(node.site);
+        match take(&mut self.state) {
+            ExchangeState::Calling(call) => call.cancel(node),
+            ExchangeState::Asking { .. } => node.visit.end_wait(node.call),
+            _ => {}
+        }
+    }
+
+    fn wait_in(&mut self, state: ExchangeState, until: Moment) -> HttpProgress {
+        self.state = state;
+        HttpProgress::Waits(until)
+    }
+
+    fn take_answer(&mut self, answer: Answer, then: Continuation) -> HttpProgress {
+        self.state = ExchangeState::Answered(Box::new(answer), then);
+        HttpProgress::Works
+    }
+
+    fn forget_request(&mut self) {
+        self.request_bytes = 0;
+        self.has_watch = false;
+    }
+
+    fn perform(&mut self, handled: Handled, out: &mut dyn ResponseSink, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
+        match handled.unwrap_or_else(|error| HttpStep::Respond(error.response())) {
+            HttpStep::Respond(_) if self.is_streaming => HttpProgress::Aborted,
+            HttpStep::Respond(mut response) => {
+                if response.status == 401 {
+                    response = response.with("WWW-Authenticate", challenge(self.is_from_page));
+                }
+                self.forget_request();
+                HttpProgress::Responds(response)
+            }
+            HttpStep::Stream { head, part, next } => {
+                if let Some(head) = head {
+                    out.begin(*head);
+                }
+                out.body().extend_from_slice(&part);
+                self.is_streaming = true;
+                let Some(next) = next else { return HttpProgress::Streamed };
+                self.state = ExchangeState::Performing(next);
+                HttpProgress::Works
+            }
+            HttpStep::Ask(request, then) => {
+                self.until = node.visit.port.now + node.site.node_timeout;
+                match self.user.enter(request) {
+                    Ok(request) => self.ask(request, then, node),
+                    Err(refusal) => self.take_answer(Err(refusal), then),
+                }
+            }
+            HttpStep::Call(call) => {
+                self.has_watch = call.is_endless();
+                self.run_call(call, out, node)
+            }
+        }
+    }
+
+    /// The node can refuse the large answer of a read, but not that of a write. So a write first needs room for its answer,
+    /// as values and as JSON.
+    fn ask(&mut self, request: Request, then: Continuation, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
+        let EtcdNode { site, visit, call, .. } = node;
+        let now = visit.port.now;
+        let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
+        // The waiting requests take memory too. Without a write in progress, they could wait for each other.
+        let is_only = site.promised_bytes.load(Relaxed) == 0;
+        let room_bytes = if is_only { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
+        if wanted_bytes > 0 && visit.port.buffered_bytes + wanted_bytes > room_bytes {
+            if now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
+                return self.wait_in(ExchangeState::AwaitingRoom(Box::new(request), then), now + PAUSE);
+            }
+            let why = "requests and unread answers take the memory of the HTTP port; try again";
+            return self.take_answer(Err(Error::new(ErrorCode::Busy, why)), then);
+        }
+        self.promised_bytes = wanted_bytes;
+        site.promised_bytes.fetch_add(wanted_bytes, Relaxed);
+        self.until = now + site.node_timeout + request.describe().wait().unwrap_or_default();
+        let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
+        self.question = self.question.wrapping_add(1);
+        match visit.ask(Tag { call: *call, part: self.question }, self.user.caller(), request) {
+            Some(answer) => self.take_answer(answer, then),
+            None => self.wait_in(ExchangeState::Asking { then, if_lost }, self.until),
+        }
+    }
+
+    /// An answer shares its values with the store, so it takes its memory only now. One put can wake all watchers.
+    fn go_on(
+        &mut self,
+        mut answer: Box<Answer>,
+        then: Continuation,
+        out: &mut dyn ResponseSink,
+        node: &mut EtcdNode<'_, '_>,
+    ) -> HttpProgress {
+        let port = &node.visit.port;
+        if self.promised_bytes == 0 && !has_memory(port) && result_cost_bytes(&answer) >= COUNTED_AT_ONCE_BYTES {
+            self.until = self.until.min(port.now + MEMORY_AWAITED_MAX);
+            if port.now < self.until {
+                return self.wait_in(ExchangeState::Answered(answer, then), port.now + PAUSE);
+            }
+        }
+        self.release_promise(node.site);
+        self.user.on_answer(&mut answer);
+        let handled = then(*answer, node.site);
+        self.perform(handled, out, node)
+    }
+
+    fn release_promise(&mut self, site: &Site) {
+        site.promised_bytes.fetch_sub(take(&mut self.promised_bytes), Relaxed);
+    }
+
+    fn run_call(
+        &mut self,
+        mut call: Box<GatewayCall>,
+        out: &mut dyn ResponseSink,
+        node: &mut EtcdNode<'_, '_>,
+    ) -> HttpProgress {
+        let progress = call.advance(out, node);
+        self.is_streaming = call.is_streaming();
+        match progress {
+            HttpProgress::Works | HttpProgress::Waits(_) => self.state = ExchangeState::Calling(call),
+            HttpProgress::Responds(_) | HttpProgress::Streamed | HttpProgress::Aborted => self.forget_request(),
+        }
+        progress
+    }
+}

@@ -1,0 +1,106 @@
+//! Gathers the header fields of the next stream, and decides between gRPC and plain HTTP. Pure.
+//!
+//! libnghttp2 checks no field here, so this file checks those of plain HTTP. A call of gRPC copies only the fields that it needs.
+
+use std::mem::take;
+
+use raftkv_base::limits::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX};
+use raftkv_http2::StreamId;
+
+use super::plain::PlainStream;
+use super::responder::Responder;
+use crate::grpc::GrpcHead;
+use crate::request::{HeaderList, HttpRequest, HttpVersion};
+use crate::response::HttpError;
+
+#[derive(Default)]
+pub struct RequestHead {
+    stream: StreamId,
+    grpc: GrpcHead,
+    /// It may come before the path, so it has a buffer that all streams reuse.
+    authority: Vec<u8>,
+    plain: Option<Box<PlainHead>>,
+}
+
+#[derive(Default)]
+struct PlainHead {
+    /// `None`: the method is POST, or is missing.
+    method: Option<String>,
+    target: Option<String>,
+    headers: HeaderList,
+    is_malformed: bool,
+}
+
+impl RequestHead {
+    pub fn note(&mut self, stream: StreamId, name: &[u8], value: &[u8]) {
+        // HTTP/2 may have refused the last request after some of its headers.
+        if stream != self.stream {
+            self.reset(stream);
+        }
+        self.grpc.note(name, value);
+        if self.grpc.is_call() || self.grpc.bytes() >= HTTP_HEAD_BYTES_MAX {
+            return;
+        }
+        match (name, value) {
+            (b":scheme", _) | (b":method", b"POST") => {}
+            (b":authority", _) => value.clone_into(&mut self.authority),
+            _ => self.plain.get_or_insert_default().note(name, value),
+        }
+    }
+
+    fn reset(&mut self, stream: StreamId) {
+        self.stream = stream;
+        self.grpc = GrpcHead::default();
+        self.authority.clear();
+        self.plain = None;
+    }
+
+    pub fn open(&mut self, stream: StreamId) -> Responder {
+        // A stream may have no headers at all.
+        if stream != self.stream {
+            self.reset(stream);
+        }
+        if self.grpc.is_call() {
+            return Responder::Grpc(self.grpc.open());
+        }
+        Responder::Plain(Box::new(PlainStream::new(self.take_request())))
+    }
+
+    #[inline(never)]
+    fn take_request(&mut self) -> Result<HttpRequest, HttpError> {
+        let PlainHead { method, target, mut headers, is_malformed } = *self.plain.take().unwrap_or_default();
+        let authority = take(&mut self.authority);
+        if self.grpc.bytes() >= HTTP_HEAD_BYTES_MAX || headers.count() > HTTP_HEADERS_MAX {
+            let message = format!("the head has more than {HTTP_HEAD_BYTES_MAX} bytes or {HTTP_HEADERS_MAX} headers");
+            return Err(HttpError::bad(message).with_status(431));
+        }
+        let method = method.as_deref().or(self.grpc.is_post().then_some("POST"));
+        let (Some(method), Some(target), false) = (method, target, is_malformed) else {
+            return Err(HttpError::bad(
+                "a request of HTTP/2 needs one :method, one :path, and valid headers in lower case",
+            ));
+        };
+        if !authority.is_empty() {
+            headers.set_host(&String::from_utf8_lossy(&authority));
+        }
+        Ok(HttpRequest::new(method, &target, headers, HttpVersion::Http2))
+    }
+}
+
+impl PlainHead {
+    #[inline(never)]
+    fn note(&mut self, name: &[u8], value: &[u8]) {
+        let text = String::from_utf8_lossy(value);
+        let is_valid = match name {
+            b":method" => self.method.replace(text.into()).is_none(),
+            b":path" => self.target.replace(text.into()).is_none() && str::from_utf8(value).is_ok(),
+            _ => {
+                if self.headers.count() <= HTTP_HEADERS_MAX {
+                    self.headers.add(String::from_utf8_lossy(name).into(), &text);
+                }
+                name.iter().all(|byte| byte.is_ascii_graphic() && !byte.is_ascii_uppercase() && *byte != b':')
+            }
+        };
+        self.is_malformed |= !is_valid || value.iter().any(|byte| b"\0\r\n".contains(byte));
+    }
+}

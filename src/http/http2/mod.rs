@@ -1,0 +1,270 @@
+//! One connection in HTTP/2. Each stream carries one call of gRPC, or one plain request.
+//!
+//! | file | content |
+//! |---|---|
+//! | `streams` | the open streams, as HTTP/2 sees them |
+//! | `head`, `responder` | the headers of a new stream; the protocol that they choose |
+//! | `plain` | a stream with a request for any path of HTTP/1 |
+//! | `turns` | the order in which the streams send |
+//!
+//! **Memory.** A client may send a small message at once. For a large one, it gets window only when the port has memory. A call
+//! writes only a little ahead of its client. While the calls of a connection hold too much unsent output, the others wait.
+//! A stream that makes no progress is reset, unless it is a stream of events and harms no other call.
+
+mod head;
+mod plain;
+mod responder;
+mod streams;
+mod turns;
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use raftkv_base::limits::{
+    GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
+};
+use raftkv_base::{CloseReason, Moment};
+use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
+use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit};
+use responder::Responder;
+pub use responder::{StreamTurn, TrafficClass};
+use streams::{OpenStreams, Stream};
+
+use super::etcd_node::{EtcdNode, KnownUsers};
+use super::login::HttpUser;
+use super::port::{PAUSE, SWEEP_INTERVAL, Site, has_memory};
+
+/// A connection runs this many calls, or writes this much, before the next one has its turn.
+const TURN_CALLS_MAX: usize = 256;
+const TURN_BYTES_MAX: usize = 256 * 1024;
+/// The connection reads nothing while more frames wait for its client.
+const QUEUED_FRAMES_MAX: usize = 4096;
+/// Estimates of the memory of the library's session, and of a frame that waits.
+const SESSION_BYTES: usize = 32 * 1024;
+const FRAME_BYTES: usize = 256;
+/// A stream that has been stuck for this many sweeps is reset.
+const STUCK_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
+
+pub struct Http2Connection {
+    site: Arc<Site>,
+    known_users: KnownUsers,
+    last_user: HttpUser,
+    http2: Connection,
+    streams: OpenStreams,
+    /// The streams that wait for the end of a pause, for memory, or for other streams' output.
+    pausing: Vec<StreamId>,
+    pauses_until: Option<Moment>,
+    sweep_at: Option<Moment>,
+    active_at: Moment,
+    end: Option<Standing>,
+}
+
+impl Http2Connection {
+    pub fn new(site: Arc<Site>) -> Http2Connection {
+        let http2 = Connection::new(Http2Settings {
+            streams_max: GRPC_STREAMS_MAX,
+            stream_window_bytes: GRPC_STREAM_WINDOW_BYTES as u32,
+            connection_window_bytes: GRPC_CONNECTION_BYTES_MAX as u32,
+            resets_burst: 2 * u64::from(GRPC_STREAMS_MAX),
+            resets_per_second: GRPC_RESETS_PER_SECOND,
+        });
+        Http2Connection {
+            site,
+            known_users: KnownUsers::default(),
+            last_user: HttpUser::default(),
+            http2,
+            streams: OpenStreams::default(),
+            pausing: Vec::new(),
+            pauses_until: None,
+            sweep_at: None,
+            active_at: Moment::ZERO,
+            end: None,
+        }
+    }
+
+    fn cancel_closed(&mut self, visit: &mut Visit<'_>) {
+        for (id, responder) in self.streams.canceled.drain(..) {
+            responder.cancel(&mut EtcdNode {
+                site: &self.site,
+                visit,
+                call: id.cast_unsigned(),
+                known_users: &mut self.known_users,
+            });
+        }
+    }
+
+    /// Sends the client to another node. The streams that would never end do so now.
+    fn go_away(&mut self, visit: &mut Visit<'_>) {
+        self.streams.go_away();
+        self.http2.go_away();
+        self.streams.change_all(|id, stream| {
+            if let Responder::Grpc(stream) = &mut stream.responder {
+                stream.on_drain(&mut EtcdNode {
+                    site: &self.site,
+                    visit,
+                    call: id.cast_unsigned(),
+                    known_users: &mut self.known_users,
+                });
+            }
+        });
+    }
+
+    fn end_pauses(&mut self) {
+        for id in self.pausing.drain(..) {
+            self.streams.change(id, |stream| {
+                stream.is_pausing = false;
+                if let Responder::Grpc(stream) = &mut stream.responder {
+                    stream.call.on_pause_end();
+                }
+            });
+            self.streams.make_ready(id);
+        }
+    }
+
+    fn sweep(&mut self, visit: &mut Visit<'_>) {
+        let jams = self.streams.jams();
+        self.streams.change_all(|id, stream| {
+            stream.responder.on_sweep(&mut EtcdNode {
+                site: &self.site,
+                visit,
+                call: id.cast_unsigned(),
+                known_users: &mut self.known_users,
+            });
+            if stream.count_stuck(jams[stream.class as usize]) == STUCK_SWEEPS_MAX {
+                self.http2.reset(id);
+            }
+        });
+    }
+
+    /// Runs a stream. Returns [`StreamTurn::work_bytes`].
+    fn run(&mut self, id: StreamId, visit: &mut Visit<'_>) -> usize {
+        let Http2Connection { site, http2, streams, pausing, known_users, last_user, .. } = self;
+        let jams = streams.jams();
+        let mut turn = StreamTurn {
+            id,
+            http2,
+            last_user,
+            is_jammed: false,
+            has_room: streams.has_room_for_message() && has_memory(&visit.port),
+            node: EtcdNode { site, visit, call: id.cast_unsigned(), known_users },
+            must_pause: false,
+            is_endless: false,
+            work_bytes: 0,
+        };
+        streams.change(id, |stream: &mut Stream| {
+            turn.is_jammed = jams[stream.class as usize];
+            stream.responder.run(&mut turn);
+            if turn.must_pause && !std::mem::replace(&mut stream.is_pausing, true) {
+                pausing.push(id);
+            }
+        });
+        if turn.is_endless {
+            streams.mark_endless(id);
+        }
+        turn.work_bytes
+    }
+
+    fn send(&mut self, out: &mut BytesMut) -> Result<(), Broken> {
+        loop {
+            self.http2.send(out, TURN_BYTES_MAX, &mut self.streams)?;
+            if !self.streams.needs_new_round(&self.http2) {
+                return Ok(());
+            }
+            self.streams.begin_round(&mut self.http2);
+        }
+    }
+}
+
+impl ClientSession for Http2Connection {
+    fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn ClientSession>> {
+        if self.end.is_none()
+            && let Err(why) = self.http2.receive(bytes, &mut self.streams)
+        {
+            log::debug!("http: a connection of HTTP/2 is closed: {why}");
+            self.end = Some(Standing::Broken(CloseReason::Broken));
+        }
+        None
+    }
+
+    fn on_end(&mut self) {
+        self.end.get_or_insert(Standing::Finished);
+    }
+
+    fn on_answer(&mut self, tag: Tag, answer: Answer) {
+        self.streams.change(tag.call.cast_signed(), |stream| stream.responder.on_answer(tag.part, answer));
+    }
+
+    fn advance(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>) {
+        if self.end.is_some() {
+            return;
+        }
+        let now = visit.port.now;
+        self.active_at = now;
+        self.cancel_closed(visit);
+        if visit.port.is_draining && !self.streams.has_gone_away() {
+            self.go_away(visit);
+        }
+        if self.pauses_until.take_if(|until| *until <= now).is_some() {
+            self.end_pauses();
+        }
+        if self.sweep_at.take_if(|at| *at <= now).is_some() {
+            self.sweep(visit);
+        }
+        let mut made_bytes = 0;
+        for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
+            made_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, visit));
+            if made_bytes >= TURN_BYTES_MAX {
+                break;
+            }
+        }
+        if self.send(out).is_err() {
+            self.end = Some(Standing::Broken(CloseReason::Broken));
+        } else if self.http2.is_over() {
+            self.end = Some(Standing::Finished);
+        }
+        if !self.pausing.is_empty() {
+            self.pauses_until.get_or_insert(now + PAUSE);
+        }
+        if !self.streams.is_empty() {
+            self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
+        }
+    }
+
+    fn on_close(&mut self, visit: &mut Visit<'_>) {
+        self.end.get_or_insert(Standing::Finished);
+        self.streams.close_all();
+        self.cancel_closed(visit);
+    }
+
+    fn has_work(&self) -> bool {
+        let has_calls = self.streams.ready_count() > 0 || !self.streams.canceled.is_empty();
+        let has_frames = || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
+        self.end.is_none() && (has_calls || has_frames() || self.http2.is_over())
+    }
+
+    fn wakes_at(&self) -> Option<Moment> {
+        self.pauses_until.or(self.sweep_at).filter(|_| self.end.is_none())
+    }
+
+    fn wants_input(&self) -> bool {
+        let is_behind = self.streams.ready_count() + self.streams.canceled.len() > GRPC_STREAMS_MAX as usize;
+        self.end.is_none() && !is_behind && self.http2.queued_frames() < QUEUED_FRAMES_MAX
+    }
+
+    fn held_bytes(&self) -> usize {
+        SESSION_BYTES + self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
+    }
+
+    fn standing(&self) -> Standing {
+        match self.end {
+            Some(end) => end,
+            None if self.streams.is_empty() => Standing::Idle { since: self.active_at },
+            None if self.streams.has_endless() => Standing::Endless,
+            None => Standing::Working,
+        }
+    }
+
+    fn delays_drain(&self) -> bool {
+        self.end.is_none() && (!self.streams.has_gone_away() || self.streams.has_finite())
+    }
+}

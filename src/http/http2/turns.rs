@@ -1,0 +1,68 @@
+//! Makes the streams of a connection send in round-robin order. Pure.
+//!
+//! libnghttp2 always serves the oldest stream that has output. So a stream yields after its quantum, until the round ends. A round
+//! ends when no other stream can send, or when the library reaches a stream that was opened after the round's first yield.
+//!
+//! The library's own incremental priority puts each new stream first. On a saturated link, short calls would then starve a watch.
+
+use raftkv_http2::StreamId;
+
+const QUANTUM_BYTES: usize = 32 * 1024;
+
+#[derive(Default)]
+pub struct Round {
+    yielded: Vec<StreamId>,
+    newest_stream: StreamId,
+    /// The newest stream at the first yield.
+    last_member: StreamId,
+    is_complete: bool,
+}
+
+/// The share of one stream in the current round.
+#[derive(Default)]
+pub struct Quantum {
+    sent_bytes: usize,
+    has_yielded: bool,
+}
+
+impl Quantum {
+    pub fn spend(&mut self, bytes: usize) {
+        self.sent_bytes += bytes;
+    }
+}
+
+impl Round {
+    pub fn on_open(&mut self, id: StreamId) {
+        self.newest_stream = id;
+    }
+
+    /// Returns whether the stream may send a frame. Otherwise it waits for [`Round::end`].
+    pub fn admit(&mut self, id: StreamId, quantum: &mut Quantum) -> bool {
+        self.is_complete |= id > self.last_member;
+        if quantum.sent_bytes < QUANTUM_BYTES {
+            return true;
+        }
+        if self.yielded.is_empty() {
+            self.last_member = self.newest_stream;
+            self.is_complete = false;
+        }
+        if !std::mem::replace(&mut quantum.has_yielded, true) {
+            self.yielded.push(id);
+        }
+        false
+    }
+
+    pub fn has_yielded_streams(&self) -> bool {
+        !self.yielded.is_empty()
+    }
+
+    /// Whether each stream of the round has had its turn.
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Returns the streams that need a new quantum.
+    pub fn end(&mut self) -> Vec<StreamId> {
+        std::mem::take(&mut self.yielded)
+    }
+}

@@ -1,0 +1,251 @@
+//! The streams of one connection in HTTP/2: their turns, their resets, their deadlines and their limits.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv::base::limits::{GRPC_MESSAGE_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE};
+use raftkv::net::Standing;
+use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest};
+
+use super::frames::*;
+use super::inflater::Inflater;
+use super::targets::{PurePort, peak_bytes, sent_frames};
+
+const MIB: usize = 1024 * 1024;
+const PUT: &str = "/etcdserverpb.KV/Put";
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const GZIP: &[(&str, &str)] = &[("grpc-encoding", "gzip")];
+/// The store answers each write with `outcome_unknown`.
+const WRITE_STATUS: &str = "14";
+
+/// A port with one connection. The key `a` has 1 MiB.
+struct Peer(PurePort);
+
+impl Peer {
+    fn after(greeting: &[u8]) -> Peer {
+        let mut port = PurePort::new(vec![b'v'; MIB].into());
+        port.connect();
+        port.send(0, greeting);
+        port.send(0, &frame(SETTINGS, ACK, 0, &[]));
+        Peer(port)
+    }
+
+    fn new() -> Peer {
+        Peer::after(&greeting(WINDOW_BYTES_MAX))
+    }
+
+    /// The window of the connection keeps its small default.
+    fn on_slow_link() -> Peer {
+        let greeting = greeting(WINDOW_BYTES_MAX);
+        Peer::after(&greeting[..greeting.len() - window_update(0, 1).len()])
+    }
+
+    fn send(&mut self, bytes: &[u8]) {
+        self.0.send(0, bytes);
+    }
+
+    fn call(&mut self, stream: u32, path: &str, metadata: &[(&str, &str)], body: &[u8]) {
+        self.send(&[open(stream, path, metadata), frame(DATA, END_STREAM, stream, body)].concat());
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        (0..2 * seconds).for_each(|_| self.0.pass_time(Duration::from_millis(500)));
+    }
+
+    fn payloads(&self, kind: u8, stream: u32) -> Vec<u8> {
+        let frames = sent_frames(&self.0.connections[0].output);
+        let wanted = frames.iter().filter(|frame| frame.kind == kind && frame.stream == stream);
+        wanted.map(|frame| frame.payload).collect::<Vec<_>>().concat()
+    }
+
+    /// The last value of a header or trailer, or nothing.
+    fn header(&self, stream: u32, name: &str) -> String {
+        let mut inflater = Inflater::new();
+        let mut found = BTreeMap::new();
+        for frame in sent_frames(&self.0.connections[0].output).iter().filter(|frame| frame.kind == HEADERS) {
+            found.extend(inflater.headers(frame.payload).into_iter().filter(|_| frame.stream == stream));
+        }
+        found.remove(name).unwrap_or_default()
+    }
+
+    fn status(&self, stream: u32) -> String {
+        self.header(stream, "grpc-status")
+    }
+}
+
+fn read_of(key: &'static str) -> RangeRequest {
+    RangeRequest { key: key.into(), ..Default::default() }
+}
+
+fn put_of(value_bytes: usize) -> PutRequest {
+    PutRequest { key: "k".into(), value: vec![0; value_bytes].into(), ..Default::default() }
+}
+
+fn plain(stream: u32, method: &str, path: &str, headers: &[(&str, &str)]) -> Vec<u8> {
+    let fixed = [(":method", method), (":authority", "localhost"), (":path", path), ("x-raftkv", "1")];
+    let block: Vec<u8> = fixed.iter().chain(headers).flat_map(|(name, value)| literal(name, value)).collect();
+    header_frames(stream, &block, PAYLOAD_BYTES_MAX)
+}
+
+fn get(stream: u32, path: &str) -> Vec<u8> {
+    [plain(stream, "GET", path, &[]), frame(DATA, END_STREAM, stream, &[])].concat()
+}
+
+#[test]
+fn an_unread_answer_is_reset_with_a_code_after_which_no_client_repeats_the_request() {
+    const INTERNAL_ERROR: [u8; 4] = [0, 0, 0, 2];
+    let mut peer = Peer::after(&greeting(0));
+    peer.send(&[unary(1, RANGE, &read_of("a")), get(3, "/v1/kv/a")].concat());
+    peer.wait(HTTP_DEADLINE.as_secs() + 1);
+    assert_eq!([peer.payloads(RESET, 1), peer.payloads(RESET, 3)], [INTERNAL_ERROR; 2]);
+}
+
+#[test]
+fn a_small_answer_overtakes_a_large_one() {
+    let streamed = unary(1, "/etcdserverpb.KV/RangeStream", &read_of("a"));
+    for large in [unary(1, RANGE, &read_of("a")), streamed, get(1, "/v1/kv/a")] {
+        let mut peer = Peer::on_slow_link();
+        peer.send(&large);
+        peer.send(&unary(3, RANGE, &read_of("absent")));
+        (0..4).for_each(|_| peer.send(&window_update(0, 16 * 1024)));
+        assert_eq!(peer.status(3), "0");
+        peer.send(&window_update(0, MIB as u32));
+        assert!(peer.payloads(DATA, 1).len() >= MIB);
+    }
+}
+
+#[test]
+fn a_steady_flow_of_new_calls_does_not_starve_an_old_stream() {
+    let mut peer = Peer::on_slow_link();
+    peer.send(&unary(1, RANGE, &read_of("a")));
+    let mut halfway_bytes = 0;
+    for number in 1..=14 {
+        peer.send(&[unary(2 * number + 1, RANGE, &read_of("a")), window_update(0, 32 * 1024)].concat());
+        if number == 4 {
+            halfway_bytes = peer.payloads(DATA, 1).len();
+        }
+    }
+    assert!(peer.payloads(DATA, 1).len() > halfway_bytes);
+}
+
+#[test]
+fn unread_ranges_hold_up_no_put() {
+    let mut peer = Peer::after(&greeting(1024));
+    (0..20).for_each(|number| peer.send(&unary(2 * number + 1, RANGE, &read_of("a"))));
+    peer.send(&unary(101, PUT, &put_of(1)));
+    assert_eq!(peer.status(101), WRITE_STATUS);
+}
+
+#[test]
+fn a_call_ends_at_its_deadline_and_asks_nothing_after_it() {
+    let mut peer = Peer::new();
+    peer.call(1, PUT, &[("grpc-timeout", "0n")], &with_prefix(&put_of(1)));
+    assert_eq!((&*peer.status(1), peer.0.requests), ("4", 0));
+    let timeouts = [(3, "2S"), (5, "2000m"), (7, "2000000u"), (9, "1M"), (11, "99999999H"), (13, "2")];
+    timeouts.iter().for_each(|(stream, timeout)| peer.send(&open(*stream, WATCH, &[("grpc-timeout", timeout)])));
+    peer.wait(1);
+    assert_eq!(timeouts.map(|(stream, _)| peer.status(stream)), [""; 6]);
+    peer.wait(2);
+    assert_eq!(timeouts.map(|(stream, _)| peer.status(stream)), ["4", "4", "4", "", "", ""]);
+}
+
+#[test]
+fn large_metadata_fail_only_their_call() {
+    let long = "x".repeat(300_000);
+    let cases = [vec![("baggage", &long[..65_537])], vec![(&*long, &*long)], vec![("many", &long[..1000]); 300]];
+    for metadata in cases {
+        let block = request_headers(RANGE, &metadata);
+        for (fragment_bytes, piece_bytes) in [(PAYLOAD_BYTES_MAX, MIB), (1001, 7)] {
+            let mut peer = Peer::new();
+            header_frames(1, &block, fragment_bytes).chunks(piece_bytes).for_each(|piece| peer.0.feed(0, piece));
+            peer.call(3, RANGE, &[("baggage", &long[..60_000])], &with_prefix(&read_of("absent")));
+            assert_eq!([peer.status(1), peer.status(3)], ["8", "0"]);
+        }
+    }
+}
+
+#[test]
+fn the_table_of_headers_stays_right_after_a_long_field_at_any_frame_boundary() {
+    const PADDED_WITH_PRIORITY: u8 = 0x28;
+    const NEWEST_ENTRY: u8 = 0x80 | 62;
+    let indexed = |name, value| [&[0x40], &literal(name, value)[1..]].concat();
+    let (head, long) = (request_headers(RANGE, &[]), "x".repeat(70_000));
+    let block = [head.clone(), indexed("a", &long), indexed("grpc-timeout", "0n")].concat();
+    for boundary in head.len()..head.len() + 9 {
+        let mut peer = Peer::new();
+        peer.send(&frame(
+            HEADERS,
+            PADDED_WITH_PRIORITY,
+            1,
+            &[&[2, 0, 0, 0, 0, 9], &block[..boundary], &[0, 0]].concat(),
+        ));
+        block[boundary..].chunks(PAYLOAD_BYTES_MAX).for_each(|part| peer.send(&frame(CONTINUATION, 0, 1, part)));
+        peer.send(&frame(CONTINUATION, END_HEADERS, 1, &[]));
+        peer.send(&frame(HEADERS, END_HEADERS, 3, &[&head[..], &[NEWEST_ENTRY]].concat()));
+        peer.wait(1);
+        assert_eq!([peer.status(1), peer.status(3)], ["8", "4"]);
+    }
+}
+
+#[test]
+fn a_compressed_message_is_bounded_and_checked() {
+    let mut peer = Peer::new();
+    let bomb = compressed(&put_of(3 * GRPC_MESSAGE_BYTES_MAX));
+    let ((), allocated) = peak_bytes(|| peer.call(1, PUT, GZIP, &bomb));
+    assert!(allocated < 4 * GRPC_MESSAGE_BYTES_MAX, "{allocated}");
+    let mut message = compressed(&put_of(1));
+    peer.call(3, PUT, &[("grpc-encoding", "snappy")], &message);
+    *message.last_mut().unwrap() ^= 1;
+    peer.call(5, PUT, GZIP, &message);
+    assert_eq!(peer.0.requests, 0);
+    peer.call(7, PUT, GZIP, &with_prefix(&put_of(1)));
+    assert_eq!([1, 3, 5, 7].map(|stream| peer.status(stream)), ["8", "12", "13", WRITE_STATUS]);
+}
+
+#[test]
+fn only_a_large_decompressed_message_waits_for_memory() {
+    let mut peer = Peer::new();
+    peer.0.circumstances.buffered_bytes = HTTP_BUFFERED_BYTES_MAX;
+    peer.call(1, PUT, GZIP, &compressed(&put_of(100_000)));
+    peer.call(3, PUT, GZIP, &compressed(&put_of(1000)));
+    assert_eq!([peer.status(1), peer.status(3)], ["", WRITE_STATUS]);
+    peer.0.circumstances.buffered_bytes = 0;
+    peer.wait(1);
+    assert_eq!(peer.status(1), WRITE_STATUS);
+}
+
+#[test]
+fn a_faulty_plain_request_fails_alone_and_writes_nothing() {
+    let mut peer = Peer::new();
+    let long = "x".repeat(70_000);
+    let cases = [
+        ("content-length", "4", "400"),
+        ("content-length", "5000000", "413"),
+        ("Origin", "http://other.test", "400"),
+        ("origin", "http://other.test", "403"),
+        (":path", "/v1/kv/other", "400"),
+        ("cookie", &long, "431"),
+    ];
+    for (stream, (name, value, status)) in (1..).step_by(2).zip(cases) {
+        peer.send(
+            &[plain(stream, "PUT", "/v1/kv/k", &[(name, value)]), frame(DATA, END_STREAM, stream, b"abc")].concat(),
+        );
+        assert_eq!(peer.header(stream, ":status"), status, "{name}");
+    }
+    peer.send(&plain(101, "PUT", "/v1/kv/k", &[("expect", "100-continue")]));
+    assert_eq!(peer.header(101, ":status"), "100");
+    (0..=HTTP_BODY_BYTES_MAX / PAYLOAD_BYTES_MAX)
+        .for_each(|_| peer.send(&frame(DATA, 0, 101, &[0; PAYLOAD_BYTES_MAX])));
+    assert_eq!((&*peer.header(101, ":status"), peer.0.requests), ("413", 0));
+}
+
+#[test]
+fn a_plain_watch_counts_as_a_watch_until_its_reset() {
+    let mut peer = Peer::new();
+    peer.send(&get(1, "/v1/watch?key=absent"));
+    assert_eq!((peer.0.waiting_polls(), peer.0.connections[0].session.standing()), (1, Standing::Endless));
+    peer.send(&cancel(1));
+    assert_eq!(peer.0.waiting_polls(), 0);
+    assert!(matches!(peer.0.connections[0].session.standing(), Standing::Idle { .. }));
+}
