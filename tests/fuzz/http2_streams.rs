@@ -238,6 +238,9 @@ fn a_faulty_plain_request_fails_alone_and_writes_nothing() {
     (0..=HTTP_BODY_BYTES_MAX / PAYLOAD_BYTES_MAX)
         .for_each(|_| peer.send(&frame(DATA, 0, 101, &[0; PAYLOAD_BYTES_MAX])));
     assert_eq!((&*peer.header(101, ":status"), peer.0.requests), ("413", 0));
+    assert!(peer.payloads(RESET, 101).is_empty(), "the client has time to read the refusal");
+    peer.wait(2);
+    assert_eq!(peer.payloads(RESET, 101), [0; 4]);
 }
 
 #[test]

@@ -4,9 +4,12 @@
 //! |---|---|---|
 //! | receiving | the end of the request, or a fault in it | answering |
 //! | answering | the end of the answer | answered; the stream closes after its output |
+//! | answering | the refusal of an incomplete request | lingering |
+//! | lingering | the end of the request, or the deadline | answered |
 //! | answering | a failure within a streamed answer | aborted; the stream is reset |
 
 use std::mem::{replace, take};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_base::Moment;
@@ -22,12 +25,16 @@ use crate::request::{HttpRequest, within_limit};
 use crate::response::{HttpError, HttpProgress, HttpResponse, ResponseSink};
 use crate::routes::{is_probe, is_watch};
 
+/// A refused request has this time to end. Then its stream is reset. curl drops an answer that arrives together with a reset.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+
 pub struct PlainStream {
     phase: PlainPhase,
     class: TrafficClass,
     exchange: HttpExchange,
     output: PlainOutput,
     wants_body: bool,
+    input_ended: bool,
     /// `None`: the next step needs no further event.
     wakes_at: Option<Moment>,
 }
@@ -35,6 +42,7 @@ pub struct PlainStream {
 enum PlainPhase {
     Receiving(Upload),
     Answering,
+    Lingering,
     Answered,
     Aborted,
 }
@@ -45,7 +53,6 @@ struct Upload {
     /// The length of a large body that has got its window.
     reserved_bytes: usize,
     owes_continue: bool,
-    has_ended: bool,
 }
 
 #[derive(Default)]
@@ -72,7 +79,7 @@ impl Upload {
             Ok(request)
         });
         let owes_continue = request.as_ref().is_ok_and(HttpRequest::expects_continue);
-        Upload { request, declared_bytes, reserved_bytes: 0, owes_continue, has_ended: false }
+        Upload { request, declared_bytes, reserved_bytes: 0, owes_continue }
     }
 
     fn on_data(&mut self, data: &[u8]) {
@@ -130,6 +137,7 @@ impl PlainStream {
             phase: PlainPhase::Receiving(Upload::new(request)),
             exchange: HttpExchange::default(),
             output: PlainOutput::default(),
+            input_ended: false,
             wakes_at: None,
         }
     }
@@ -151,11 +159,13 @@ impl PlainStream {
     }
 
     pub fn is_ready(&self) -> bool {
-        self.is_running() && self.wakes_at.is_none() && self.output.body.is_empty()
+        matches!(self.phase, PlainPhase::Answering | PlainPhase::Lingering)
+            && self.wakes_at.is_none()
+            && self.output.body.is_empty()
     }
 
     pub fn owes_input(&self) -> bool {
-        matches!(&self.phase, PlainPhase::Receiving(upload) if !upload.has_ended)
+        !self.input_ended
     }
 
     pub fn output(&mut self) -> &mut BytesMut {
@@ -181,9 +191,7 @@ impl PlainStream {
     }
 
     pub fn on_input_end(&mut self) {
-        if let PlainPhase::Receiving(upload) = &mut self.phase {
-            upload.has_ended = true;
-        }
+        self.input_ended = true;
     }
 
     pub fn on_answer(&mut self, part: u16, answer: Answer) {
@@ -209,8 +217,12 @@ impl PlainStream {
     pub fn run(&mut self, turn: &mut StreamTurn<'_, '_>) {
         let held_bytes = self.held_bytes();
         match &mut self.phase {
-            PlainPhase::Receiving(upload) if upload.request.is_ok() && !upload.has_ended => upload.invite_body(turn),
-            PlainPhase::Answered | PlainPhase::Aborted => {}
+            PlainPhase::Receiving(upload) if upload.request.is_ok() && !self.input_ended => upload.invite_body(turn),
+            PlainPhase::Lingering if self.input_ended || self.wakes_at.is_none() => {
+                self.phase = PlainPhase::Answered;
+                turn.http2.resume(turn.id);
+            }
+            PlainPhase::Lingering | PlainPhase::Answered | PlainPhase::Aborted => {}
             _ if !self.output.body.is_empty() => {}
             _ if turn.is_jammed => turn.must_pause = true,
             _ => {
@@ -245,7 +257,8 @@ impl PlainStream {
             HttpProgress::Responds(mut response) => {
                 self.output.body = response.body.take().filter(|_| self.wants_body).unwrap_or_default().into();
                 self.output.begin(response);
-                self.phase = PlainPhase::Answered;
+                self.phase = if self.input_ended { PlainPhase::Answered } else { PlainPhase::Lingering };
+                self.wakes_at = Some(turn.node.visit.port.now + LINGER_MAX);
             }
             HttpProgress::Streamed => self.phase = PlainPhase::Answered,
             HttpProgress::Aborted => {
