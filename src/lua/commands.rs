@@ -60,7 +60,7 @@ impl Commands {
         match answer {
             RespValue::Error(sentence) if on_error == OnError::Raise => Err(Error::external(TableError(sentence))),
             answer => {
-                let value = to_lua(lua, &answer, self.version.get())?;
+                let value = to_lua(lua, budget, &answer, self.version.get())?;
                 budget.adapt_hook(lua)?;
                 Ok(value)
             }

@@ -17,6 +17,7 @@
 //! | `library`, `arguments`, `numbers` | the functions in Rust; the checks of their arguments; numbers as text |
 //! | `pattern`, `strings` | Lua's patterns, with a count of steps; the searches that use them |
 //! | `json_decode`, `json_encode` | `cjson` |
+//! | `build.rs`, `string_hash.h` | builds Lua with a hash that covers every byte of a string |
 //! | `prelude/*.lua` | the libraries and the globals that a script sees; the reports of the collector |
 //!
 //! # Published flaws of Lua 5.1 and of its libraries in Redis

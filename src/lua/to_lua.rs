@@ -3,7 +3,9 @@
 use mlua::{IntoLua, Lua, Result, Value};
 use raftkv_wire::protocol::{RespValue, RespVersion};
 
-pub fn to_lua(lua: &Lua, answer: &RespValue, version: RespVersion) -> Result<Value> {
+use crate::budget::Budget;
+
+pub fn to_lua(lua: &Lua, budget: &Budget, answer: &RespValue, version: RespVersion) -> Result<Value> {
     use RespValue::*;
     use RespVersion::{Three, Two};
     match (answer, version) {
@@ -13,7 +15,11 @@ pub fn to_lua(lua: &Lua, answer: &RespValue, version: RespVersion) -> Result<Val
         (Integer(number), _) => Ok(Value::Number(*number as f64)),
         (Boolean(is_true), Two) => Ok(Value::Number(u8::from(*is_true).into())),
         (Boolean(is_true), Three) => Ok(Value::Boolean(*is_true)),
-        (Bulk(bytes), _) => lua.create_string(bytes).map(Value::String),
+        (Bulk(bytes), _) => {
+            // The hook does not run here, and strings with equal hashes take quadratic time.
+            budget.spend_bytes(bytes.len())?;
+            lua.create_string(bytes).map(Value::String)
+        }
         (Double(text) | Verbatim(text), Two) => text.as_str().into_lua(lua),
         (Double(text), Three) => table_with(lua, "double", text.parse().unwrap_or(f64::NAN)),
         (Verbatim(text), Three) => {
@@ -21,16 +27,16 @@ pub fn to_lua(lua: &Lua, answer: &RespValue, version: RespVersion) -> Result<Val
         }
         (Nil | NilArray, Two) => Ok(Value::Boolean(false)),
         (Nil | NilArray, Three) => Ok(Value::Nil),
-        (Array(items) | Push(items), _) | (Set(items), Two) => array(lua, &mut items.iter(), version),
-        (Set(items), Three) => keyed(lua, "set", &mut items.iter().map(|item| (item, &Boolean(true)))),
-        (Pairs(pairs), Two) => array(lua, &mut pairs.iter().flat_map(|(key, value)| [key, value]), version),
-        (Pairs(pairs), Three) => keyed(lua, "map", &mut pairs.iter().map(|(key, value)| (key, value))),
+        (Array(items) | Push(items), _) | (Set(items), Two) => array(lua, budget, &mut items.iter(), version),
+        (Set(items), Three) => keyed(lua, budget, "set", &mut items.iter().map(|item| (item, &Boolean(true)))),
+        (Pairs(pairs), Two) => array(lua, budget, &mut pairs.iter().flat_map(|(key, value)| [key, value]), version),
+        (Pairs(pairs), Three) => keyed(lua, budget, "map", &mut pairs.iter().map(|(key, value)| (key, value))),
         (Map(fields), _) => {
             let pairs = fields.iter().map(|(name, value)| (RespValue::bulk(*name), value.clone()));
-            to_lua(lua, &Pairs(pairs.collect()), version)
+            to_lua(lua, budget, &Pairs(pairs.collect()), version)
         }
         (Several(_), _) => unreachable!("no script can subscribe"),
-        (Written { count, elements }, _) => to_lua(lua, &read_array(*count, &mut &elements[..]), version),
+        (Written { count, elements }, _) => to_lua(lua, budget, &read_array(*count, &mut &elements[..]), version),
     }
 }
 
@@ -40,18 +46,29 @@ pub fn table_with(lua: &Lua, field: &str, value: impl IntoLua) -> Result<Value> 
     Ok(Value::Table(table))
 }
 
-fn array(lua: &Lua, items: &mut dyn Iterator<Item = &RespValue>, version: RespVersion) -> Result<Value> {
+fn array(
+    lua: &Lua,
+    budget: &Budget,
+    items: &mut dyn Iterator<Item = &RespValue>,
+    version: RespVersion,
+) -> Result<Value> {
     let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
     for (index, item) in items.enumerate() {
-        table.raw_seti(index + 1, to_lua(lua, item, version)?)?;
+        table.raw_seti(index + 1, to_lua(lua, budget, item, version)?)?;
     }
     Ok(Value::Table(table))
 }
 
-fn keyed(lua: &Lua, kind: &str, pairs: &mut dyn Iterator<Item = (&RespValue, &RespValue)>) -> Result<Value> {
+fn keyed(
+    lua: &Lua,
+    budget: &Budget,
+    kind: &str,
+    pairs: &mut dyn Iterator<Item = (&RespValue, &RespValue)>,
+) -> Result<Value> {
     let table = lua.create_table()?;
     for (key, value) in pairs {
-        table.raw_set(to_lua(lua, key, RespVersion::Three)?, to_lua(lua, value, RespVersion::Three)?)?;
+        table
+            .raw_set(to_lua(lua, budget, key, RespVersion::Three)?, to_lua(lua, budget, value, RespVersion::Three)?)?;
     }
     table_with(lua, kind, table)
 }

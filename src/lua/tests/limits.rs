@@ -144,3 +144,24 @@ fn memory_is_given_back_after_a_large_run_and_after_many_scripts() {
         assert!(engine.memory_bytes() <= IDLE_BYTES_MAX);
     }
 }
+
+/// `pairs` follows the buckets. So two sets of strings come in the same order if the hash skips the bytes in which they differ.
+#[test]
+fn each_byte_of_a_long_string_counts_for_its_hash() {
+    let source = "
+        local function order(length, place, byte)
+            local set, numbers = {}, {}
+            for number = 1, 32 do
+                set[('x'):rep(place - 1) .. byte .. ('x'):rep(length - place - 1) .. string.char(number)] = number
+            end
+            for _, number in pairs(set) do numbers[#numbers + 1] = number end
+            return table.concat(numbers, ' ')
+        end
+        for _, length in ipairs({32, 33, 100}) do
+            for place = 1, length - 1 do
+                if order(length, place, 'a') == order(length, place, 'b') then return {length, place} end
+            end
+        end
+        return 0";
+    super::assert_answers(&[(source, ":0")]);
+}

@@ -1,0 +1,31 @@
+//! Builds Lua from the source in the crate `lua-src`, with the hash of `string_hash.h`.
+//!
+//! `lua-src` takes options for the compiler only from the environment. So this program runs itself again with longer `CFLAGS`.
+
+use std::env;
+use std::process::Command;
+
+/// `LUA_USER_H` is Lua's own way to include a header in each of its files.
+const FLAGS: &str = " -I. -DLUA_USER_H=<string_hash.h>";
+const COMPILE: &str = "compile";
+
+fn main() {
+    if env::args().any(|argument| argument == COMPILE) {
+        return compile();
+    }
+    println!("cargo::rerun-if-changed=string_hash.h");
+    let mut flags = env::var_os("CFLAGS").unwrap_or_default();
+    flags.push(FLAGS);
+    let program = env::current_exe().expect("cargo runs this program from a file");
+    let status = Command::new(program).arg(COMPILE).env("CFLAGS", flags).status().expect("this program can run");
+    assert!(status.success(), "Lua does not compile");
+}
+
+fn compile() {
+    let artifacts = lua_src::Build::new().build(lua_src::Lua51);
+    println!("cargo::rustc-link-search=native={}", artifacts.lib_dir().display());
+    for library in artifacts.libs() {
+        // The linker reads this crate before mlua, and does not know yet which functions mlua needs.
+        println!("cargo::rustc-link-lib=static:+whole-archive={library}");
+    }
+}
