@@ -176,6 +176,7 @@ fn pack_routine_error<'o>(out: &'o mut Vec<u8>, error: &RoutineError) -> &'o mut
         RoutineError::Refused(ref sentence) => out.tag(20).sized(sentence),
         RoutineError::ReadsTooMuch => out.tag(21),
         RoutineError::StoresTooMuch => out.tag(22),
+        RoutineError::ScriptLimit { .. } => unreachable!("no session runs a script"),
         RoutineError::Revision(RevisionError::Future { asked, current }) => {
             out.tag(23).number(asked.0).number(current.0)
         }

@@ -42,6 +42,11 @@ pub enum RoutineError {
     Refused(Bytes),
     ReadsTooMuch,
     StoresTooMuch,
+    /// A script has passed a limit on its keys. No logged routine has this error.
+    ScriptLimit {
+        counted: &'static str,
+        limit: usize,
+    },
 }
 
 impl From<TransactionError> for RoutineError {

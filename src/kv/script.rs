@@ -26,6 +26,9 @@ use super::result::TransactionError;
 use super::routine::{RoutineError, RoutineRunner};
 use super::view::View;
 
+/// Most keys and ranges that a script reads. Each becomes a condition.
+const READS_MAX: usize = 2 * TRANSACTION_KEYS_MAX;
+
 /// See [`RoutineCondition::Holds`]. It is part of the data format, like the next function.
 pub(super) fn hash_of_key(record: &Record, end: Option<KeyEnd>) -> u64 {
     let (kind, number) = match end {
@@ -190,8 +193,14 @@ impl ScriptDraft {
     /// Bounds the memory of a script. The routine has the exact limits.
     fn check_size(&self) -> Result<(), RoutineError> {
         let reads = self.seen.len() + self.listed.len() + self.counted.len() + self.others.len();
-        if self.written.len() + self.messages.len() > TRANSACTION_KEYS_MAX || reads > 2 * TRANSACTION_KEYS_MAX {
-            return Err(TransactionError::TooManyKeys.into());
+        if self.written.len() + self.messages.len() > TRANSACTION_KEYS_MAX {
+            return Err(RoutineError::ScriptLimit {
+                counted: "changed keys and messages",
+                limit: TRANSACTION_KEYS_MAX,
+            });
+        }
+        if reads > READS_MAX {
+            return Err(RoutineError::ScriptLimit { counted: "reads of different keys and ranges", limit: READS_MAX });
         }
         if self.effects_bytes > TRANSACTION_BYTES_MAX {
             let sentence = format!("the writes of the script have more than {TRANSACTION_BYTES_MAX} bytes");

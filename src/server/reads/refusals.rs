@@ -25,6 +25,10 @@ pub fn routine_error(error: RoutineError) -> Error {
         RoutineError::Transaction(refusal) => of_refusal(&refusal),
         RoutineError::Revision(error) => revision_error(error),
         RoutineError::Refused(sentence) => Error::new(ErrorCode::BadArguments, String::from_utf8_lossy(&sentence)),
+        RoutineError::ScriptLimit { counted, limit } => Error::new(
+            ErrorCode::TooManyKeys,
+            format!("the script has more than {limit} {counted}, which is the limit; nothing was changed; split it"),
+        ),
         RoutineError::ReadsTooMuch => beyond(ErrorCode::ResultTooLarge, "read", ROUTINE_ANSWER_BYTES_MAX),
         RoutineError::StoresTooMuch => beyond(ErrorCode::TransactionTooLarge, "store", ROUTINE_STORED_BYTES_MAX),
     }
@@ -56,8 +60,10 @@ pub fn of_refusal(refusal: &TransactionError) -> Error {
         }
         TransactionError::ReplacesTooMuch => {
             let limit = mebibytes(TRANSACTION_REPLACED_BYTES_MAX as u64);
-            let what = format!("the command would replace or delete more than {limit} of values, which is the limit");
-            (ErrorCode::TransactionTooLarge, what, "change fewer keys at once")
+            let what = format!(
+                "the command would compare, copy, replace or delete more than {limit} of values, which is the limit"
+            );
+            (ErrorCode::TransactionTooLarge, what, "use fewer keys at once")
         }
         TransactionError::LeaseExpired(id) => {
             (ErrorCode::LeaseExpired, format!("lease {id} has ended, or never existed"), "ask for a new lease")

@@ -154,7 +154,11 @@ fn effects_beyond_a_limit_are_refused_as_a_whole() {
     redis.expect(&eval("for at = 1, 4096 do redis.call('set', at, '') end return 1", "0"), ":1");
     redis.expect(
         &eval("for at = 1, 4097 do redis.pcall('del', at) redis.pcall('set', 'k' .. at, '') end", "0"),
-        "-ERR too_many_keys",
+        "-ERR too_many_keys: the script has more than 4096 changed keys and messages",
+    );
+    redis.expect(
+        &eval("for at = 1, 8193 do redis.call('get', at) end", "0"),
+        "-ERR too_many_keys: the script has more than 8192 reads",
     );
     redis.expect(
         &eval("for at = 1, 2 do redis.call('set', 'k' .. at, string.rep('v', 1e6)) end", "0"),

@@ -71,7 +71,7 @@ impl Multi {
 
     fn push(&mut self, command: &'static RespCommand, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
         let count = self.queue.as_ref().map_or(0, Vec::len) + 1;
-        self.check_room(count, arguments, "split it, or send a pipeline without MULTI")
+        self.check_room(count, "commands", arguments, "split it, or send a pipeline without MULTI")
             .map_err(|error| self.spoil(error))?;
         self.bytes += held_bytes(arguments);
         self.queue.get_or_insert_default().push((command, arguments.to_vec()));
@@ -79,14 +79,14 @@ impl Multi {
     }
 
     /// `EXEC` checks the exact size. This check only bounds the memory until then.
-    fn check_room(&self, count: usize, words: &[Bytes], way_out: &str) -> Result<(), RespValue> {
-        if count <= TRANSACTION_KEYS_MAX && self.bytes + held_bytes(words) <= 2 * TRANSACTION_BYTES_MAX {
+    fn check_room(&self, count: usize, counted: &str, words: &[Bytes], way_out: &str) -> Result<(), RespValue> {
+        let message = if count > TRANSACTION_KEYS_MAX {
+            format!("a transaction has at most {TRANSACTION_KEYS_MAX} {counted}; {way_out}")
+        } else if self.bytes + held_bytes(words) > 2 * TRANSACTION_BYTES_MAX {
+            format!("a transaction has at most {TRANSACTION_BYTES_MAX} bytes; {way_out}")
+        } else {
             return Ok(());
-        }
-        let message = format!(
-            "a transaction has at most {TRANSACTION_KEYS_MAX} commands, as many watched keys, and {TRANSACTION_BYTES_MAX} bytes; \
-             {way_out}"
-        );
+        };
         Err((&Error::new(ErrorCode::TransactionTooLarge, message)).into())
     }
 
@@ -102,7 +102,7 @@ impl Multi {
         let Outcome::Routine(result) = outcome? else { return Err(RespValue::unexpected()) };
         keys.iter().try_for_each(|key| check_key(key)).map_err(|error| RespValue::from(&error))?;
         keys.retain(|key| !self.watched.contains_key(key));
-        self.check_room(self.watched.len() + keys.len(), &keys, "watch fewer keys")?;
+        self.check_room(self.watched.len() + keys.len(), "watched keys", &keys, "watch fewer keys")?;
         self.bytes += held_bytes(&keys);
         self.watched.extend(keys.into_iter().map(|key| (key, result.revision)));
         Ok(())
