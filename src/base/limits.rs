@@ -23,7 +23,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        LABELS_LEVEL.. => 11,
+        KEY_LISTS_LEVEL.. => 12,
+        LABELS_LEVEL => 11,
         REDIS_LEVEL => 10,
         ACCESS_LEVEL => 9,
         ETCD_LEVEL => 8,
@@ -61,11 +62,13 @@ pub const REDIS_ENVELOPE_VERSION: u32 = 9;
 pub const REDIS_PREFIX_ENVELOPE_VERSION: u32 = 10;
 /// The version that a question about the past counts as. Such a routine only reads, so no entry needs this version.
 pub const LABELS_ENVELOPE_VERSION: u32 = 11;
+/// Version of an envelope with a part of a list of keys to delete.
+pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = LABELS_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = KEY_LISTS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 13;
+pub const PEER_PROTOCOL_LEVEL: u32 = 14;
 /// The first level with read questions. With a read question, a node asks its leader how far to apply the log. A node
 /// sends no question to a leader of a lower level, because an unknown message would break the link.
 pub const READ_QUESTIONS_LEVEL: u32 = 2;
@@ -99,6 +102,10 @@ pub const ACCESS_LEVEL: u32 = 11;
 pub const REDIS_LEVEL: u32 = 12;
 /// The first level whose history has the date and the author of each change, and the deadlines of past versions.
 pub const LABELS_LEVEL: u32 = 13;
+/// The first level that deletes a long list of keys at one revision.
+pub const KEY_LISTS_LEVEL: u32 = 14;
+/// The first level at which nodes tell each other how many subscribers they have.
+pub const SUBSCRIBER_COUNTS_LEVEL: u32 = 14;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
@@ -351,7 +358,7 @@ pub const GATEWAY_WATCHES_MAX: usize = 16;
 
 // ---- Redis's protocol --------------------------------------------------------------------------------------
 
-/// Longest command, and its most words. Reached: an error, then the node closes the connection.
+/// Longest command except `DEL` and `UNLINK`, and its most words. Reached: an error, then the node closes the connection.
 pub const RESP_COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const RESP_WORDS_MAX: usize = 64 * 1024;
 /// Most keys that one `SCAN` visits, whatever its `COUNT`.

@@ -14,9 +14,9 @@ use super::access::{AccessChange, AccessQuery, AccessReport, PackAccess};
 use super::decimal::Decimal;
 use super::limits::{
     ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX,
-    ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_WORK_BYTES, LABELS_ENVELOPE_VERSION, OLD_TRANSACTION_BYTES_MAX,
-    OLD_VALUE_BYTES_MAX, REDIS_ENVELOPE_VERSION, REDIS_PREFIX_ENVELOPE_VERSION, ROUTINE_ANSWER_BYTES_MAX,
-    ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
+    ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES, LABELS_ENVELOPE_VERSION,
+    OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, REDIS_ENVELOPE_VERSION, REDIS_PREFIX_ENVELOPE_VERSION,
+    ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
 };
 use super::past::{PastAnswer, PastQuery};
 use super::redis::Resume;
@@ -152,6 +152,20 @@ pub enum Instruction {
     Recall(Box<PastQuery>),
     /// Returns the survey of a prefix. It has the same restrictions.
     Survey(Bytes),
+    /// Takes one part of a list of keys. The last part deletes all keys of the list, and returns their number. A part returns
+    /// nothing if the store has dropped the earlier parts. It must be the whole routine, and needs `KEY_LISTS_LEVEL`.
+    DeleteList(Box<ListPart>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListPart {
+    /// A random number that all parts of the list share.
+    pub list: u64,
+    /// The parts count from 0.
+    pub number: u64,
+    pub is_last: bool,
+    /// At least one key, in any order.
+    pub keys: Vec<Bytes>,
 }
 
 /// When a written key expires.
@@ -369,6 +383,7 @@ impl Instruction {
                 PastQuery::RevisionAt { .. } => {}
             },
             Survey(prefix) => visit(Operand::Value(prefix)),
+            DeleteList(part) => part.keys.iter().map(Operand::Key).for_each(visit),
             NoteUrl { url, .. } => visit(Operand::Key(url)),
             CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
             HoldHistory | RequireRevision(_) | Compact(_) | BeginRevisions | ExtendLeases { .. } => {}
@@ -485,6 +500,12 @@ impl Demands {
             Recall(_) | Survey(_) => {
                 (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX);
                 self.require(LABELS_ENVELOPE_VERSION);
+            }
+            DeleteList(part) => {
+                self.writes = true;
+                self.is_long = true;
+                self.parts += part.keys.len();
+                self.require(KEY_LISTS_ENVELOPE_VERSION);
             }
             Refuse(_) | Length(_) | CountKeys => {}
         }

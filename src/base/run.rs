@@ -78,7 +78,10 @@ impl WriteRun {
             Subject::NoKey => *request != Request::OpenSession,
             Subject::Routine(routine) => {
                 let demands = routine.demands();
-                demands.copied_bytes == 0 && !demands.is_about_access && demands.parts <= ROUTINE_PARTS_MAX
+                // The result of a list is complete only at the end of its entry.
+                let stands_alone =
+                    demands.is_about_access || matches!(routine.root(), crate::Instruction::DeleteList(_));
+                demands.copied_bytes == 0 && !stands_alone && demands.parts <= ROUTINE_PARTS_MAX
             }
             _ => false,
         };

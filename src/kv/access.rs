@@ -13,6 +13,7 @@ use super::backlog::Backlog;
 use super::expiry::Disowning;
 use super::expiry::tables::{Expiries, KeyEnd};
 use super::history::labels::AuthorId;
+use super::key_lists::StagedLists;
 use super::result::CommandResult;
 use super::store::{Store, author_without_caller};
 use super::view::View;
@@ -129,6 +130,7 @@ impl Store {
         if let Err(refusal) = self.access.apply(self.acting.caller, change) {
             return InstructionResult::Access(Box::new(AccessReport::Refused(refusal)));
         }
+        self.staged = StagedLists::default();
         // A role may have many holders.
         self.hidden_work += self.access.user_count() as u64;
         if let Some(prefix) = unmeasured {

@@ -23,6 +23,9 @@
 //! from `LABELS_LEVEL` on:
 //! past version with a deadline   | 19 | as 2, with the deadline after `is indexed` |
 //! label, after the past versions | 20 | revision | date, in ms since 1970 | id of the author |
+//!
+//! from `KEY_LISTS_LEVEL` on:
+//! staged part of a list   | 21 | caller | id of the list | cluster time, in ms | key | key | ... |
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
@@ -44,6 +47,7 @@ use super::digest::{self, Digest};
 use super::expiry::tables::{ExpiryTrees, KeyEnd, LeaseHead};
 use super::history::labels::{AuthorId, Label, Labels};
 use super::history::{PastVersions, Replacement};
+use super::key_lists::PackedPart;
 use super::result::CommandResult;
 use super::sessions::{KeptSession, SessionHead};
 use super::tree::Tree;
@@ -62,6 +66,7 @@ const URL: u8 = 11;
 const OLDEST_KEYS: u8 = 12;
 const VERSION_WITH_DEADLINE: u8 = 19;
 const LABEL: u8 = 20;
+pub(super) const STAGED_PART: u8 = 21;
 
 /// A frozen annex.
 #[derive(Debug, Default)]
@@ -312,6 +317,7 @@ pub(super) enum Item<'a> {
     Compaction(Revision),
     Url(NodeId, &'a [u8]),
     OldestKeys(Vec<Box<[u8]>>),
+    Staged(PackedPart),
     /// [`Access::restore`] reads it.
     Access,
 }
@@ -360,6 +366,7 @@ impl Item<'_> {
             COMPACTION => Item::Compaction(from.revision()?),
             URL => Item::Url(NodeId::new(from.number()?.try_into().ok()?)?, from.sized()?),
             OLDEST_KEYS => Item::OldestKeys(from.list(item.len(), |from| from.sized().map(Box::from))?),
+            STAGED_PART => return PackedPart::unpack(item).map(Item::Staged),
             _ => return Access::has_tag_of(item).then_some(Item::Access),
         };
         from.end(item)

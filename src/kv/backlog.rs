@@ -2,7 +2,7 @@
 //!
 //! Such a command has its result at once, and leaves a *backlog*. The store is *unsettled* until [`Store::settle_some`] has
 //! worked the backlog off. An unsettled store shows a part of a revision, so nobody may read, digest or freeze it. The size of
-//! the slices has no effect on the settled state.
+//! the slices has no effect on the settled state. Only the delete of a list learns its result with the last slice.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,7 +12,9 @@ use raftkv_base::{KeyRange, Order, Record};
 
 use super::expiry::tables::KeyEnd;
 use super::expiry::{Disowning, Extension};
+use super::key_lists::ListDeletion;
 use super::quotas::Measurement;
+use super::result::CommandResult;
 use super::store::Store;
 
 /// The work of one slice, in the unit of [`Store::hidden_work`].
@@ -23,6 +25,7 @@ const STEP_KEYS: usize = 32;
 #[derive(Debug)]
 pub(super) enum Backlog {
     Changes(PendingChanges),
+    Deletion(ListDeletion),
     Extension(Extension),
     Measurement(Measurement),
     Disowning(Disowning),
@@ -58,6 +61,11 @@ impl Store {
 
     /// Works off a bounded part of the backlog.
     pub fn settle_some(&mut self) {
+        self.settle_some_of(None);
+    }
+
+    /// Like [`Store::settle_some`]. The last slice completes the `result` of the command that has left the backlog.
+    pub fn settle_some_of(&mut self, result: Option<&mut CommandResult>) {
         let Some(mut backlog) = self.backlog.take() else { return };
         let work_max = self.hidden_work + SLICE_KEYS;
         while self.step(&mut backlog) {
@@ -66,13 +74,22 @@ impl Store {
                 return;
             }
         }
+        if let (Backlog::Deletion(deletion), Some(CommandResult::Routine(Ok(result)))) = (&*backlog, result) {
+            result.returned = deletion.result();
+        }
     }
 
     /// Works off the whole backlog.
     #[inline]
     pub fn settle(&mut self) {
+        self.settle_of(None);
+    }
+
+    /// Like [`Store::settle`], and completes `result`.
+    #[inline]
+    pub fn settle_of(&mut self, mut result: Option<&mut CommandResult>) {
         while !self.is_settled() {
-            self.settle_some();
+            self.settle_some_of(result.as_deref_mut());
         }
     }
 
@@ -87,6 +104,7 @@ impl Store {
     fn step(&mut self, backlog: &mut Backlog) -> bool {
         match backlog {
             Backlog::Changes(pending) => self.step_changes(pending),
+            Backlog::Deletion(deletion) => self.delete_next_key(deletion),
             Backlog::Extension(extension) => self.extend_next_lease(extension),
             Backlog::Measurement(measurement) => self.measure_next_keys(measurement),
             Backlog::Disowning(disowning) => self.disown_next_lease(disowning),

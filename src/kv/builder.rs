@@ -173,6 +173,7 @@ impl StoreBuilder {
                 require(compacted <= *revision && retention.compacted.replace(compacted).is_none())?;
             }
             Item::Url(node, url) => self.store.note_url(node, Bytes::copy_from_slice(url)),
+            Item::Staged(part) => self.store.staged.restore(part),
             Item::Access => require(self.store.access.restore(item).is_some())?,
             Item::OldestKeys(keys) => {
                 require(keys.is_sorted_by(|one, other| one < other))?;

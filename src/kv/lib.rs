@@ -17,6 +17,7 @@
 //! | `access`, `quotas` | the callers of commands; the use of quotas |
 //! | `until` | stops in the middle of an entry, for a restore |
 //! | `backlog` | finishes a long command in slices |
+//! | `key_lists` | deletes a list of keys that comes in several entries |
 //! | `view`, `ranges`, `stored`, `cursors` | read keys and ranges |
 //! | `history`, `changes`, `retention` | the past versions of keys; the pages of watches; compactions and holds |
 //! | `watch_groups` | one search of the history for many watches |
@@ -42,6 +43,7 @@ mod expiry;
 mod fingerprint;
 mod frozen;
 mod history;
+mod key_lists;
 mod keys;
 mod lists;
 mod quotas;

@@ -90,6 +90,10 @@ impl Store {
             let returned = self.change_access(change);
             return Ok(self.view().routine_result(began, returned));
         }
+        if let Instruction::DeleteList(part) = routine.root() {
+            let returned = self.delete_list(part);
+            return Ok(self.view().routine_result(began, returned));
+        }
         let listed_owner = self.acting.listed_owner;
         let (returned, grants, trim, sequels) = self.drafted(|draft| {
             let mut runner = RoutineRunner::new(draft, now_ms, listed_owner);
@@ -233,6 +237,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 draft.stored.recall(query, self.now_ms).map_err(RoutineError::Revision)?,
             )),
             Survey(prefix) => InstructionResult::Survey(Box::new(draft.stored.survey(prefix, []))),
+            DeleteList(_) => return Err(RoutineError::Refused("a part of a list must be the whole routine".into())),
             ChangeAccess(_) => return Err(RoutineError::Refused("a change of users must be the whole routine".into())),
         })
     }

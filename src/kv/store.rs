@@ -24,6 +24,7 @@ use super::digest::Digest;
 use super::expiry::tables::{Expiries, KeyEnd};
 use super::history::labels::{AuthorId, Label};
 use super::history::{History, Lineage, Replaced};
+use super::key_lists::StagedLists;
 use super::quotas::value_bytes;
 use super::result::CommandResult;
 use super::retention::Retention;
@@ -57,6 +58,7 @@ pub struct Store {
     /// The applied feature level. It decides the limits of `apply`.
     pub(super) level: u32,
     pub(super) backlog: Option<Box<Backlog>>,
+    pub(super) staged: StagedLists,
     pub(super) sessions: Sessions,
     pub(super) expiries: Expiries,
     pub(super) access: Access,
@@ -130,9 +132,9 @@ impl Store {
     pub fn apply_as(&mut self, caller: Caller, command: &Command) -> CommandResult {
         let began = self.revision;
         let author = if command.kind == CommandKind::Expire { AuthorId::EXPIRY } else { self.author_of(caller) };
-        let result = self.begin_as(caller, command);
+        let mut result = self.begin_as(caller, command);
         self.label(began, author);
-        self.settle();
+        self.settle_of(Some(&mut result));
         result
     }
 
@@ -246,6 +248,7 @@ impl Store {
 
     pub(super) fn trim(&mut self, oldest: Revision) {
         self.settle();
+        self.staged.drop_idle(self.time_ms);
         if let Some(history) = &mut self.history {
             history.begin_trim(oldest);
             self.begin_backlog(Backlog::Trim);

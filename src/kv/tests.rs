@@ -5,6 +5,7 @@ mod changes;
 mod cursors;
 mod etcd;
 mod expiry;
+mod key_lists;
 mod limits;
 mod model;
 mod quotas;

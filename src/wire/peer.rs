@@ -21,6 +21,8 @@ use raftkv_base::protobuf::{client, convert, generated as proto, slow};
 use raftkv_base::{InstanceId, LogIndex, NodeId, Space, Term};
 use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
 
+use crate::protocol::CountReport;
+
 // raft limits an append by its bytes, and counts a fixed overhead for each entry. So the number of entries stays below
 // its limit, too.
 const _: () = assert!(APPEND_BYTES_MAX / ENTRY_OVERHEAD_BYTES < APPEND_ENTRIES_MAX);
@@ -46,6 +48,8 @@ pub enum PeerFrame {
     /// The addresses at which the sender reaches its peers.
     Reached(Vec<(NodeId, Arc<str>)>),
     Note(PeerNote),
+    /// The numbers of the sender's subscribers.
+    Subscribers(CountReport),
 }
 
 /// Appends a frame. If a forwarded answer passes a limit, the frame says `result_too_large` instead.
@@ -68,6 +72,7 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
             client::put_reply(reply, &forwarded, out);
         }
         PeerFrame::Note(note) => put_frame(&message(Frame::Note(slow::note_to_proto(note))), out),
+        PeerFrame::Subscribers(report) => put_frame(&message(Frame::Subscribers(report.encode())), out),
         PeerFrame::Reached(peers) => {
             let peers =
                 peers.iter().map(|(id, address)| proto::ReachedPeer { id: id.get(), address: address.to_string() });
@@ -103,6 +108,9 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             let reply = reply.ok_or_else(|| BadFrame::new("a forwarded answer that is empty"))?;
             Ok(PeerFrame::ForwardReply { id, reply: convert::reply_from_proto(reply)?.1 })
         }
+        Frame::Subscribers(code) => CountReport::decode(&code)
+            .map(PeerFrame::Subscribers)
+            .ok_or_else(|| BadFrame::new("malformed numbers of subscribers")),
         Frame::Note(note) => slow::note_from_proto(note).map(PeerFrame::Note),
         Frame::Reached(proto::ReachedPeers { peers }) => {
             let peers =

@@ -124,10 +124,10 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.start_all();
     check_contents(&cluster, contents);
     // All members of this cluster run the new version, so its next start finds the new format.
-    cluster.await_log(1, "feature level 13", 1);
+    cluster.await_log(1, "feature level 14", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 11 ("), "{identity}");
+    assert!(identity.contains("\nformat: 12 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }
@@ -450,6 +450,17 @@ fn a_backup_is_restored_with_its_users_and_stays_protected() {
     check_users(
         &restored_for(Some(Credentials::password("root", "root")), include_str!("../golden/backup-1-users.txt")).0,
     );
+}
+
+/// A list in three parts has deleted five keys. A snapshot follows each of the first two parts. Another list has no last part.
+#[test]
+fn directories_of_format_12_open_with_the_staged_parts_of_their_lists() {
+    let nodes =
+        [(1, include_str!("../golden/format-12/node1.txt")), (3, include_str!("../golden/format-12/node3.txt"))];
+    open_from_either_snapshot(nodes, [7, 8], |cluster| {
+        let keys: Vec<Bytes> = cluster.client().list_all("", None, None).flat_map(|page| page.unwrap().keys).collect();
+        assert_eq!(keys, ["kept", "unfinished"]);
+    });
 }
 
 /// Starts a cluster from a golden backup. Returns it with its first revision.

@@ -190,6 +190,7 @@ impl Home {
                 PastQuery::RevisionAt { .. } => {}
             },
             Survey(prefix) => self.enter_key(prefix),
+            DeleteList(part) => part.keys.iter_mut().for_each(|key| self.enter_key(key)),
             Publish { channel, .. } => self.enter_key(channel),
             CountKeys => *instruction = Count(KeyRange::prefix(&self.0)),
             Refuse(_) | Grant { .. } | Lease { .. } | Leases | Trim(_) | HoldHistory | RequireRevision(_) => {}

@@ -301,6 +301,10 @@ impl Needs for Instruction {
             Add { key, .. } | AddDecimal { key, .. } => meet(on_key("add to", ReadWrite, key)),
             Delete(key) => meet(on_key("delete", Write, key)),
             DeleteRange(range) | Clear(range) => meet(need("delete", Right::Range(Write, range))),
+            DeleteList(part) => {
+                let operation = if part.is_last { "delete" } else { "prepare to delete" };
+                part.keys.iter().try_for_each(|key| meet(on_key(operation, Write, key)))
+            }
 
             Grant { .. } => meet(need("ask for a lease", Right::Login)),
             Lease { id, with_keys: false } => meet(need("read", Right::Lease(LeaseUse::ReadTime, *id))),

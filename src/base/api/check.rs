@@ -109,6 +109,9 @@ pub fn check_routine(routine: &Routine) -> Result<(), Error> {
         Instruction::ChangeAccess(change) => change.check().map_err(bad_arguments)?,
         Instruction::DescribeAccess(query) => query.check().map_err(bad_arguments)?,
         Instruction::Survey(prefix) => check_length("prefix", prefix)?,
+        Instruction::DeleteList(part) if part.keys.is_empty() => {
+            return Err(bad_arguments("a part of a list needs at least one key".to_string()));
+        }
         _ if routine.demands().is_about_access => {
             return Err(bad_arguments("a command for users or roles can't be part of a transaction".to_string()));
         }
@@ -134,6 +137,12 @@ pub fn check_numbered_routine(routine: &Routine) -> Result<(), Error> {
     let demands = routine.demands();
     if !demands.writes {
         return Err(Error::new(ErrorCode::BadArguments, "only writes and transactions get a number in a session"));
+    }
+    if let Instruction::DeleteList(_) = routine.root() {
+        return Err(Error::new(
+            ErrorCode::BadArguments,
+            "a session can't keep the result of a list's delete; use no session",
+        ));
     }
     if demands.answer_bytes + demands.parts * FOUND_OVERHEAD_BYTES > TRANSACTION_ANSWER_BYTES_MAX {
         let message = format!(

@@ -1427,7 +1427,7 @@ pub struct PeerHelloReply {
 /// All frames after the handshake. Only the node that opened the connection sends them.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerFrame {
-    #[prost(oneof = "peer_frame::Frame", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "peer_frame::Frame", tags = "1, 2, 3, 4, 5, 6")]
     pub frame: ::core::option::Option<peer_frame::Frame>,
 }
 /// Nested message and enum types in `PeerFrame`.
@@ -1445,6 +1445,9 @@ pub mod peer_frame {
         /// From level 13 on.
         #[prost(message, tag = "5")]
         Note(super::PeerNote),
+        /// From level 14 on. src/wire/protocol/resp/counts.rs describes the bytes.
+        #[prost(bytes, tag = "6")]
+        Subscribers(::prost::bytes::Bytes),
     }
 }
 /// Evidence about slow and traced requests, and turns for snapshots. No safety depends on it.

@@ -15,6 +15,7 @@
 //!              | 30 | change |      | 31 | query |                          see `access::codec`
 //!              | 32 begin script |      | 33 publish | channel | message |      | 34 scan on | scan | key |
 //!              | 35 scan on | scan | cursor |      | 36 recall | query |      | 37 survey | prefix |
+//!              | 38 delete list | id of the list | number of the part | is the last one, one byte | list of keys |
 //! end          | 0 never, 1 kept |      | 2 after, 4 at | ms |      | 3 | lease |
 //! condition        | 0 exists, 1 absent | key |      | 2 life | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
@@ -39,6 +40,7 @@ use crate::limits::{FOUND_OVERHEAD_BYTES, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, 
 use crate::packing::{Pack, Unpacker};
 use crate::past::{PastAnswer, PastQuery};
 use crate::redis::{Cursor, Resume};
+use crate::routine::ListPart;
 use crate::{
     Attribute, Comparison, Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, NodeId, Revision,
     Routine, RoutineCondition, RoutineResult, SimpleWrite,
@@ -160,6 +162,10 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         ScanOn { scan, from: Resume::Cursor(cursor) } => out.tag(35).scan(scan).number(cursor.0),
         Recall(query) => query.pack(out.tag(36)),
         Survey(prefix) => out.tag(37).sized(prefix),
+        DeleteList(part) => {
+            out.tag(38).number(part.list).number(part.number).tag(part.is_last.into());
+            out.list(&part.keys, |out, key| out.sized(key))
+        }
     }
 }
 
@@ -274,6 +280,12 @@ impl Allowance {
             35 => ScanOn { scan: from.scan()?.into(), from: Resume::Cursor(Cursor(from.number()?)) },
             36 if depth == 0 => PastQuery::unpack(from)?.into(),
             37 if depth == 0 => Survey(from.bytes()?),
+            38 if depth == 0 => DeleteList(Box::new(ListPart {
+                list: from.number()?,
+                number: from.number()?,
+                is_last: from.flag()?,
+                keys: self.list(from, Unpacker::bytes)?,
+            })),
             _ => return None,
         })
     }

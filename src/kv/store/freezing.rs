@@ -26,7 +26,7 @@ impl Store {
             self.retention.compacted.map(|compacted| annex::item_digest(&annex::compaction_item(compacted)));
         let for_etcd = compaction.unwrap_or_default().plus(self.urls_digest).plus(self.expiries.extensions_digest());
         let others = self.sessions.digest().plus(self.counters().digest()).plus(self.expiries.digest());
-        history.plus(others).plus(for_etcd).plus(Digest::of_access(&self.access))
+        history.plus(others).plus(for_etcd).plus(Digest::of_access(&self.access)).plus(self.staged.digest())
     }
 
     /// The last items of the annex, which need [`ETCD_LEVEL`] or more.
@@ -35,7 +35,7 @@ impl Store {
         let urls = self.urls.iter().map(|(node, url)| annex::url_item(*node, url));
         let compaction = self.retention.compacted.map(annex::compaction_item);
         let for_etcd = compaction.into_iter().chain(urls).chain(oldest_keys.map(annex::oldest_keys_item));
-        for_etcd.map(Bytes::from).chain(self.access.items().cloned()).collect()
+        for_etcd.map(Bytes::from).chain(self.access.items().chain(self.staged.items()).cloned()).collect()
     }
 
     /// A copy of the current state that never changes. It costs next to nothing now; each later write copies the tree

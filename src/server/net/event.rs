@@ -206,6 +206,8 @@ pub enum ToNet {
         id: u64,
         reply: Reply,
     },
+    /// The next round in which the nodes exchange their numbers of subscribers is due.
+    ExchangeCounts,
     /// A note for one peer, or for all. The net thread drops it if the link is down, or if the peer is too old for it.
     Tell {
         to: Option<NodeId>,

@@ -48,8 +48,8 @@ use raftkv_base::access::Identity;
 use raftkv_base::api::{IfNotLeading, Reply, Request};
 use raftkv_base::{CloseReason, SimpleRead, SimpleRequest};
 pub use resp::{
-    Abort, Channels, CommandRunner, Delivery, Interpreter, NodeFigures, Notice, PlanHost, Resp, RespHost, RespValue,
-    RespVersion, Script, ScriptStore, answer_script_call, sha1_hex, switch_messages,
+    Abort, Channels, CommandRunner, CountCursor, CountReport, Delivery, Interpreter, NodeFigures, Notice, PlanHost,
+    Resp, RespHost, RespValue, RespVersion, Script, ScriptStore, answer_script_call, sha1_hex, switch_messages,
 };
 
 use super::{Hello, input};

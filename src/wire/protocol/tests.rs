@@ -45,6 +45,10 @@ impl RespHost for Host {
 
     fn remove_client(&self) {}
 
+    fn level_at_least(&self) -> u32 {
+        self.level()
+    }
+
     fn cluster_name(&self) -> &str {
         "test"
     }

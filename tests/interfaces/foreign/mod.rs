@@ -14,6 +14,7 @@ mod redis;
 mod redis_channels;
 mod redis_compared;
 mod redis_databases;
+mod redis_deletes;
 mod redis_scripts;
 mod redis_server;
 mod redis_stops;

@@ -1,11 +1,11 @@
 //! Redis's Pub/Sub and its notifications about keys.
 
-use raftkv::api::KeyRange;
+use raftkv::api::{KeyRange, Request};
 use raftkv::base::access::{AccessChange, Permission};
 
 use crate::access::guarded::{Guarded, PASSWORD, put, tenant, user};
-use crate::common::Processes;
-use crate::common::site::Site;
+use crate::common::site::{Site, eventually};
+use crate::common::{Processes, id};
 use crate::foreign::resp::{Redis, eval};
 
 fn subscriber(address: &str, commands: &str) -> Redis {
@@ -23,7 +23,7 @@ fn the_subscribers_of_all_nodes_get_the_messages_in_one_order() {
     std::thread::scope(|scope| {
         for node in 1..=3 {
             let mut redis = Redis::to(&cluster.address(node));
-            scope.spawn(move || (0..100).for_each(|at| redis.expect(&format!("PUBLISH news {node}-{at:03}"), ":1")));
+            scope.spawn(move || (0..100).for_each(|at| redis.expect(&format!("PUBLISH news {node}-{at:03}"), ":")));
         }
     });
     let heard = subscribers
@@ -106,7 +106,7 @@ fn channels_need_the_rights_of_their_names_and_stay_in_the_home() {
     let log_in = |name: &str, then: &str| format!("AUTH {name} {PASSWORD};{then}");
     let mut redis = Redis::to(&address);
     redis.expect("SUBSCRIBE news/a", "-NOAUTH");
-    ["PSUBSCRIBE *", "SUBSCRIBE shop/a", "PUBLISH news/a 1", "PUBSUB CHANNELS"]
+    ["PSUBSCRIBE n*", "SUBSCRIBE shop/a", "PUBLISH news/a 1", "PUBSUB CHANNELS"]
         .iter()
         .for_each(|command| redis.expect(&log_in("ann", command), "-NOPERM"));
     let mut ann = subscriber(&address, &log_in("ann", "SUBSCRIBE news/a"));
@@ -154,4 +154,56 @@ fn a_large_flush_closes_only_the_subscribers_of_keys_and_a_new_prefix_closes_all
     plain.hear("*3 $message $c $1");
     site.succeed("raftkv redis prefix p/");
     plain.await_end();
+}
+
+fn await_answer(redis: &mut Redis, command: &str, answer: &str) {
+    eventually(&format!("{command} answers {answer}"), || redis.ask(command).flat() == answer);
+}
+
+#[test]
+fn each_node_counts_the_subscribers_of_all_running_nodes() {
+    let mut cluster = Processes::start(3);
+    let leader = cluster.leader();
+    let follower = leader % 3 + 1;
+    let subscribe_at =
+        |node| ["SUBSCRIBE news", "PSUBSCRIBE n*"].map(|command| subscriber(&cluster.address(node), command));
+    let [at_leader, _at_follower] = [leader, follower].map(subscribe_at);
+    for node in 1..=3 {
+        let mut redis = Redis::to(&cluster.address(node));
+        await_answer(&mut redis, "PUBLISH news 1", ":4");
+        await_answer(&mut redis, &eval("return redis.call('publish', 'now', 1)", "0"), ":2");
+        await_answer(&mut redis, "PUBSUB NUMSUB news now", "*4 $news :2 $now :0");
+        await_answer(&mut redis, "PUBSUB NUMPAT", ":1");
+        await_answer(&mut redis, "PUBSUB CHANNELS", "*1 $news");
+    }
+    cluster.kill(follower);
+    await_answer(&mut Redis::to(&cluster.address(leader)), "PUBLISH news 2", ":2");
+    cluster.spawn(follower);
+    cluster.converge();
+    let mut redis = Redis::to(&cluster.address(follower));
+    await_answer(&mut redis, "PUBLISH news 3", ":2");
+    drop(at_leader);
+    await_answer(&mut redis, "PUBLISH news 4", ":0");
+}
+
+#[test]
+fn each_user_hears_of_a_new_master_by_name_and_by_pattern_and_of_no_forbidden_channel() {
+    let mut cluster = Guarded::start(2);
+    cluster.root.add_user(user("ann", &[]));
+    cluster.root.add_user(tenant("shop"));
+    let follower = cluster.follower();
+    let address = cluster.site.cluster.address(follower);
+    let mut listeners = Vec::new();
+    for name in ["ann", "shop"] {
+        for commands in ["PSUBSCRIBE *", "PSUBSCRIBE +*", "SUBSCRIBE +replica-reconf-done;SUBSCRIBE +switch-master"] {
+            listeners.push(subscriber(&address, &format!("AUTH {name} {PASSWORD};{commands}")));
+        }
+    }
+    let messages = "PUBLISH secret 1;PUBLISH +replica-reconf-done 2;PUBLISH +switch-master 3";
+    Redis::to(&address).expect(&format!("AUTH root {PASSWORD};{messages}"), ":0");
+    cluster.root.ask(&Request::Transfer { to: Some(id(follower as u32)) }).unwrap();
+    for mut listener in listeners {
+        let message = listener.receive().unwrap().flat();
+        assert!(message.contains("$+switch-master") && message.contains(&address.replace(':', " ")), "{message}");
+    }
 }

@@ -37,7 +37,7 @@ impl World {
                 self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
             }
             ToNet::SetMembers { members } => self.on_set_members(at, members),
-            ToNet::Notices(_) | ToNet::Tell { .. } | ToNet::Stop => {}
+            ToNet::Notices(_) | ToNet::ExchangeCounts | ToNet::Tell { .. } | ToNet::Stop => {}
             ToNet::SetClusterId { cluster } => self.on_set_cluster_id(at, cluster),
         }
     }
@@ -157,6 +157,7 @@ impl World {
             }
             Ok(PeerFrame::ForwardReply { id, reply }) => FromNet::ForwardReply { from: from_id, id, reply },
             Ok(PeerFrame::Note(note)) => FromNet::Told { from: from_id, note },
+            Ok(PeerFrame::Subscribers(_)) => unreachable!("no simulated client subscribes"),
             Ok(PeerFrame::Reached(peers)) => {
                 for (peer, address) in peers {
                     net.links.entry(peer).and_modify(|link| link.addresses.pass_on(address));

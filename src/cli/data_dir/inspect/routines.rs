@@ -30,6 +30,11 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
                 lines.chain((!otherwise.is_empty()).then(|| "ELSE".into())).chain(otherwise.iter().flat_map(describe));
             return ["BRANCH".into()].into_iter().chain(lines.map(|line| format!("  {line}"))).collect();
         }
+        DeleteList(part) => {
+            let effect = if part.is_last { "deletes the keys of all parts" } else { "waits for the last part" };
+            let head = format!("LIST {:016x} PART {} ({effect})", part.list, part.number);
+            return [head].into_iter().chain(part.keys.iter().map(|key| format!("  DELETE {}", word(key)))).collect();
+        }
         Refuse(sentence) => format!("REFUSE {}", word(sentence)),
         Get(key) | Length(key) | TimeLeft(key) => format!("READ {}", word(key)),
         Scan { scan, .. } | Page { scan, .. } | ScanOn { scan, .. } => format!("RANGE READ {}", bounds(&scan.range)),

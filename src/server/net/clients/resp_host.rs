@@ -109,6 +109,10 @@ impl RespHost for NetHost {
         &self.parts.cluster_name
     }
 
+    fn level_at_least(&self) -> u32 {
+        self.parts.served.level()
+    }
+
     fn script(&self, name: &[u8]) -> Option<Bytes> {
         self.state.lock().scripts.get(name).map(|(source, ())| source.clone())
     }

@@ -442,6 +442,7 @@ impl Net {
                 }
                 Letter::Event(ToNet::ForwardReply { to, id, reply }) => self.on_forward_reply(to, id, reply),
                 Letter::Event(ToNet::Tell { to, note }) => self.on_tell(to, note),
+                Letter::Event(ToNet::ExchangeCounts) => self.exchange_counts(),
                 Letter::Event(ToNet::SetMembers { members }) => self.on_set_members(members),
                 Letter::Event(ToNet::SetClusterId { cluster }) => self.on_set_cluster_id(cluster),
                 Letter::Event(ToNet::Notices(notices)) => self.notices.add(notices),

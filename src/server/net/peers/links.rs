@@ -27,6 +27,7 @@ use raftkv_base::limits::{
 };
 use raftkv_base::{ClusterId, Member};
 use raftkv_raft::{Body, Message};
+use raftkv_wire::protocol::CountCursor;
 
 use crate::net::peers::addresses::PeerAddresses;
 use crate::net::peers::dial::Backoff;
@@ -54,6 +55,8 @@ pub struct Link {
     has_tried_tls: bool,
     /// The last answer came from a node that has formed a cluster of its own. It must hear of this one after each start.
     is_estranged: bool,
+    /// Which of this node's subscriptions the present connection has reported.
+    counts: CountCursor,
 }
 
 enum LinkState {
@@ -99,6 +102,7 @@ impl Link {
             flaps: 0,
             has_tried_tls: false,
             is_estranged: false,
+            counts: CountCursor::default(),
         }
     }
 
@@ -144,6 +148,7 @@ impl Link {
 
     fn on_up(&mut self, up: Up) {
         (self.state, self.has_tried_tls) = (LinkState::Up(up), false);
+        self.counts = CountCursor::default();
         if self.flaps < LINK_FLAPS_MAX {
             self.backoff.reset();
         }

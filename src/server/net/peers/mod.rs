@@ -77,6 +77,7 @@ impl Net {
         connection.must_be_peer_by = None;
         self.count_one_client_less();
         self.inbound.insert(from, id);
+        self.served.redis.change_channels(|channels| channels.peers_mut().forget(from));
         self.to_consensus.deliver(FromNet::InboundUp { peer: from });
         // The older connection ends before the first message of the new one is delivered. So no older message can
         // follow a newer one.
@@ -220,6 +221,9 @@ impl Net {
             PeerFrame::ForwardReply { id, reply } => FromNet::ForwardReply { from, id, reply },
             PeerFrame::Note(note) => FromNet::Told { from, note },
             PeerFrame::Reached(peers) => return self.on_reached(peers),
+            PeerFrame::Subscribers(report) => {
+                return self.served.redis.change_channels(|channels| channels.peers_mut().on_report(from, report));
+            }
         };
         let bytes = event.credit_bytes();
         self.from_peers_bytes += bytes;

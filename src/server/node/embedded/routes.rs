@@ -125,7 +125,11 @@ impl Outbox for Router {
                 }
                 // The clients of an embedded node have no slow requests that a note could explain.
                 ToNet::Tell { .. } => {}
-                ToNet::SetMembers { .. } | ToNet::SetClusterId { .. } | ToNet::Notices(_) | ToNet::Stop => {}
+                ToNet::SetMembers { .. }
+                | ToNet::SetClusterId { .. }
+                | ToNet::Notices(_)
+                | ToNet::ExchangeCounts
+                | ToNet::Stop => {}
             }
         }
     }

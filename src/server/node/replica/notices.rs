@@ -58,8 +58,11 @@ impl Replica {
         }
     }
 
-    /// A subscriber at a node without a leader would hear nothing, and so would not look for another node.
     pub(super) fn tend_subscribers(&self, now: Moment, effects: &mut Effects) {
+        if self.served.redis.begin_round(now) {
+            effects.net.push(ToNet::ExchangeCounts);
+        }
+        // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
         if self.leaderless_since.is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX) {
             self.notice_gap(effects);
         }

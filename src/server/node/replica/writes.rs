@@ -182,7 +182,7 @@ impl Replica {
     }
 
     fn settle_some(&mut self, now: Moment, store: &mut Store, effects: &mut Effects) {
-        store.settle_some();
+        store.settle_some_of(self.unsettled.as_mut().and_then(|entry| entry.applied.results.last_mut()));
         if let Some(entry) = self.unsettled.take_if(|_| store.is_settled()) {
             self.on_applied(now, store, entry.id, entry.applied, effects);
         }

@@ -2,15 +2,19 @@
 //!
 //! A subscription lies below the *base* of its client, like a key: see `databases`. Two kinds of names get the node's own notices.
 //! The names that begin with `__key` get the changes of keys. [`SWITCH_MASTER`] gets the changes of the leader, and nothing else.
+//!
+//! The numbers for `PUBLISH` and `PUBSUB` include the subscribers of the peers: see `counts`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 
+use super::counts::{BaseCounts, ChangedTopics, CountCursor, CountReport, PeerCounts, Topic, page_of};
 use super::databases::database_of;
 use super::glob::{Glob, Matcher};
+use super::sentinel::{SWITCH_MASTER, is_sentinel_event};
 
-pub const SWITCH_MASTER: &[u8] = b"+switch-master";
 const KEY_EVENTS: &[u8] = b"__key";
 /// Each message is compared with each pattern of its base, in one step. With the longest channel, that can take 25 ms.
 pub const PATTERNS_MAX: usize = 1024;
@@ -51,6 +55,7 @@ impl Notice {
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
     pub pattern: Option<&'a Bytes>,
+    matcher: Option<&'a Matcher>,
     pub channel: &'a [u8],
     pub message: &'a [u8],
 }
@@ -58,11 +63,16 @@ pub struct Delivery<'a> {
 impl Delivery<'_> {
     /// The subscription has needed no right, so a missing right only leaves this notice out.
     pub fn is_filtered(&self) -> bool {
-        is_for_keys(self.pattern.map_or(self.channel, |pattern| pattern))
+        is_open_to_all(self.pattern.map_or(self.channel, |pattern| pattern), self.matcher)
     }
 }
 
-pub fn is_for_keys(name: &[u8]) -> bool {
+/// Whether each user may subscribe to `name`, because it gets the node's own notices. A pattern comes with its `matcher`.
+pub fn is_open_to_all(name: &[u8], matcher: Option<&Matcher>) -> bool {
+    is_for_keys(name) || is_sentinel_event(name) || matcher.is_some_and(|matcher| matcher.matches(SWITCH_MASTER))
+}
+
+fn is_for_keys(name: &[u8]) -> bool {
     name.starts_with(KEY_EVENTS)
 }
 
@@ -87,6 +97,16 @@ struct Subscriptions {
 }
 
 impl Subscriptions {
+    /// The names after `last`, or all names. The channels come first.
+    fn names_after(&self, last: Option<&Topic>) -> impl Iterator<Item = (Kind, &Bytes)> {
+        let bounds =
+            |kind| (last.filter(|last| last.kind == kind).map_or(Unbounded, |last| Excluded(&last.name)), Unbounded);
+        let has_channels_left = last.is_none_or(|last| last.kind == Kind::Channel);
+        let channels = self.channels.range::<Bytes, _>(bounds(Kind::Channel)).take_while(move |_| has_channels_left);
+        let patterns = self.patterns.range::<Bytes, _>(bounds(Kind::Pattern));
+        channels.map(|(name, _)| (Kind::Channel, name)).chain(patterns.map(|(name, _)| (Kind::Pattern, name)))
+    }
+
     fn deliver(
         &self,
         channel: &[u8],
@@ -94,13 +114,12 @@ impl Subscriptions {
         is_wanted: fn(&[u8]) -> bool,
         to: &mut impl FnMut(u64, &Delivery<'_>),
     ) {
-        let delivery = Delivery { pattern: None, channel, message };
+        let delivery = Delivery { pattern: None, matcher: None, channel, message };
         self.channels.get(channel).into_iter().flatten().for_each(|connection| to(*connection, &delivery));
         for (pattern, (matcher, connections)) in &self.patterns {
             if is_wanted(pattern) && matcher.matches(channel) {
-                connections
-                    .iter()
-                    .for_each(|connection| to(*connection, &Delivery { pattern: Some(pattern), ..delivery }));
+                let delivery = Delivery { pattern: Some(pattern), matcher: Some(matcher), ..delivery };
+                connections.iter().for_each(|connection| to(*connection, &delivery));
             }
         }
     }
@@ -115,6 +134,8 @@ pub struct Channels {
     /// The subscriptions of all connections: to the changes of keys, and to messages.
     for_keys: usize,
     for_messages: usize,
+    changed: ChangedTopics,
+    peers: PeerCounts,
 }
 
 impl Channels {
@@ -144,6 +165,60 @@ impl Channels {
         self.by_base.len() + self.patterns * name.len()
     }
 
+    /// The same for [`Channels::receivers`].
+    pub fn counting_bytes(&self, channel: &[u8]) -> usize {
+        self.work_bytes(channel) + self.peers.work_bytes(channel)
+    }
+
+    pub fn peers_mut(&mut self) -> &mut PeerCounts {
+        &mut self.peers
+    }
+
+    /// Whether this node has numbers to report, or must notice the silence of a peer.
+    pub fn needs_rounds(&self) -> bool {
+        !(self.is_empty() && self.changed.is_empty() && self.peers.is_empty())
+    }
+
+    /// The part of this round's reports that all links share.
+    pub fn take_changes(&mut self) -> CountReport {
+        let page = self.changed.take_page();
+        CountReport {
+            is_first: page.is_none(),
+            counts: page.into_iter().flatten().map(|topic| self.counted(topic)).collect(),
+        }
+    }
+
+    /// This round's report for the link with `cursor`. An empty report shows that this node's subscribers still count.
+    pub fn report(&self, changes: &CountReport, cursor: &mut CountCursor) -> Option<CountReport> {
+        if changes.is_first {
+            *cursor = CountCursor::default();
+        }
+        let mut report = changes.clone();
+        if !cursor.is_complete {
+            report.is_first = cursor.after.is_none();
+            let page = self.page_after(cursor.after.as_ref());
+            *cursor = CountCursor { after: page.last().cloned(), is_complete: page.is_empty() };
+            report.counts.extend(page.into_iter().map(|topic| self.counted(topic)));
+        }
+        (!self.is_empty() || report != CountReport::default()).then_some(report)
+    }
+
+    fn page_after(&self, last: Option<&Topic>) -> Vec<Topic> {
+        let first_base = last.map(|last| last.base.clone()).unwrap_or_default();
+        page_of(self.by_base.range(first_base..).flat_map(|(base, own)| {
+            let names = own.names_after(last.filter(|last| last.base == base));
+            names.map(|(kind, name)| Topic { base: base.clone(), kind, name: name.clone() })
+        }))
+    }
+
+    fn counted(&self, topic: Topic) -> (Topic, u32) {
+        let connections = self.by_base.get(&topic.base).and_then(|own| match topic.kind {
+            Kind::Channel => own.channels.get(&topic.name),
+            Kind::Pattern => own.patterns.get(&topic.name).map(|(_, connections)| connections),
+        });
+        (topic, connections.map_or(0, BTreeSet::len) as u32)
+    }
+
     fn counter_of(&mut self, name: &[u8]) -> Option<&mut usize> {
         (name != SWITCH_MASTER).then_some(if is_for_keys(name) { &mut self.for_keys } else { &mut self.for_messages })
     }
@@ -151,6 +226,7 @@ impl Channels {
     /// The connection does not have this subscription yet. A pattern has been checked.
     pub(super) fn add(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
         self.counter_of(name).into_iter().for_each(|count| *count += 1);
+        self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
         if kind == Kind::Pattern {
             *self.of_users.entry(user.clone()).or_default().entry(name.clone()).or_default() += 1;
         }
@@ -171,6 +247,7 @@ impl Channels {
     /// The reverse of [`Channels::add`].
     pub(super) fn remove(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
         self.counter_of(name).into_iter().for_each(|count| *count -= 1);
+        self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
         if kind == Kind::Pattern {
             self.forget_pattern_of(user, name);
         }
@@ -200,22 +277,26 @@ impl Channels {
         }
     }
 
+    /// A channel comes once for each node that has it.
     pub(super) fn channels_of(&self, base: &[u8]) -> impl Iterator<Item = &Bytes> {
-        self.by_base.get(base).into_iter().flat_map(|own| own.channels.keys())
+        let own = self.by_base.get(base).into_iter().flat_map(|own| own.channels.keys());
+        own.chain(self.peers.of_base(base).flat_map(BaseCounts::channels))
     }
 
     pub(super) fn subscribers_of(&self, base: &[u8], channel: &[u8]) -> usize {
-        self.by_base.get(base).and_then(|own| own.channels.get(channel)).map_or(0, BTreeSet::len)
+        let own = self.by_base.get(base).and_then(|own| own.channels.get(channel)).map_or(0, BTreeSet::len);
+        own + self.peers.of_base(base).map(|counts| counts.by_name(channel)).sum::<usize>()
     }
 
     pub(super) fn patterns_of(&self, base: &[u8]) -> usize {
-        self.by_base.get(base).map_or(0, |own| own.patterns.len())
+        let own = self.by_base.get(base).into_iter().flat_map(|own| own.patterns.keys());
+        BTreeSet::from_iter(own.chain(self.peers.of_base(base).flat_map(BaseCounts::patterns))).len()
     }
 
     /// The connections that must end after `notice`. The same one may come several times.
     pub fn lost_by(&self, notice: &Notice) -> Vec<u64> {
         let is_lost = match notice {
-            Notice::Gap => |name: &Bytes| name != SWITCH_MASTER,
+            Notice::Gap => |name: &Bytes| !is_sentinel_event(name),
             Notice::GapInKeys => |name: &Bytes| is_for_keys(name),
             Notice::Message { .. } | Notice::Key { .. } | Notice::Leader(_) => return Vec::new(),
         };
@@ -226,14 +307,16 @@ impl Channels {
     }
 
     pub fn receivers(&self, channel: &[u8]) -> usize {
-        let mut count = 0;
+        let of_peers = self.peers.above(channel).filter(|(_, name)| *name != SWITCH_MASTER);
+        let mut count = of_peers.map(|(counts, name)| counts.by_name(name) + counts.by_patterns(name)).sum();
         self.deliver_message(channel, &[], &mut |_, _| count += 1);
         count
     }
 
     /// Like [`Channels::receivers`], without the work for patterns.
     pub fn receivers_by_name(&self, channel: &[u8]) -> usize {
-        self.above(channel).filter_map(|(own, name)| own.channels.get(name)).map(BTreeSet::len).sum()
+        let own = self.above(channel).filter_map(|(own, name)| own.channels.get(name)).map(BTreeSet::len);
+        own.chain(self.peers.above(channel).map(|(counts, name)| counts.by_name(name))).sum()
     }
 
     /// Calls `to` with the connection of each subscription that gets `notice`.
@@ -250,7 +333,7 @@ impl Channels {
                 }
             }
             Notice::Leader(text) => {
-                self.by_base.values().for_each(|own| own.deliver(SWITCH_MASTER, text, |_| false, to))
+                self.by_base.values().for_each(|own| own.deliver(SWITCH_MASTER, text, |_| true, to))
             }
             Notice::Gap | Notice::GapInKeys => {}
         }

@@ -21,7 +21,7 @@ pub trait PlanHost {
     /// Notes that a scan goes on with `key`. `previous` is the scan's last cursor.
     fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor);
     fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes>;
-    /// The number of subscriptions at this node that get a message of `channel`.
+    /// The number of subscriptions in the cluster that get a message of `channel`.
     fn receivers(&self, channel: &[u8]) -> usize;
     /// A client flushes the keys of all protocols.
     fn warn_of_flush(&self);
@@ -33,6 +33,8 @@ pub trait RespHost: PlanHost + fmt::Debug + Send + Sync {
     fn add_client(&self) -> i64;
     fn remove_client(&self);
     fn cluster_name(&self) -> &str;
+    /// The applied feature level. [`PlanHost::level`] may be too high until the node has caught up.
+    fn level_at_least(&self) -> u32;
     fn script(&self, name: &[u8]) -> Option<Bytes>;
     fn keep_script(&self, name: String, source: Bytes);
     fn forget_scripts(&self);

@@ -14,9 +14,10 @@
 //! | `login`, `host` | `AUTH`, `HELLO` and `ACL`; the services of the node |
 //! | `databases` | `SELECT`, flushes, and the prefix of each key |
 //! | `scripts`, `script_run`, `interpreter` | a script at its connection, at the leader, and in its language |
-//! | `pubsub`, `channels` | the subscriptions of a connection, and of the node |
+//! | `pubsub`, `channels`, `counts` | the subscriptions of a connection, of the node, and of its peers |
 //! | `sentinel`, `info` | the answers about the cluster and the node |
 //! | `sweep`, `glob` | `KEYS` and `FLUSHDB` beyond one step; patterns |
+//! | `deletion` | `DEL` of many keys |
 //!
 //! Some commands *pause* the connection until they have their answer: a later command needs the result, or the answer is costly.
 //!
@@ -26,7 +27,9 @@
 mod catalog;
 mod channels;
 mod connection;
+mod counts;
 mod databases;
+mod deletion;
 mod expiry;
 mod glob;
 mod host;
@@ -56,7 +59,9 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use channels::Kind;
 pub use channels::{Channels, Delivery, Notice};
+pub use counts::{CountCursor, CountReport};
 use databases::{Scope, Selection};
+use deletion::Deletion;
 use host::HostOfUser;
 pub use host::{NodeFigures, PlanHost, RespHost};
 pub(super) use inline::is_pipe;
@@ -111,6 +116,7 @@ enum Awaited {
     // The following kinds pause the connection.
     Watch(Vec<Bytes>),
     Sweep(Box<Sweep>),
+    Deletion(Box<Deletion>),
     Report(ReportWriter, Vec<Bytes>),
     Selection(Selection),
     /// A transaction that ends in another database.
@@ -171,6 +177,9 @@ impl Resp {
             }
             Handler::Control(run) => run(self, arguments),
             _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.say(&queued)),
+            Handler::Write(_) if deletion::needs_list(command.name, arguments.len(), &*self.host.node) => {
+                deletion::run(self, arguments)
+            }
             Handler::Read(plan) | Handler::Write(plan) => {
                 let plan = plan(RespCall { name: command.name, arguments, host: &self.host, scope: &self.scope })?;
                 self.run(if self.is_plain { plan } else { self.scope.place(plan) })
@@ -273,6 +282,7 @@ impl Resp {
                     .map(Some)
             }
             Awaited::Login(login) => outcome.and_then(|outcome| login.finish(self, outcome)).map(Some),
+            Awaited::Deletion(deletion) => deletion.advance(self, &reply.result),
             Awaited::Sweep(mut sweep) => match sweep.advance(&reply.result) {
                 ControlFlow::Break(answer) => Ok(Some(answer)),
                 ControlFlow::Continue(request) => {
@@ -327,6 +337,7 @@ impl Awaited {
         match self {
             Awaited::Shaped(shape) => shape.held_bytes(),
             Awaited::Sweep(sweep) => sweep.held_bytes(),
+            Awaited::Deletion(deletion) => deletion.held_bytes(),
             Awaited::Moving(shape, _) => shape.held_bytes(),
             Awaited::Script(pending) => pending.held_bytes(),
             Awaited::Selection(_) => 0,

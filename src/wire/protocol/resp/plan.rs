@@ -63,7 +63,7 @@ pub enum Shape {
     RandomKey,
     /// `OK`. A flush in a cluster with older members may need several steps.
     Flushed,
-    /// The number of subscriptions at this node.
+    /// The number of subscriptions in the cluster.
     Published(Bytes),
     /// The inner shape gets the last result of a branch.
     Last(Box<Shape>),

@@ -3,16 +3,17 @@
 //! A message passes through the log, so all nodes have the messages in one order. A subscription first waits like a read. So it gets no
 //! message that was acknowledged before, and its right is judged by the latest rules. A channel needs the rights of the key with its name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_base::{Instruction, KeyRange};
 
-use super::channels::{Channels, Delivery, Kind, PATTERNS_MAX, Place, SWITCH_MASTER, USER_PATTERNS_MAX, is_for_keys};
+use super::channels::{Channels, Delivery, Kind, PATTERNS_MAX, Place, USER_PATTERNS_MAX, is_open_to_all};
 use super::glob::Glob;
 use super::plan::{CommandPlan, Planned, Reach, Shape};
+use super::sentinel::is_sentinel_event;
 use super::table::{Report, unknown_subcommand};
 use super::value::{RespValue, RespVersion, write_bulk};
 use super::words::{RespCall, keyword};
@@ -48,7 +49,17 @@ fn confirmation(command: &'static str, kind: Kind, name: Option<&Bytes>, count: 
     RespValue::Push(vec![RespValue::bulk(command), name, RespValue::Integer(count as i64)])
 }
 
+fn too_many_patterns() -> RespValue {
+    RespValue::error(format_args!(
+        "a node has at most {PATTERNS_MAX} different patterns, and {USER_PATTERNS_MAX} of one user; use SUBSCRIBE"
+    ))
+}
+
 pub fn subscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
+    // Each pattern below needs a matcher, which is slow to build.
+    if kind == Kind::Pattern && names.len() > PATTERNS_MAX {
+        return Err(too_many_patterns());
+    }
     let mut ranges = Vec::new();
     for name in names {
         if name.len() > KEY_BYTES_MAX {
@@ -57,11 +68,13 @@ pub fn subscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
                 name.len()
             )));
         }
-        let range = if kind == Kind::Pattern { Glob::new(name)?.range() } else { KeyRange::key(name) };
-        ranges.extend((!is_for_keys(name) && name != SWITCH_MASTER).then_some(range));
+        let glob = (kind == Kind::Pattern).then(|| Glob::new(name)).transpose()?;
+        if !is_open_to_all(name, glob.as_ref().map(Glob::matcher).as_ref()) {
+            ranges.push(glob.map_or_else(|| KeyRange::key(name), |glob| glob.range()));
+        }
     }
     // A client of Sentinel subscribes also while the cluster has no leader.
-    if kind == Kind::Channel && names == [SWITCH_MASTER] {
+    if kind == Kind::Channel && names.iter().all(|name| is_sentinel_event(name)) {
         return resp.add_subscriptions(kind, names).map(|answer| resp.say(&answer));
     }
     let request = resp.below_base(Instruction::all(ranges.into_iter().map(Instruction::RequireRead).collect()));
@@ -82,7 +95,7 @@ pub fn unsubscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
     Ok(resp.say(&RespValue::Several(answers)))
 }
 
-/// `PUBSUB` tells of the subscriptions at this node below the client's base. So it needs the right to read all of them.
+/// `PUBSUB` tells of the subscriptions of all nodes below the client's base. So it needs the right to read all of them.
 pub fn ask(resp: &mut Resp, _: Kind, arguments: &[Bytes]) -> Reaction {
     let request = resp.below_base(Instruction::RequireRead(KeyRange::default()));
     resp.ask(request, Awaited::Report(describe, arguments.to_vec()))
@@ -95,7 +108,8 @@ fn describe(Report { resp, arguments, .. }: Report) -> Result<RespValue, RespVal
             let matcher = Glob::new(pattern.first().map_or(b"*", |pattern| pattern))?.matcher();
             let list = |all: &mut Channels| {
                 let (mut names, mut bytes) = (Vec::new(), 0);
-                for name in all.channels_of(&base) {
+                let mut seen = BTreeSet::new();
+                for name in all.channels_of(&base).filter(|name| seen.insert(*name)) {
                     bytes += name.len() + size_of::<RespValue>();
                     if bytes > LISTED_BYTES_MAX {
                         return None;
@@ -104,8 +118,11 @@ fn describe(Report { resp, arguments, .. }: Report) -> Result<RespValue, RespVal
                 }
                 Some(RespValue::Array(names))
             };
-            resp.with_channels(list)
-                .ok_or_else(|| RespValue::error("this node has too many channels for a list; use NUMSUB"))
+            resp.with_channels(list).ok_or_else(|| {
+                RespValue::error(format_args!(
+                    "the channels take more than {LISTED_BYTES_MAX} bytes, which is the limit of a list; use NUMSUB"
+                ))
+            })
         }
         ("numsub", names) => {
             let count = |name: &Bytes| resp.with_channels(|all| all.subscribers_of(&base, name)) as i64;
@@ -134,7 +151,11 @@ pub fn answer_to_subscriber(name: &str, arguments: &[Bytes]) -> Option<RespValue
     }
 }
 
-pub fn write_delivery(Delivery { pattern, channel, message }: &Delivery<'_>, version: RespVersion, out: &mut BytesMut) {
+pub fn write_delivery(
+    Delivery { pattern, channel, message, .. }: &Delivery<'_>,
+    version: RespVersion,
+    out: &mut BytesMut,
+) {
     out.extend_from_slice(if version == RespVersion::Three { b">" } else { b"*" });
     match pattern {
         Some(pattern) => {
@@ -172,9 +193,7 @@ impl Resp {
         }
         let place = Arc::new(Place { user: self.host.standing.identity.user.clone(), base: self.whole_base() });
         if kind == Kind::Pattern && !self.with_channels(|all| all.has_room_for(&place.user, &place.base, names)) {
-            return Err(RespValue::error(format_args!(
-                "a node has at most {PATTERNS_MAX} different patterns, and {USER_PATTERNS_MAX} of one user; use SUBSCRIBE"
-            )));
+            return Err(too_many_patterns());
         }
         let mut answers = Vec::new();
         for name in names {

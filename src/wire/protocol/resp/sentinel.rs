@@ -13,6 +13,29 @@ use super::words::keyword;
 /// Most examples of Sentinel use this name, and so do the defaults of many programs.
 const USUAL_NAME: &str = "mymaster";
 
+/// The channels to which Sentinel's clients subscribe. A node announces only the first event.
+const EVENTS: [&[u8]; 14] = [
+    SWITCH_MASTER,
+    b"+convert-to-slave",
+    b"+failover-end",
+    b"+odown",
+    b"-odown",
+    b"+reboot",
+    b"+replica",
+    b"+replica-reconf-done",
+    b"+reset-master",
+    b"+sdown",
+    b"-sdown",
+    b"+sentinel",
+    b"+slave",
+    b"+slave-reconf-done",
+];
+pub const SWITCH_MASTER: &[u8] = b"+switch-master";
+
+pub fn is_sentinel_event(channel: &[u8]) -> bool {
+    EVENTS.contains(&channel)
+}
+
 fn names_of(cluster: &str) -> impl Iterator<Item = &str> {
     [cluster].into_iter().chain((cluster != USUAL_NAME).then_some(USUAL_NAME))
 }

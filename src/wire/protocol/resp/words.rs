@@ -15,6 +15,7 @@ use raftkv_base::limits::{NUMBER_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESP_WORDS_M
 use smallvec::SmallVec;
 
 use super::databases::Scope;
+use super::deletion::{DELETION_BYTES_MAX, DELETION_WORDS_MAX, is_deletion};
 use super::host::PlanHost;
 use super::value::RespValue;
 
@@ -40,9 +41,7 @@ impl WordReader {
             let start = self.at + head_bytes;
             let end = start.saturating_add(length.try_into().map_err(|_| "invalid bulk length")?);
             if end > RESP_COMMAND_BYTES_MAX {
-                return Err(format!(
-                    "the command has more than {RESP_COMMAND_BYTES_MAX} bytes; a value has at most 1.5 MiB"
-                ));
+                self.check_bytes(input, end)?;
             }
             match input.get(end..end + 2) {
                 None => return Ok(None),
@@ -51,12 +50,39 @@ impl WordReader {
             }
             self.at = end + 2;
         }
+        if self.places.len() > RESP_WORDS_MAX && !self.is_deletion(input) {
+            return Err(format!("the command has {} words, the limit is {RESP_WORDS_MAX}", self.places.len()));
+        }
         Ok(Some(&self.places))
+    }
+
+    fn is_deletion(&self, input: &[u8]) -> bool {
+        self.places.first().is_some_and(|name| is_deletion(&input[name.clone()]))
+    }
+
+    /// Only a deletion may pass [`RESP_COMMAND_BYTES_MAX`].
+    #[cold]
+    fn check_bytes(&self, input: &[u8], bytes: usize) -> Result<(), String> {
+        if !self.is_deletion(input) {
+            return Err(format!(
+                "the command has more than {RESP_COMMAND_BYTES_MAX} bytes; a value has at most 1.5 MiB"
+            ));
+        }
+        if bytes > DELETION_BYTES_MAX {
+            return Err(format!("the command has more than {DELETION_BYTES_MAX} bytes; delete fewer keys at once"));
+        }
+        Ok(())
     }
 
     /// Takes the command that [`WordReader::peek`] has found. Its words share no memory with `input`.
     pub fn take(&mut self, input: &mut BytesMut) -> SmallVec<[Bytes; 4]> {
         let WordReader { places, at, .. } = std::mem::take(self);
+        if at > RESP_COMMAND_BYTES_MAX {
+            // A copy would delay the heartbeats. So the words keep the buffer, and the remaining input moves.
+            let rest = BytesMut::from(&input[at..]);
+            let command = std::mem::replace(input, rest).freeze();
+            return places.into_iter().map(|place| command.slice(place)).collect();
+        }
         let words = places.into_iter().map(|place| Bytes::copy_from_slice(&input[place])).collect();
         input.advance(at);
         words
@@ -81,9 +107,9 @@ fn word_count(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
         return Ok(Some((0, blank)));
     }
     match length_line(input, b'*', "multibulk")? {
-        Some((count, _)) if count > RESP_WORDS_MAX as i64 => {
-            Err(format!("the command has {count} words, the limit is {RESP_WORDS_MAX}"))
-        }
+        Some((count, _)) if count > DELETION_WORDS_MAX as i64 => Err(format!(
+            "the command has {count} words, the limit is {RESP_WORDS_MAX}, or {DELETION_WORDS_MAX} for DEL and UNLINK"
+        )),
         line => Ok(line.map(|(count, end)| (count.max(0) as usize, end))),
     }
 }

@@ -7,9 +7,12 @@
 use raftkv_base::access::Caller;
 use raftkv_base::api::{ErrorCode, Outcome, Reply, Request};
 use raftkv_base::incident::PeerNote;
-use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, LABELS_LEVEL, MEMBER_CHANGES_LEVEL, WRITE_LISTS_LEVEL};
+use raftkv_base::limits::{
+    COUNTED_AT_ONCE_BYTES, LABELS_LEVEL, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
+};
 use raftkv_base::{CloseReason, NodeId, Term};
 use raftkv_raft::Message;
+use raftkv_wire::protocol::CountCursor;
 use raftkv_wire::{PeerFrame, REACHED_PEERS_MAX};
 
 use super::LinkState;
@@ -99,6 +102,27 @@ impl Net {
             self.links.iter().filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(LABELS_LEVEL));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.queue_for(to, urgency, &frame);
+        }
+    }
+
+    /// Tells the peers how many subscribers this node has, and notices the peers that have stopped doing so.
+    #[inline(never)]
+    pub(in crate::net) fn exchange_counts(&mut self) {
+        let mut reports = Vec::new();
+        self.served.redis.change_channels(|channels| {
+            channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
+            let changes = channels.take_changes();
+            for (to, link) in self.links.iter_mut().filter(|(_, link)| link.has_level(SUBSCRIBER_COUNTS_LEVEL)) {
+                // Subscribers must not bring down a link. It misses these changes, and so begins again later.
+                if link.queue.bytes() > self.limits.link_queue_bytes_max / 4 * 3 {
+                    link.counts = CountCursor::default();
+                } else if let Some(report) = channels.report(&changes, &mut link.counts) {
+                    reports.push((*to, report));
+                }
+            }
+        });
+        for (to, report) in reports {
+            self.queue_for(to, Urgency::Data, &PeerFrame::Subscribers(report));
         }
     }
 

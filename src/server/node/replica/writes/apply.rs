@@ -42,7 +42,9 @@ pub enum Results {
 }
 
 pub fn apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
-    begin(store, entry, results).inspect(|_| store.settle())
+    let mut applied = begin(store, entry, results)?;
+    store.settle_of(applied.results.last_mut());
+    Ok(applied)
 }
 
 /// Like [`apply`], but may leave the store unsettled.

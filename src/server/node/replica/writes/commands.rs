@@ -16,8 +16,8 @@ use std::sync::Arc;
 use raftkv_base::api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
-    ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, LEADER_AWAITED_MAX, REDIS_LEVEL, ROUTINES_LEVEL, SESSION_BASE_MAX,
-    TRANSACTIONS_LEVEL,
+    ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, LEADER_AWAITED_MAX, REDIS_LEVEL, ROUTINES_LEVEL,
+    SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
 };
 use raftkv_base::{Command, CommandKind, LeaseCommand, Moment, SessionId, Space};
 
@@ -48,6 +48,7 @@ impl Replica {
             let features = match usable {
                 ..TRANSACTIONS_LEVEL => "conditions, transactions, sessions and expiry",
                 TRANSACTIONS_LEVEL => "leases and expiry",
+                _ if needed >= KEY_LISTS_LEVEL => "deletes of more than 4096 named keys",
                 _ if needed >= REDIS_LEVEL => "Redis's scripts, databases, channels and prefix",
                 _ if needed >= ACCESS_LEVEL => "users, roles and quotas",
                 ROUTINES_LEVEL.. if needed >= ETCD_LEVEL => "values above 1 MiB and some requests of etcd",

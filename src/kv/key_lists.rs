@@ -1,0 +1,190 @@
+//! Deletes a list of keys that may be too long for one log entry. Pure.
+//!
+//! The list comes in numbered parts. The store *stages* each part until the last one arrives, and then deletes all keys at one
+//! revision, in slices. Staged parts belong to the state, so snapshots and the digest have them. All limits here are format constants.
+//!
+//! | event | staged list |
+//! |---|---|
+//! | its next part | grows |
+//! | its last part | is deleted from the store |
+//! | a part with another number | is dropped |
+//! | a change of the users | is dropped, because its parts were judged by the old rules |
+//! | all lists together pass a limit | is dropped, if it has waited longest for its next part |
+//! | a trim, or a part of any list | is dropped, if it has waited for [`IDLE_MS_MAX`] |
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+
+use bytes::Bytes;
+use raftkv_base::InstructionResult;
+use raftkv_base::access::Caller;
+use raftkv_base::packing::{Pack, Unpacker};
+use raftkv_base::routine::ListPart;
+
+use super::annex::{STAGED_PART, item_digest};
+use super::backlog::Backlog;
+use super::digest::Digest;
+use super::retention::DELETE_HOLD_S;
+use super::store::Store;
+
+const STAGED_BYTES_MAX: usize = 64 * 1024 * 1024;
+const STAGED_PARTS_MAX: usize = 1024;
+const IDLE_MS_MAX: u64 = 60_000;
+
+/// One part, as an item of the annex.
+#[derive(Debug)]
+pub(super) struct PackedPart {
+    /// No caller can add to the list of another one.
+    list: (Caller, u64),
+    time_ms: u64,
+    item: Bytes,
+    /// The end of `item`: the keys in ascending order, each with its length.
+    keys: Bytes,
+    digest: Digest,
+}
+
+impl PackedPart {
+    fn new(caller: Caller, time_ms: u64, part: &ListPart) -> PackedPart {
+        let mut keys = Vec::from_iter(part.keys.iter().map(|key| &key[..]));
+        keys.sort_unstable();
+        let mut item = Vec::new();
+        item.tag(STAGED_PART).number(caller.0).number(part.list).number(time_ms);
+        for key in keys {
+            item.sized(key);
+        }
+        PackedPart::unpack(&item).expect("it was packed above")
+    }
+
+    pub fn unpack(item: &[u8]) -> Option<PackedPart> {
+        let item = Bytes::copy_from_slice(item);
+        let mut from = Unpacker(item.strip_prefix(&[STAGED_PART])?);
+        let list = (Caller(from.number()?), from.number()?);
+        let time_ms = from.number()?;
+        let keys = item.slice_ref(from.0);
+        let mut previous = &[][..];
+        while !from.0.is_empty() {
+            previous = from.sized().filter(|key| *key >= previous)?;
+        }
+        Some(PackedPart { list, time_ms, digest: item_digest(&item), item, keys })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct StagedLists {
+    /// The parts of each list. The list that has waited longest comes first, and no list is empty.
+    lists: VecDeque<Vec<PackedPart>>,
+    digest: Digest,
+}
+
+impl StagedLists {
+    #[inline]
+    pub fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    pub fn items(&self) -> impl Iterator<Item = &Bytes> {
+        self.lists.iter().flatten().map(|part| &part.item)
+    }
+
+    /// Takes the next of the [`StagedLists::items`].
+    pub fn restore(&mut self, part: PackedPart) {
+        let mut parts = self.take(part.list);
+        parts.push(part);
+        self.push(parts);
+    }
+
+    pub fn drop_idle(&mut self, now_ms: u64) {
+        while let Some(newest) = self.lists.front().and_then(|parts| parts.last())
+            && now_ms.saturating_sub(newest.time_ms) >= IDLE_MS_MAX
+        {
+            self.take(newest.list);
+        }
+    }
+
+    fn take(&mut self, list: (Caller, u64)) -> Vec<PackedPart> {
+        let place = self.lists.iter().position(|parts| parts[0].list == list);
+        let parts = place.and_then(|place| self.lists.remove(place)).unwrap_or_default();
+        self.digest = parts.iter().map(|part| part.digest).fold(self.digest, Digest::minus);
+        parts
+    }
+
+    fn push(&mut self, parts: Vec<PackedPart>) {
+        self.digest = parts.iter().map(|part| part.digest).fold(self.digest, Digest::plus);
+        self.lists.push_back(parts);
+        while self.items().count() > STAGED_PARTS_MAX || self.items().map(Bytes::len).sum::<usize>() > STAGED_BYTES_MAX
+        {
+            self.take(self.lists[0][0].list);
+        }
+    }
+}
+
+/// Merges the parts of a list, because the history needs the keys of a revision in ascending order.
+#[derive(Debug, Default)]
+pub(super) struct ListDeletion {
+    parts: Vec<Bytes>,
+    /// The least remaining key of each part, with the place of that part.
+    heads: BinaryHeap<Reverse<(Bytes, usize)>>,
+    deleted: i64,
+}
+
+impl ListDeletion {
+    fn of(parts: Vec<PackedPart>) -> ListDeletion {
+        let parts = parts.into_iter().map(|part| part.keys).collect();
+        let mut deletion = ListDeletion { parts, ..ListDeletion::default() };
+        (0..deletion.parts.len()).for_each(|place| deletion.advance(place));
+        deletion
+    }
+
+    fn advance(&mut self, place: usize) {
+        let keys = &self.parts[place];
+        let mut from = Unpacker(keys);
+        if let Some(key) = from.sized() {
+            self.heads.push(Reverse((keys.slice_ref(key), place)));
+            self.parts[place] = keys.slice_ref(from.0);
+        }
+    }
+
+    /// The result after the last step.
+    pub fn result(&self) -> InstructionResult {
+        InstructionResult::Number(self.deleted)
+    }
+}
+
+impl Store {
+    /// See [`Instruction::DeleteList`](raftkv_base::Instruction::DeleteList). The result counts only the first slice, and
+    /// [`Store::settle_some_of`] completes it.
+    pub(super) fn delete_list(&mut self, part: &ListPart) -> InstructionResult {
+        self.hidden_work += part.keys.len() as u64;
+        self.staged.drop_idle(self.time_ms);
+        let mut parts = self.staged.take((self.acting.caller, part.list));
+        if parts.len() as u64 != part.number {
+            return InstructionResult::Nothing;
+        }
+        parts.push(PackedPart::new(self.acting.caller, self.time_ms, part));
+        if !part.is_last {
+            self.staged.push(parts);
+            return InstructionResult::Done;
+        }
+        // The search through several parts would take too long for one turn, so such a list always makes a revision.
+        if part.number == 0 && part.keys.iter().all(|key| self.view().get(key).is_none()) {
+            return InstructionResult::Number(0);
+        }
+        let began = self.revision;
+        let keys_before = self.records.len();
+        self.revision = began.next();
+        self.begin_backlog(Backlog::Deletion(ListDeletion::of(parts)));
+        if !self.is_settled() {
+            self.retention.hold(began, self.time_ms, DELETE_HOLD_S);
+        }
+        InstructionResult::Number((keys_before - self.records.len()) as i64)
+    }
+
+    /// Returns whether keys are left.
+    pub(super) fn delete_next_key(&mut self, deletion: &mut ListDeletion) -> bool {
+        let Some(Reverse((key, place))) = deletion.heads.pop() else { return false };
+        deletion.advance(place);
+        deletion.deleted += i64::from(self.set(&key, None));
+        self.hidden_work += 1;
+        !deletion.heads.is_empty()
+    }
+}
