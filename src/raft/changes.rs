@@ -139,7 +139,9 @@ impl Raft {
 
     /// With each heartbeat of a leader: measures how fast the learners get the log.
     pub(super) fn measure_learners(&mut self, now: Moment) {
-        let (last, patience) = (self.log.last_index(), self.config.election_timeout_min);
+        let last = self.log.last_index();
+        // A learner's disk need not be faster than the leader's. An entry waits for the current fsync, and for its own.
+        let patience = self.config.election_timeout_min + 2 * self.durability.write_time();
         let silence = self.config.election_timeout_max;
         let RoleState::Leader(leading) = &mut self.state else { return };
         for learner in &self.membership.current().learners {

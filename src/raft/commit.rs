@@ -87,7 +87,7 @@ impl Raft {
     pub fn awaits_disk(&self) -> bool {
         match &self.state {
             RoleState::Follower => false,
-            RoleState::PreCandidate(_) | RoleState::Candidate(_) => true,
+            RoleState::PreCandidate { .. } | RoleState::Candidate(_) => true,
             RoleState::Leader(leading) => self.held_by_majority(leading, self.log.last_index()) > Some(self.commit),
         }
     }

@@ -11,11 +11,18 @@ use std::time::Duration;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{HardState, LogIndex, Moment, PersistSeq};
 
+/// A node adapts to a disk whose writes take up to this time.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(1);
+/// An entry may wait for this many fsyncs: two for a term, and eight for the most uncommitted bytes.
+const QUEUED_SYNCS_MAX: u32 = 10;
+
 pub(super) struct Durability {
     durable_index: LogIndex,
     durable_hard_state: HardState,
     last_seq: PersistSeq,
     in_flight: VecDeque<PendingPersist>,
+    /// When the oldest batch of the last completion was queued, and the time of that completion.
+    last_write: (Moment, Moment),
 }
 
 struct PendingPersist {
@@ -29,7 +36,13 @@ struct PendingPersist {
 
 impl Durability {
     pub fn new(durable_index: LogIndex, durable_hard_state: HardState) -> Durability {
-        Durability { durable_index, durable_hard_state, last_seq: PersistSeq::ZERO, in_flight: VecDeque::new() }
+        Durability {
+            durable_index,
+            durable_hard_state,
+            last_seq: PersistSeq::ZERO,
+            in_flight: VecDeque::new(),
+            last_write: (Moment::ZERO, Moment::ZERO),
+        }
     }
 
     /// All entries of the current log up to here survive a crash.
@@ -73,8 +86,11 @@ impl Durability {
         }
     }
 
-    pub fn on_persisted(&mut self, seq: PersistSeq) {
+    pub fn on_persisted(&mut self, seq: PersistSeq, now: Moment) {
         let seq = if !holds(Guard::CompletionCoversItsPart) { self.last_seq } else { seq };
+        if let Some(oldest) = self.in_flight.front().filter(|batch| batch.seq <= seq) {
+            self.last_write = (oldest.queued_at, now);
+        }
         while self.in_flight.front().is_some_and(|batch| batch.seq <= seq) {
             let batch = self.in_flight.pop_front().expect("there is a first batch");
             self.durable_index = self.durable_index.max(batch.end);
@@ -82,9 +98,17 @@ impl Durability {
         }
     }
 
-    /// The time since the oldest batch in flight was queued.
-    pub fn oldest_in_flight(&self, now: Moment) -> Duration {
-        self.in_flight.front().map_or(Duration::ZERO, |batch| now.since(batch.queued_at))
+    /// How long the last completed batch has taken, up to [`WRITE_TIME_MAX`].
+    pub fn write_time(&self) -> Duration {
+        let (queued_at, completed_at) = self.last_write;
+        completed_at.since(queued_at).min(WRITE_TIME_MAX)
+    }
+
+    /// The age of the oldest batch in flight, if the disk hangs. A disk that is always slow gets more time than `stall_min`.
+    /// Otherwise each leader of a cluster with such disks would resign under load.
+    pub fn stall(&self, now: Moment, stall_min: Duration) -> Option<Duration> {
+        let age = now.since(self.in_flight.front()?.queued_at);
+        (age >= stall_min && age >= self.write_time() * QUEUED_SYNCS_MAX).then_some(age)
     }
 }
 
@@ -102,10 +126,24 @@ mod tests {
         let old = queue(&mut durability, 6);
         durability.on_truncated(LogIndex(4));
         let new = queue(&mut durability, 5);
-        durability.on_persisted(old);
+        durability.on_persisted(old, Moment::ZERO);
         assert_eq!(durability.durable_index(), LogIndex(3));
-        durability.on_persisted(new);
+        durability.on_persisted(new, Moment::ZERO);
         assert_eq!(durability.durable_index(), LogIndex(5));
+    }
+
+    #[test]
+    fn a_slow_disk_gets_more_time_before_it_counts_as_hung_until_it_is_fast_again() {
+        let at = |ms| Moment::ZERO + Duration::from_millis(ms);
+        let hangs = |durability: &Durability, ms| durability.stall(at(ms), Duration::from_secs(2)).is_some();
+        let mut durability = Durability::new(LogIndex::ZERO, HardState::default());
+        let slow = queue(&mut durability, 1);
+        durability.on_persisted(slow, at(1000));
+        let fast = durability.queue(LogIndex(2), HardState::default(), at(1000));
+        assert_eq!([10_999, 11_000].map(|ms| hangs(&durability, ms)), [false, true]);
+        durability.on_persisted(fast, at(1001));
+        durability.queue(LogIndex(3), HardState::default(), at(2000));
+        assert_eq!([3999, 4000].map(|ms| hangs(&durability, ms)), [false, true]);
     }
 
     #[test]
@@ -121,7 +159,7 @@ mod tests {
         queue(&mut durability, 1);
         let second = queue(&mut durability, 2);
         queue(&mut durability, 3);
-        durability.on_persisted(second);
+        durability.on_persisted(second, Moment::ZERO);
         assert_eq!(durability.durable_index(), LogIndex(2));
     }
 }

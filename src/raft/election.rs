@@ -4,22 +4,35 @@
 //! changes no state, so a node that can't win never raises the term. In the *Vote* round, votes are binding. A voter
 //! answers only after its term and vote are durable. A candidate sends its requests only after its own vote is durable.
 //! Otherwise it could crash, forget the vote, and vote for another node in the same term.
+//!
+//! With slow disks or links, an election takes many election timeouts. These rules let it finish. None of them outlasts
+//! its election, so the next one is as quick as the disks and links are then.
+//!
+//! - A node that stores or has just sent its vote neither campaigns nor grants pre-votes. So no new term begins meanwhile.
+//! - A candidate whose timeout has passed asks for pre-votes again, but still counts the votes of its term.
+//! - A candidate that loses a vote to a rival waits for a random number of round trips, so that the votes don't split again.
+//! - A new leader waits for the first answers longer than it has waited for its votes.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::CAMPAIGN_STAGGER;
+use raftkv_base::limits::{CAMPAIGN_STAGGER, PATIENCE_MAX};
 use raftkv_base::{HardState, InstanceId, LogIndex, Member, Moment, NodeId, Term};
 
 use super::transfer::Call;
 use super::{Body, COUNTER_MAX, Outputs, Raft, RoleState, quorum};
 
+/// A candidate that has lost a vote waits for up to this many round trips.
+const BACKOFF_ROUND_TRIPS_MAX: u32 = 4;
+
 /// The votes that a candidate has received, with each voter's data directory.
 #[derive(Default)]
 pub(super) struct Ballot {
     granted: BTreeMap<NodeId, Grant>,
+    /// When the vote requests have left.
+    requested_at: Option<Moment>,
 }
 
 struct Grant {
@@ -29,6 +42,11 @@ struct Grant {
 }
 
 impl Ballot {
+    /// The time that an answer which arrives `now` has taken, up to [`PATIENCE_MAX`].
+    pub fn round_trip(&self, now: Moment) -> Duration {
+        self.requested_at.map_or(Duration::ZERO, |at| now.since(at).min(PATIENCE_MAX))
+    }
+
     pub fn instance_of(&self, id: NodeId) -> Option<InstanceId> {
         self.granted.get(&id).map(|grant| grant.instance)
     }
@@ -137,12 +155,12 @@ impl Raft {
         if now < self.election_deadline || self.has_promised(now) {
             return;
         }
-        if matches!(self.state, RoleState::Candidate(_)) && !self.durability.covers(LogIndex::ZERO, self.hard_state) {
+        if matches!(self.state, RoleState::Candidate(_)) && !self.is_hard_state_durable() {
             return; // the vote requests still wait for the disk, and would in a new term, too
         }
         self.reset_election_deadline(now);
         let silence = self.describe_silence(now);
-        if !self.may_campaign(now) {
+        if !self.may_campaign(now) || self.is_voting(now) {
             self.become_follower(now, self.hard_state.term, None, silence, out);
         } else if !holds(Guard::PreVoteFirst) {
             self.leader = None;
@@ -153,8 +171,22 @@ impl Raft {
     }
 
     pub(super) fn may_campaign(&self, now: Moment) -> bool {
-        let disk_hangs = self.durability.oldest_in_flight(now) >= self.config.persist_stall;
+        let disk_hangs = self.durability.stall(now, self.config.persist_stall).is_some();
         self.membership.may_lead(self.commit) && self.may_stand() && !disk_hangs && self.hard_state.term.0 < COUNTER_MAX
+    }
+
+    /// Whether the election of this term still waits for this node's disk, or for the vote that it has just sent.
+    fn is_voting(&self, now: Moment) -> bool {
+        let is_in_transit = self.leader.is_none() && now < self.vote_in_transit_until;
+        (!self.is_hard_state_durable() || is_in_transit) && holds(Guard::SlowVoteAwaited)
+    }
+
+    /// This follower's term and vote have become durable. Nodes with faster disks may be asking for pre-votes already, and
+    /// a grant must not reach them before the first message of the new leader.
+    pub(super) fn on_vote_sent(&mut self, now: Moment) {
+        if self.hard_state.vote.is_some() && self.leader.is_none() {
+            self.vote_in_transit_until = now + self.durability.write_time();
+        }
     }
 
     fn describe_silence(&self, now: Moment) -> String {
@@ -168,7 +200,12 @@ impl Raft {
     }
 
     fn start_pre_vote(&mut self, now: Moment, why: String, out: &mut Outputs) {
-        self.state = RoleState::PreCandidate(Ballot::default());
+        let votes = match std::mem::replace(&mut self.state, RoleState::Follower) {
+            RoleState::Candidate(votes) => Some(votes),
+            RoleState::PreCandidate { votes, .. } => votes,
+            RoleState::Follower | RoleState::Leader(_) => None,
+        };
+        self.state = RoleState::PreCandidate { pre_votes: Ballot::default(), votes };
         self.leader = None;
         self.announce(why, out);
         let body = Body::PreVote {
@@ -204,9 +241,11 @@ impl Raft {
 
     /// The wal has made something durable. If this includes the candidate's vote for itself, that vote counts now.
     pub(super) fn on_own_vote_durable(&mut self, now: Moment, out: &mut Outputs) {
-        let counted =
-            matches!(&self.state, RoleState::Candidate(ballot) if ballot.instance_of(self.config.id).is_some());
-        if !counted && self.durability.covers(LogIndex::ZERO, self.hard_state) {
+        if self.is_hard_state_durable()
+            && let RoleState::Candidate(ballot) = &mut self.state
+            && ballot.instance_of(self.config.id).is_none()
+        {
+            ballot.requested_at = Some(now);
             self.reset_election_deadline(now); // the vote requests leave only now
             self.count_own_vote(now, out);
         }
@@ -219,18 +258,18 @@ impl Raft {
     }
 
     fn count_vote(&mut self, now: Moment, from: NodeId, reply: VoteResponse, out: &mut Outputs) {
-        let (RoleState::PreCandidate(ballot) | RoleState::Candidate(ballot)) = &mut self.state else { return };
+        let (RoleState::PreCandidate { pre_votes: ballot, .. } | RoleState::Candidate(ballot)) = &mut self.state else { return };
         if !reply.granted {
             return;
         }
         let VoteResponse { instance, log_is_empty, suspect, .. } = reply;
         ballot.granted.insert(from, Grant { instance, log_is_empty, suspect });
         match &self.state {
-            RoleState::PreCandidate(ballot) if self.won(ballot).is_some() => {
+            RoleState::PreCandidate { pre_votes: ballot, .. } if self.won(ballot).is_some() => {
                 self.start_vote(now, Call::Silence, out);
             }
             // No voter is sure of the end of its log.
-            RoleState::PreCandidate(ballot) if self.has_every_vote(ballot) => self.repair.note_nobody_is_sound(),
+            RoleState::PreCandidate { pre_votes: ballot, .. } if self.has_every_vote(ballot) => self.repair.note_nobody_is_sound(),
             RoleState::Candidate(ballot) => {
                 let Some(won) = self.won(ballot) else { return };
                 let RoleState::Candidate(ballot) = std::mem::replace(&mut self.state, RoleState::Follower) else {
@@ -307,6 +346,7 @@ impl Raft {
             && self.has_vote()
             && self.may_vote()
             && !self.hears_leader(now)
+            && !self.is_voting(now)
             && (is_covered || !holds(Guard::VoteForCompleteLog));
         let granted = would_grant && !self.has_promised(now);
         let wait = if would_grant { self.promised_until.since(now) } else { Duration::ZERO };
@@ -330,7 +370,7 @@ impl Raft {
             self.election_deadline = self.election_deadline.min(self.free_at(now));
             return;
         }
-        if matches!(self.state, RoleState::PreCandidate(_)) && from < self.config.id {
+        if matches!(self.state, RoleState::PreCandidate { votes: None, .. }) && from < self.config.id {
             self.become_follower(now, self.hard_state.term, None, format!("node {from} campaigns, too"), out);
         }
         if matches!(self.state, RoleState::Follower) {
@@ -347,7 +387,7 @@ impl Raft {
         wait_ms: u32,
         out: &mut Outputs,
     ) {
-        if !matches!(self.state, RoleState::PreCandidate(_)) || proposed != self.hard_state.term.next() {
+        if !matches!(self.state, RoleState::PreCandidate { .. }) || proposed != self.hard_state.term.next() {
             return;
         }
         if !reply.granted && wait_ms > 0 {
@@ -405,8 +445,20 @@ impl Raft {
     }
 
     pub(super) fn on_vote_reply(&mut self, now: Moment, from: NodeId, reply: VoteResponse, out: &mut Outputs) {
-        if matches!(self.state, RoleState::Candidate(_)) {
-            self.count_vote(now, from, reply, out);
+        if let RoleState::PreCandidate { votes, .. } = &mut self.state
+            && let Some(votes) = votes.take()
+        {
+            self.state = RoleState::Candidate(votes);
+            self.reset_election_deadline(now);
+            self.announce(format!("node {from} has answered its vote request late"), out);
         }
+        let RoleState::Candidate(ballot) = &self.state else { return };
+        // A refusal waits for no disk, so it measures the link.
+        let round_trip = ballot.round_trip(now);
+        if !reply.granted && round_trip > self.config.heartbeat {
+            let backoff = self.random.between(round_trip, round_trip * BACKOFF_ROUND_TRIPS_MAX);
+            self.election_deadline = self.election_deadline.max(now + backoff);
+        }
+        self.count_vote(now, from, reply, out);
     }
 }

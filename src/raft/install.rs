@@ -361,7 +361,7 @@ impl Raft {
     /// Makes the snapshot the beginning of the log, and the state up to `last`.
     fn adopt(&mut self, now: Moment, last: EntryId, members: (LogIndex, Arc<Members>), out: &mut Outputs) {
         let acknowledged_until = self.acknowledged_until();
-        let campaigns = matches!(self.state, RoleState::PreCandidate(_) | RoleState::Candidate(_));
+        let campaigns = matches!(self.state, RoleState::PreCandidate { .. } | RoleState::Candidate(_));
         if campaigns || last.term > self.hard_state.term {
             let why = format!("a snapshot up to entry {} of term {} replaces its state", last.index, last.term);
             self.become_follower(now, last.term.max(self.hard_state.term), None, why, out);

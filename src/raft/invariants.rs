@@ -66,7 +66,7 @@ pub(super) fn check(raft: &Raft) {
             assert_eq!(raft.hard_state.vote, Some(raft.config.id), "a candidate has not voted for itself");
             assert_eq!(raft.leader, None, "a candidate knows a leader");
         }
-        RoleState::PreCandidate(_) => assert_eq!(raft.leader, None, "a pre-candidate knows a leader"),
+        RoleState::PreCandidate { .. } => assert_eq!(raft.leader, None, "a pre-candidate knows a leader"),
         RoleState::Follower => assert_ne!(raft.leader, Some(raft.config.id), "a follower believes that it leads"),
     }
     let asks = raft.read_index_requests.asks();

@@ -99,7 +99,7 @@ impl Raft {
     /// The leader asks for a promise of `asked_ms`. Returns the granted time, which begins at `now`.
     pub(super) fn promise(&mut self, now: Moment, asked_ms: u32) -> u32 {
         let Some(lease) = self.config.lease else { return 0 };
-        if !self.durability.covers(LogIndex::ZERO, self.hard_state) {
+        if !self.is_hard_state_durable() {
             return 0; // after a crash, the node could look new, and not wait for this promise to end
         }
         let longest_ms = u32::try_from(self.config.promise_max.as_millis()).unwrap_or(u32::MAX);

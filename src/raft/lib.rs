@@ -18,6 +18,7 @@
 //! | Follower | Candidate | the leader tells it to take over |
 //! | PreCandidate | Candidate | a majority would vote for it |
 //! | PreCandidate | Follower | it hears a leader of its term, or a later term |
+//! | PreCandidate | Candidate | a late answer to its last vote request arrives |
 //! | Candidate | Leader | a majority voted for it, including its own durable vote |
 //! | Candidate | PreCandidate | an election timeout passed without a majority |
 //! | Candidate | Follower | it hears the leader of its term, or a later term |
@@ -149,6 +150,8 @@ pub struct Raft {
     /// Up to here, an append of the current term's leader has shown that this log equals the leader's.
     verified: LogIndex,
     election_deadline: Moment,
+    /// Until then, this node's vote may be on its way to the candidate.
+    vote_in_transit_until: Moment,
     ticked_at: Moment,
     /// The node was stalled until its election deadline was near or over, and got extra time to read the messages of
     /// the stall.
@@ -176,7 +179,8 @@ pub struct Raft {
 /// The role of this node, with the state that only this role needs.
 enum RoleState {
     Follower,
-    PreCandidate(Ballot),
+    /// `votes`: the node has campaigned in the current term, and late votes can still elect it.
+    PreCandidate { pre_votes: Ballot, votes: Option<Ballot> },
     Candidate(Ballot),
     Leader(Box<LeaderState>),
 }
@@ -235,6 +239,7 @@ impl Raft {
             told_to_lead: None,
             verified: applied,
             election_deadline: now,
+            vote_in_transit_until: Moment::ZERO,
             ticked_at: now,
             has_caught_up: false,
             promised_until: Moment::ZERO,
@@ -378,7 +383,7 @@ impl Raft {
         match self.state {
             RoleState::Follower if self.membership.is_uncounted() => Role::Uncounted,
             RoleState::Follower => Role::Follower,
-            RoleState::PreCandidate(_) => Role::PreCandidate,
+            RoleState::PreCandidate { .. } => Role::PreCandidate,
             RoleState::Candidate(_) => Role::Candidate,
             RoleState::Leader(_) if self.lends_log() => Role::Candidate,
             RoleState::Leader(_) => Role::Leader,

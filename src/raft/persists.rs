@@ -7,13 +7,19 @@ use super::{Body, Install, Message, Outputs, Persist, Raft, RoleState};
 
 impl Raft {
     pub(super) fn on_persisted(&mut self, now: Moment, seq: PersistSeq, out: &mut Outputs) {
-        self.durability.on_persisted(seq);
+        let was_vote_durable = self.is_hard_state_durable();
+        self.durability.on_persisted(seq, now);
         self.on_install_durable(seq);
         match self.state {
             RoleState::Candidate(_) => self.on_own_vote_durable(now, out),
             RoleState::Leader(_) => self.maybe_advance_commit(out),
-            RoleState::Follower | RoleState::PreCandidate(_) => {}
+            RoleState::Follower if !was_vote_durable && self.is_hard_state_durable() => self.on_vote_sent(now),
+            RoleState::Follower | RoleState::PreCandidate { .. } => {}
         }
+    }
+
+    pub(super) fn is_hard_state_durable(&self) -> bool {
+        self.durability.covers(LogIndex::ZERO, self.hard_state)
     }
 
     /// Queues `entries`, which are already in the log, and `message` for the wal. Adds the current term and vote if

@@ -272,7 +272,7 @@ impl Raft {
             }
             self.repair.missing.insert(index, missing);
         }
-        if !self.may_stand() && matches!(self.state, RoleState::PreCandidate(_) | RoleState::Candidate(_)) {
+        if !self.may_stand() && matches!(self.state, RoleState::PreCandidate { .. } | RoleState::Candidate(_)) {
             let why = "its disk has lost entries of the log".to_string();
             self.become_follower(now, self.hard_state.term, None, why, out);
         }

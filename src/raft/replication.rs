@@ -22,6 +22,8 @@ use super::{Acked, Body, Outputs, ProposeRefused, Proposed, Raft, RoleState, Sta
 /// The state that only a leader has.
 pub(super) struct LeaderState {
     pub since: Moment,
+    /// The first answers may take until then, judged by the time that the votes took.
+    pub answers_due: Moment,
     /// The first entry of this term. Once it is committed, all earlier entries are known to be committed, too.
     pub first_index: LogIndex,
     /// The leader has no sound state. It leads only until the others have its log (see `install`).
@@ -147,6 +149,7 @@ impl Raft {
         let first_index = self.log.last_index().next();
         self.state = RoleState::Leader(Box::new(LeaderState {
             since: now,
+            answers_due: now + 2 * ballot.round_trip(now),
             first_index,
             lends_log: !self.has_right_state(),
             elected_past: if let Won::ByEveryVote { suspect } = won { suspect.clone() } else { Vec::new() },

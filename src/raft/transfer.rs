@@ -105,9 +105,8 @@ impl Raft {
     /// Why this leader must hand over, if its disk hangs. Its heartbeats would keep the others from electing a working leader.
     pub(super) fn why_hung(&self, now: Moment) -> Option<String> {
         let RoleState::Leader(leading) = &self.state else { return None };
-        let stall = self.durability.oldest_in_flight(now);
-        let hangs = stall >= self.config.persist_stall && !self.nobody_has_room(now, leading);
-        (hangs && holds(Guard::HungDiskStepsDown))
+        let stall = self.durability.stall(now, self.config.persist_stall)?;
+        (!self.nobody_has_room(now, leading) && holds(Guard::HungDiskStepsDown))
             .then(|| format!("its own disk has not answered for {} ms", stall.as_millis()))
     }
 
@@ -125,6 +124,7 @@ impl Raft {
         let most = self.config.election_timeout_max;
         match silence {
             _ if !holds(Guard::MajorityLeads) => None,
+            Some(_) if now < leading.answers_due => None,
             Some(silence) if silence < most + self.delays.extra(most) => None,
             Some(silence) => Some(format!("no majority was heard for {} ms", silence.as_millis())),
             None => Some("no majority of the nodes has the data directory that the cluster knows".to_string()),

@@ -37,6 +37,7 @@ faults! {
     KilledSaving "process killed while it works on a snapshot",
     Absent "process down for long",
     Restarted "process restarted",
+    SlowElection "election with slow disks or links",
     MovedTogether "several nodes moved at once",
     AddressesSwapped "nodes swapped their addresses",
     Upgraded "process restarted with a newer version",

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `plan`, `nemesis`, `drills`, `faults` | the plan of a seed; random and planned faults; how often each occurred |
 //! | `world` | time, the order of events, the phases of a run |
+//! | `slow_election` | the last phase of some runs: an election with slow disks and links |
 //! | `node` | the threads of a node, as actors around the production code |
 //! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends |
 //! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface; root and the limited users |
@@ -42,6 +43,7 @@ mod operator;
 mod plan;
 mod runs;
 mod shrink;
+mod slow_election;
 mod trace;
 mod world;
 

@@ -27,6 +27,7 @@ use super::node::{Actor, Life, Node};
 use super::operator::Operator;
 use super::plan::{Damages, Load, MILLI, Plan, SECOND};
 use super::shrink::Cuts;
+use super::slow_election::SlowElection;
 use super::trace::{Kind, Readers, Trace};
 
 /// Nanoseconds since the start of the world.
@@ -146,6 +147,8 @@ pub enum Event {
     Heal(Box<Healing>),
     FaultsEnd,
     Converged,
+    /// Looks at the progress of the election with slow disks.
+    SlowElection,
 }
 
 struct Scheduled {
@@ -228,6 +231,7 @@ pub struct World {
     pub trace: Trace,
     pub tally: Tally,
     pub phase: Phase,
+    pub slow_election: Option<SlowElection>,
     pub course: Course,
     pub operator: Operator,
     pub faults_are_on: bool,
@@ -268,6 +272,7 @@ impl World {
             trace: Trace::new(readers),
             tally: Tally::default(),
             phase: Phase::Safety,
+            slow_election: None,
             course: Course::default(),
             operator: Operator::new(seed ^ 0x6f70_6572_6174, plan.nodes),
             faults_are_on: true,
@@ -422,6 +427,7 @@ impl World {
             Event::Heal(healing) => self.on_heal(*healing),
             Event::FaultsEnd => self.end_faults(),
             Event::Converged => self.check_converged(),
+            Event::SlowElection => self.check_slow_election(),
         }
     }
 
@@ -506,7 +512,11 @@ impl World {
             self.trace.note(self.now, 0, Kind::Phase, 1, format_args!("every client was served"));
         }
         if self.phase == Phase::Quiet && self.are_equal() {
-            self.phase = Phase::Over;
+            if self.random.below(2) == 0 {
+                self.begin_slow_election();
+            } else {
+                self.phase = Phase::Over;
+            }
             return Ok(());
         }
         if late && self.names_a_lost_entry() {
@@ -563,7 +573,7 @@ impl World {
         !disks.iter().any(|disk| self.held_by(disk).is_some_and(|held| held.has(lost.index, lost.term)))
     }
 
-    fn describe_nodes(&mut self) -> String {
+    pub fn describe_nodes(&mut self) -> String {
         let mut words = Vec::new();
         for at in 0..self.plan.nodes {
             let is_in = self.majority.contains(&at);

@@ -496,6 +496,7 @@ scripts! {
     election_disturbed
     election_five
     election_hung_disk
+    election_slow_disks
     election_persist
     election_prevote
     election_prevote_terms

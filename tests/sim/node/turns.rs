@@ -138,6 +138,7 @@ impl World {
             None => {}
         }
         let (persist, dies_voting) = (self.plan.delays.persist, self.plan.dies_voting);
+        let slow_fsync = self.slow_election.as_ref().map_or(0, |election| election.fsync_of(at));
         let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(()) };
         let mut events = Vec::new();
         take_due(&mut exits.lanes.wal, now, exits.random, &mut events, usize::MAX);
@@ -152,7 +153,8 @@ impl World {
         let is_vote = actors.wal.persists().iter().any(votes);
         let installs = actors.wal.persists().iter().any(|persist| persist.install.is_some());
         let last_act = last_act.filter(|_| is_vote);
-        let until = disk_due + persist.draw(exits.random) + last_act.unwrap_or_default();
+        let slowness = slow_fsync * super::super::slow_election::fsyncs_for(actors.wal.persists());
+        let until = disk_due + persist.draw(exits.random) + slowness + last_act.unwrap_or_default();
         actors.wal_busy_until = Some(until);
         let is_shot = is_vote && dies_voting > 0 && self.faults_are_on && self.random.happens(dies_voting);
         if is_shot || last_act.is_some() {

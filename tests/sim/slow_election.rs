@@ -1,0 +1,100 @@
+//! The last check of liveness in a run: the converged nodes lose their leader while their disks and links are slow.
+//!
+//! Most clients of a run give up sooner than such a disk answers. So this check looks at the nodes instead.
+
+use raftkv_base::{Role, Term};
+use raftkv_raft::Persist;
+
+use super::chance::{Chance, Delay};
+use super::checkers::{Verdict, Violation};
+use super::faults::Fault;
+use super::plan::{MILLI, SECOND};
+use super::trace::Kind;
+use super::world::{Event, Phase, Time, World};
+
+const FSYNC_MIN: Time = 150 * MILLI;
+const FSYNC_MAX: Time = SECOND;
+/// The delay of a link in one direction.
+const LINK_DELAY_MAX: Time = 450 * MILLI;
+/// A new leader must have committed an entry within this time, and then keep the lead for [`LEAD_MIN`].
+const ELECTION_MAX: Time = 60 * SECOND;
+const LEAD_MIN: Time = 5 * SECOND;
+const CHECK_INTERVAL: Time = 100 * MILLI;
+
+pub struct SlowElection {
+    /// The further time of each fsync, for each node.
+    fsyncs: Vec<Time>,
+    deadline: Time,
+    /// The term of the working leader, and since when it works.
+    leader: Option<(Term, Time)>,
+}
+
+impl SlowElection {
+    pub fn fsync_of(&self, at: usize) -> Time {
+        self.fsyncs[at]
+    }
+}
+
+/// The wal syncs both slots of the term, and then the entries.
+pub fn fsyncs_for(batch: &[Persist]) -> u64 {
+    let has_term = batch.iter().any(|persist| persist.hard_state.is_some());
+    let has_entries = batch.iter().any(|persist| !persist.entries.is_empty());
+    2 * u64::from(has_term) + u64::from(has_entries)
+}
+
+impl World {
+    pub fn begin_slow_election(&mut self) {
+        let fsyncs = self.draw_fsyncs();
+        if self.random.below(2) == 0 {
+            let high = self.random.within(20 * MILLI, LINK_DELAY_MAX);
+            self.plan.network.delay = Delay { low: high * 9 / 10, high, tail_rate: 0, tail_high: 0 };
+        }
+        let link = self.plan.network.delay.high;
+        self.trace.note(self.now, 0, Kind::Phase, 2, format_args!("fsyncs take {fsyncs:?} ns, links {link} ns"));
+        self.tally.count(Fault::SlowElection);
+        self.slow_election = Some(SlowElection { fsyncs, deadline: self.now + ELECTION_MAX, leader: None });
+
+        let restarts_all = self.random.below(2) == 0;
+        for at in self.majority.clone() {
+            if self.nodes[at].is_up() && (restarts_all || self.term_led_by(at).is_some()) {
+                self.kill(at);
+                self.start(at);
+            }
+        }
+        self.schedule(CHECK_INTERVAL, Event::SlowElection);
+    }
+
+    /// All disks are equally slow, or each is slow or fast by itself.
+    fn draw_fsyncs(&mut self) -> Vec<Time> {
+        let random = &mut self.random;
+        if random.below(2) == 0 {
+            return vec![random.within(FSYNC_MIN, FSYNC_MAX); self.plan.nodes];
+        }
+        let draw = |_| if random.below(3) == 0 { 0 } else { random.within(FSYNC_MIN, FSYNC_MAX) };
+        (0..self.plan.nodes).map(draw).collect()
+    }
+
+    /// The node's term, if it leads and has committed an entry of this term.
+    fn term_led_by(&mut self, at: usize) -> Option<Term> {
+        let replica = self.nodes[at].running()?.replica();
+        let view = replica.view();
+        (view.role == Role::Leader && replica.term_at(view.commit) == Some(view.term)).then_some(view.term)
+    }
+
+    pub fn check_slow_election(&mut self) -> Verdict {
+        let term = (0..self.plan.nodes).filter_map(|at| self.term_led_by(at)).max();
+        let election = self.slow_election.as_mut().expect("it has begun");
+        if election.leader.map(|(term, _)| term) != term {
+            election.leader = term.map(|term| (term, self.now));
+        }
+        match election.leader {
+            Some((_, since)) if self.now >= since + LEAD_MIN => self.phase = Phase::Over,
+            None if self.now >= election.deadline => {
+                let property = "a majority with slow disks and links elects a leader";
+                return Err(Violation { property, what: self.describe_nodes() });
+            }
+            _ => self.schedule(CHECK_INTERVAL, Event::SlowElection),
+        }
+        Ok(())
+    }
+}
