@@ -47,6 +47,7 @@ pub mod past;
 pub mod prefetch;
 #[doc(hidden)]
 pub mod protobuf;
+mod quantity;
 #[doc(hidden)]
 pub mod random;
 #[doc(hidden)]
@@ -110,6 +111,7 @@ pub use self::{
     members::{Joining, Member, Members, Moved},
     moment::Moment,
     page_encodings::{PageEncodings, PageForm},
+    quantity::{parse_duration, parse_size, parse_time},
     random::Random,
     range::{KeyRange, Order, Scan, ScanContent, ScanPage},
     record::{Found, Record, RecordMaker, RecordParts},
@@ -121,7 +123,7 @@ pub use self::{
     space::{Shortage, Space},
     transaction::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet},
     watch::{Change, ChangePage, SetId, Watch, WatchPoll, WatchSetCall, WatchSetPage},
-    words::{brief, counted, mebibytes, parse_time, time_text},
+    words::{brief, counted, mebibytes, time_text},
 };
 
 /// The version of raftkv.

@@ -21,14 +21,7 @@ pub fn mebibytes(bytes: u64) -> String {
 
 const TIME_UNITS_MS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// Reads a whole number and a unit in any letter case: `500ms`, `30s`, `5m`, `2h`, `7d`.
-pub fn parse_time(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(|character: char| character.is_ascii_alphabetic())?);
-    let (_, unit_ms) = TIME_UNITS_MS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
-    Some(Duration::from_millis(number.parse::<u64>().ok()?.saturating_mul(unit_ms)))
-}
-
-/// The reverse of [`parse_time`], with the largest unit that is exact.
+/// The reverse of [`parse_time`](super::parse_time), with the largest unit that is exact.
 pub fn time_text(time: Duration) -> String {
     let ms = super::whole_ms(time);
     let exact = TIME_UNITS_MS.into_iter().find(|(_, unit_ms)| ms >= *unit_ms && ms.is_multiple_of(*unit_ms));

@@ -35,7 +35,7 @@ use serde_json::{Value, json};
 use service::Service;
 
 use super::Exit;
-use super::arguments::client::TransferArgs;
+use super::arguments::client::{TransferArgs, time_within};
 use super::input::interrupt::Interrupt;
 use super::output::destination::{self, Destination};
 use super::output::new_file::IfExists;
@@ -108,21 +108,8 @@ pub struct BackupArgs {
     json: bool,
 }
 
-/// A whole number and a unit.
 fn interval(text: &str) -> Result<Duration, String> {
-    let (number, unit) = text.split_at(text.len() - text.chars().next_back().map_or(0, char::len_utf8));
-    let unit = match unit {
-        "s" => Some(1),
-        "m" => Some(60),
-        "h" => Some(3600),
-        "d" => Some(86_400),
-        _ => None,
-    };
-    let seconds = unit.and_then(|unit| number.parse::<u64>().ok()?.checked_mul(unit));
-    let known = seconds.filter(|seconds| (1..=INTERVAL_SECONDS_MAX).contains(seconds));
-    known.map(Duration::from_secs).ok_or_else(|| {
-        "use a whole number and one of the units s, m, h and d, such as 30m or 6h; at most 366d".to_string()
-    })
+    time_within(Duration::from_secs(1)..=Duration::from_secs(INTERVAL_SECONDS_MAX))(text)
 }
 
 fn backup_count(text: &str) -> Result<usize, String> {
@@ -269,8 +256,8 @@ mod tests {
     #[test]
     fn an_interval_has_a_number_and_a_unit() {
         let seconds = |text| interval(text).map(|interval| interval.as_secs());
-        assert_eq!(["1s", "30m", "6h", "1d"].map(seconds), [Ok(1), Ok(1800), Ok(21_600), Ok(86_400)]);
-        for wrong in ["", "6", "h", "0h", "-1h", "1.5h", "6 h", "6H", "1w", "367d", "99999999999999999999s", "6ü"] {
+        assert_eq!(["1s", "0.5h", "5H 60m", "1d"].map(seconds), [Ok(1), Ok(1800), Ok(21_600), Ok(86_400)]);
+        for wrong in ["", "6", "h", "0h", "-1h", "367d", "99999999999999999999s", "6ü"] {
             assert!(interval(wrong).unwrap_err().contains("30m"), "{wrong:?}");
         }
     }

@@ -13,7 +13,7 @@ use raftkv_tls::{NODE_DOMAIN, node_name};
 
 use self::authority::{Authority, Subject};
 use super::Exit;
-use super::arguments::client::number_within;
+use super::arguments::units::Unit;
 use super::output::{complain, emit, shell_word};
 
 /// Makes, renews and revokes the certificates of a cluster
@@ -72,7 +72,7 @@ struct IssuingArgs {
     /// The folder for the authority and all certificates
     dir: PathBuf,
     /// How long the certificates last, in days
-    #[arg(long, default_value_t = 730, value_parser = number_within(1..=3650))]
+    #[arg(long, default_value_t = 730, value_parser = Unit::DAYS.within(1..=3650))]
     days: u64,
 }
 

@@ -3,10 +3,11 @@
 use std::str::FromStr;
 
 use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::strtime::BrokenDownTime;
 use jiff::fmt::{rfc2822, strtime};
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp, Zoned};
-use raftkv_base::Revision;
+use raftkv_base::{Revision, parse_duration};
 
 /// The clock of a leader may be ahead of this machine's clock.
 const FUTURE_MAX: SignedDuration = SignedDuration::from_mins(1);
@@ -41,9 +42,9 @@ impl When {
             let number = digits.parse().map_err(|_| format!("the number is too large; {SPELLINGS}"))?;
             return Ok(When::Revision(Revision(number)));
         }
-        let date = match duration_before(&words.to_lowercase(), now).or_else(|| date_with_zone(&words)) {
+        let date = match duration_before(&words.to_lowercase(), now).or_else(|| standard_date(&words)) {
             Some(date) => date,
-            None => in_zone(date_without_zone(&words, now.date()).ok_or_else(|| why_unread(&words))?, now.time_zone())?,
+            None => date_of_words(&words, now)?,
         };
         if date.duration_since(now.timestamp()) > FUTURE_MAX {
             let [date, now] = [date, now.timestamp()].map(|date| shown(date, now.time_zone()));
@@ -60,60 +61,88 @@ fn duration_before(text: &str, now: &Zoned) -> Option<Timestamp> {
     if text == "now" {
         return Some(now.timestamp());
     }
-    // `12:30:05` is a time of day.
+    if let Some(duration) = parse_duration(text.trim_start_matches('-').trim_end_matches(" ago")) {
+        return now.timestamp().checked_sub(duration).ok();
+    }
+    // A calendar also gives months and years a length. `12:30:05` is a time of day.
     let span: Span = text.parse().ok().filter(|_| !text.contains(':'))?;
     now.with_time_zone(TimeZone::UTC).checked_sub(span.abs()).ok().map(|date| date.timestamp())
 }
 
-/// ISO 8601, RFC 2822, the output of `date -u`, and `@` with the seconds since 1970.
-fn date_with_zone(text: &str) -> Option<Timestamp> {
+/// ISO 8601, RFC 2822, and `@` with the seconds since 1970.
+fn standard_date(text: &str) -> Option<Timestamp> {
     if let Some(seconds) = text.strip_prefix('@') {
         let since: SignedDuration = format!("{seconds}s").parse().ok()?;
         return Timestamp::from_duration(since).ok();
     }
     let upper = text.to_uppercase().replace("UTC", "GMT");
     let joined = upper.replace(" GMT", "Z").replace(" Z", "Z").replace(" +", "+").replace(" -", "-");
-    let by_date_command = || strtime::parse("%a %b %e %T GMT %Y", &upper).ok()?.to_datetime().ok();
     let parsed = text.parse().or_else(|_| joined.parse()).ok();
-    let parsed = parsed.or_else(|| rfc2822::parse(&upper).ok().map(|date| date.timestamp()));
-    parsed.or_else(|| TimeZone::UTC.to_timestamp(by_date_command()?).ok())
+    parsed.or_else(|| rfc2822::parse(&upper).ok().map(|date| date.timestamp()))
 }
 
-/// A day, a time of today, or both.
-fn date_without_zone(text: &str, today: Date) -> Option<DateTime> {
-    if let Some(time) = time_of_day(text) {
-        return Some(today.to_datetime(time));
-    }
+/// A day, a time and a zone in any order, as `date`, git, systemd and Go print them. Each part may be missing.
+fn date_of_words(text: &str, now: &Zoned) -> Result<Timestamp, String> {
     // A name in brackets would be ignored.
     if text.contains('[') {
-        return None;
+        return Err(SPELLINGS.to_string());
     }
     if let Ok(date) = text.parse() {
-        return Some(date);
+        return in_zone(date, now.time_zone());
     }
-    let (day, time) = text.split_once(' ').unwrap_or((text, "0:00"));
-    let day = match day.to_lowercase().as_str() {
-        "today" => today,
-        "yesterday" => today.yesterday().ok()?,
-        // 12/01/2026 means different days in different countries.
-        day => ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"].into_iter().find_map(|form| Date::strptime(form, day).ok())?,
-    };
-    Some(day.to_datetime(time_of_day(time)?))
+    let upper = text.to_uppercase().replace(',', " ").replace(" AM", "AM").replace(" PM", "PM");
+    let mut words: Vec<&str> = upper.split_whitespace().collect();
+    let offset = take_word(&mut words, offset_of);
+    let zone_name = take_word(&mut words, |word| is_zone_name(word).then_some(()));
+    let time = take_word(&mut words, time_of_day);
+    let day = if words.is_empty() { time.map(|_| now.date()) } else { day_of(words, now.date()) };
+    let date = day.ok_or(SPELLINGS)?.to_datetime(time.unwrap_or(Time::midnight()));
+    match (offset, zone_name) {
+        (Some(offset), _) => offset.to_timestamp(date).map_err(|_| SPELLINGS.to_string()),
+        (None, Some(())) => {
+            Err(format!("a zone is UTC or an offset such as +01:00, because its name is ambiguous; {SPELLINGS}"))
+        }
+        (None, None) => in_zone(date, now.time_zone()),
+    }
 }
 
-fn time_of_day(text: &str) -> Option<Time> {
-    ["%H:%M:%S%.f", "%H:%M", "%I:%M %p", "%I:%M%p"].into_iter().find_map(|form| Time::strptime(form, text).ok())
+/// Removes the first word that `read` accepts.
+fn take_word<T>(words: &mut Vec<&str>, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+    let (place, value) = words.iter().enumerate().find_map(|(place, word)| Some((place, read(word)?)))?;
+    words.remove(place);
+    Some(value)
 }
 
-fn why_unread(text: &str) -> String {
-    let is_zone_name = |word: &str| {
-        let letters = word.bytes().take_while(u8::is_ascii_uppercase).count();
-        (3..=4).contains(&letters)
-    };
-    match text.split(' ').skip(1).find(|word| is_zone_name(word)) {
-        Some(_) => format!("a zone is UTC or an offset such as +01:00, because its name is ambiguous; {SPELLINGS}"),
-        None => SPELLINGS.to_string(),
+fn parse_any(forms: &[&str], text: &str) -> Option<BrokenDownTime> {
+    forms.iter().find_map(|form| strtime::parse(form, text).ok())
+}
+
+fn offset_of(word: &str) -> Option<Offset> {
+    match word.trim_start_matches("UTC").trim_start_matches("GMT") {
+        "" | "Z" => Some(Offset::UTC),
+        number => parse_any(&["%z", "%:z", "%:::z"], number)?.offset(),
     }
+}
+
+fn is_zone_name(word: &str) -> bool {
+    let has_letters = (3..=4).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase());
+    has_letters && parse_any(&["%a", "%b", "%B"], word).is_none()
+}
+
+fn time_of_day(word: &str) -> Option<Time> {
+    parse_any(&["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f%p", "%I:%M%p", "%I%p"], word)?.to_time().ok()
+}
+
+/// A weekday must fit the day. `12/01/2026` is refused, because it means different days in different countries.
+fn day_of(mut words: Vec<&str>, today: Date) -> Option<Date> {
+    const FORMS: &[&str] = &["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%b %d %Y", "%B %d %Y", "%d %b %Y", "%d %B %Y"];
+    let weekday = take_word(&mut words, |word| parse_any(&["%a", "%A"], word)?.weekday());
+    let day = match words.join(" ").as_str() {
+        "TODAY" => today,
+        "YESTERDAY" => today.yesterday().ok()?,
+        text => parse_any(FORMS, text)?.to_date().ok()?,
+    };
+    weekday.is_none_or(|weekday| weekday == day.weekday()).then_some(day)
 }
 
 /// A change of the clocks leaves out an hour, or repeats one.
@@ -162,6 +191,9 @@ mod tests {
             2026-12-24 17:00|2026-12-24T17:00:00|2026-12-24t17:00|2026/12/24 17:00|24.12.2026 17:00|2026-12-24T16:00Z|\
             2026-12-24 16:00:00 UTC|2026-12-24 16:00 utc|2026-12-24 17:00:00 +0100|2026-12-24 11:00 -05:00|\
             2026-12-24 17:00:00.000+01:00|20261224T160000Z|Thu, 24 Dec 2026 16:00:00 GMT|Thu, 24 Dec 2026 17:00:00 +0100|\
+            0.0625d|Thu Dec 24 04:00:00 PM UTC 2026|Thu 24 Dec 2026 04:00:00 PM UTC|Thu 24 Dec 16:00:00 GMT 2026|5pm|\
+            Thu Dec 24 17:00:00 2026 +0100|Thu 2026-12-24 16:00:00 UTC|2026-12-24 17:00:00 +0100 CET|16:00 UTC|\
+            Thu Dec 24 17:00:00 2026|Thursday, December 24, 2026 5:00:00\u{202f}PM|Thu Dec 24 19:00:00 +03 2026|\
             Thu Dec 24 16:00:00 UTC 2026|@1798128000|\u{feff} 2026-12-24  17:00\r\n";
         for text in spellings.split('|') {
             assert_eq!(parse(text), date("2026-12-24T16:00:00Z"), "{text:?}");
@@ -179,6 +211,8 @@ mod tests {
         let cases = [
             ("", "write a revision"),
             ("12/01/2026", "write a revision"),
+            ("Fri Dec 24 16:00:00 UTC 2026", "write a revision"),
+            ("12/01/2026 10:00 UTC", "write a revision"),
             ("2026-02-30", "write a revision"),
             ("2026-12-24 17:00 CET", "an offset such as +01:00"),
             ("Thu Dec 24 17:00:00 CET 2026", "an offset such as +01:00"),

@@ -25,7 +25,7 @@ pub fn lifetime(ttl: Option<Bytes>, lease: Option<Bytes>) -> Result<Option<Lifet
         match (ttl.as_deref().map(String::from_utf8_lossy), lease.as_deref().map(String::from_utf8_lossy)) {
             (None, None) => return Ok(None),
             (Some(ttl), None) => {
-                (parse_time(&ttl).map(Lifetime::Ttl), "ttl needs a whole number with a unit: 500ms, 30s, 5m, 2h, 7d")
+                (parse_time(&ttl).map(Lifetime::Ttl), "ttl needs a number with a unit: 500ms, 30s, 1h30m, 7d")
             }
             (None, Some(id)) => (id.parse().ok().map(LeaseId).map(Lifetime::Lease), "lease needs the id of a lease"),
             (Some(_), Some(_)) => (None, "a key has either a ttl or a lease"),

@@ -11,9 +11,8 @@ use super::key_args::bytes_of;
 use super::{another_answer, change, fail, query, show, word_text};
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
+use crate::arguments::units::Unit;
 use crate::output::table::{aligned, or_dash};
-
-const UNITS: [(&str, u64); 4] = [("", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
 
 /// Limits the bytes and the keys below a prefix
 #[derive(Args, Debug)]
@@ -36,7 +35,7 @@ enum QuotaCommand {
         #[command(flatten)]
         quota: OneQuotaArgs,
         /// The most bytes of keys and values, as in 4096, 64KiB, 100MiB or 2GiB [default: no bound]
-        #[arg(long, value_name = "SIZE", value_parser = size)]
+        #[arg(long, value_name = "SIZE", value_parser = Unit::BYTES.within(1..=u64::MAX))]
         bytes: Option<u64>,
         /// The most keys [default: no bound]
         #[arg(long, value_name = "COUNT", value_parser = number_within(1..=u64::MAX))]
@@ -54,14 +53,6 @@ struct OneQuotaArgs {
     prefix: OsString,
     #[command(flatten)]
     server: ServerArgs,
-}
-
-fn size(text: &str) -> Result<u64, String> {
-    let text = text.trim();
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let factor = UNITS.iter().find(|(name, _)| unit.trim_start().eq_ignore_ascii_case(name));
-    let bytes = factor.and_then(|(_, factor)| digits.parse::<u64>().ok()?.checked_mul(*factor));
-    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "use a whole number above 0, alone or with KiB, MiB or GiB".into())
 }
 
 pub fn run(args: QuotaArgs) -> Exit {
@@ -104,17 +95,4 @@ fn table(quotas: &[QuotaInfo]) -> String {
         [word_text(prefix), used.bytes.to_string(), bytes_max, used.keys.to_string(), keys_max]
     }));
     aligned(&rows)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_size_is_a_whole_number_with_a_binary_unit() {
-        assert_eq!(["7", "2KiB", " 3 mib"].map(size), [Ok(7), Ok(2048), Ok(3 << 20)]);
-        for wrong in ["", "0", "1.5GiB", "1,000", "10MB", "-1", "99999999999999GiB"] {
-            assert!(size(wrong).is_err(), "{wrong:?}");
-        }
-    }
 }

@@ -13,6 +13,7 @@ use raftkv_base::{LeaseId, Random, parse_time, time_text};
 use raftkv_client::{Client, ClientSettings};
 
 use super::login::{self, LoginArgs};
+use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 
 /// The environment variable with the default for `--server`. An empty value counts as unset.
@@ -70,7 +71,7 @@ impl ServerList {
 #[derive(Args, Clone, Debug)]
 pub struct AnswerArgs {
     /// Time limit for the whole command, including retries, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = number_within(1..=3_600_000))]
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = Unit::MS.within(1..=3_600_000))]
     #[arg(allow_negative_numbers = true)]
     pub timeout_ms: u64,
 
@@ -94,7 +95,7 @@ pub struct AllNodesArgs {
     list: ServerList,
 
     /// Time limit for the whole command, in milliseconds. The nodes finish their work even after it [default: none]
-    #[arg(long, value_name = "MS", value_parser = number_within(1..=1_000_000_000))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.within(1..=1_000_000_000))]
     #[arg(allow_negative_numbers = true)]
     timeout_ms: Option<u64>,
 
@@ -111,7 +112,7 @@ pub struct TransferArgs {
     list: ServerList,
 
     /// Give up when the cluster has not answered for this long, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = number_within(1..=3_600_000))]
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = Unit::MS.within(1..=3_600_000))]
     #[arg(allow_negative_numbers = true)]
     timeout_ms: u64,
 }
@@ -188,7 +189,7 @@ pub fn time_within(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<D
         let time = if text.trim() == "0" { Some(Duration::ZERO) } else { parse_time(text.trim()) };
         time.filter(|time| range.contains(time)).ok_or_else(|| {
             let [least, most] = [*range.start(), *range.end()].map(time_text);
-            format!("use a whole number and one of the units ms, s, m, h and d, such as 30s; from {least} to {most}")
+            format!("use numbers with the units ms, s, m, h, d and w, such as 30s or 1h30m; from {least} to {most}")
         })
     }
 }

@@ -5,11 +5,13 @@
 //! | `login` | `--user`, and the sources of passwords and tokens |
 //! | `usage` | parses the arguments, and explains usage errors |
 //! | `client` | the options that all client commands share |
+//! | `units` | durations and sizes in options whose name has a unit |
 //! | `variables` | warns about variables that miss their purpose |
 //! | `shell_syntax` | finds quotes, `$NAME` and the like in the value of a variable |
 
 pub(crate) mod client;
 pub(crate) mod login;
 pub(crate) mod shell_syntax;
+pub(crate) mod units;
 pub(crate) mod usage;
 pub(crate) mod variables;

@@ -15,7 +15,8 @@ use raftkv_base::api::{ErrorCode, MemberChange, MemberList};
 use raftkv_base::{NodeId, api};
 use raftkv_client::{Client, ClientSettings, Error};
 
-use crate::arguments::client::{ServerArgs, ServerList, number_within, process_seed};
+use crate::arguments::client::{ServerArgs, ServerList, process_seed};
+use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, VERSION, output};
@@ -174,7 +175,7 @@ struct JoiningArgs {
     #[command(flatten)]
     list: ServerList,
     /// Time limit for the whole command, in milliseconds. The new node goes on joining after it [default: none]
-    #[arg(long, value_name = "MS", value_parser = number_within(1..=1_000_000_000))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.within(1..=1_000_000_000))]
     #[arg(allow_negative_numbers = true)]
     timeout_ms: Option<u64>,
     /// Print the members as one JSON object

@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::Exit;
-use crate::arguments::client::number_within;
+use crate::arguments::units::Unit;
 use crate::output::{complain, emit};
 
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
@@ -26,7 +26,7 @@ pub struct ReadyArgs {
     http: String,
 
     /// Time limit for connecting, and for the answer, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = number_within(1..=3_600_000))]
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = Unit::MS.within(1..=3_600_000))]
     timeout_ms: u64,
 }
 

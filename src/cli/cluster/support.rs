@@ -22,7 +22,8 @@ use serde_json::{Value, json};
 
 use super::status;
 use super::status::storage::{Stored, mark_withheld};
-use crate::arguments::client::{ServerList, number_within};
+use crate::arguments::client::ServerList;
+use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
 use crate::output::new_file::IfExists;
@@ -58,7 +59,7 @@ pub struct SupportArgs {
     list: ServerList,
 
     /// Time limit for the whole command, in milliseconds. The archive then lacks what has not arrived
-    #[arg(long, value_name = "MS", default_value_t = 20_000, value_parser = number_within(1..=3_600_000))]
+    #[arg(long, value_name = "MS", default_value_t = 20_000, value_parser = Unit::MS.within(1..=3_600_000))]
     #[arg(allow_negative_numbers = true)]
     timeout_ms: u64,
 

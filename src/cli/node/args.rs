@@ -19,6 +19,7 @@ use super::access_args::AccessArgs;
 use super::http_args::HttpArgs;
 use super::memory_args;
 use super::template::id_or_hostname;
+use crate::arguments::units::Unit;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -103,17 +104,17 @@ pub struct NodeArgs {
     pub access: AccessArgs,
 
     /// Shortest election timeout, in milliseconds
-    #[arg(long, value_name = "MS", value_parser = number::<u64>(TIMEOUT_MS))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(TIMEOUT_MS))]
     #[arg(default_value_t = milliseconds(limits::ELECTION_TIMEOUT_MIN))]
     pub election_timeout_min_ms: u64,
 
     /// Longest election timeout, in milliseconds
-    #[arg(long, value_name = "MS", value_parser = number::<u64>(TIMEOUT_MS))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(TIMEOUT_MS))]
     #[arg(default_value_t = milliseconds(limits::ELECTION_TIMEOUT_MAX))]
     pub election_timeout_max_ms: u64,
 
     /// Time between a leader's heartbeats, in milliseconds; at most half of the shortest election timeout
-    #[arg(long, value_name = "MS", value_parser = number::<u64>(HEARTBEAT_MS))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(HEARTBEAT_MS))]
     #[arg(default_value_t = milliseconds(limits::HEARTBEAT_INTERVAL))]
     pub heartbeat_ms: u64,
 
@@ -124,7 +125,7 @@ pub struct NodeArgs {
 
     /// Duration of a node's promise to elect no other leader, in milliseconds. It must be less than the shortest
     /// election timeout [default: 80 % of the shortest election timeout, at most 500]
-    #[arg(long, value_name = "MS", value_parser = number::<u64>(LEASE_PROMISE_MS))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(LEASE_PROMISE_MS))]
     pub lease_promise_ms: Option<u64>,
 
     /// The largest difference between the clock rates of any two nodes, in percent
@@ -133,23 +134,23 @@ pub struct NodeArgs {
     pub lease_drift_percent: u32,
 
     /// Time limit for a request, in milliseconds. After it, the answer is `timeout` or `outcome_unknown`
-    #[arg(long, value_name = "MS", value_parser = number::<u64>(REQUEST_TIMEOUT_MS))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(REQUEST_TIMEOUT_MS))]
     #[arg(default_value_t = milliseconds(limits::REQUEST_TIMEOUT))]
     pub request_timeout_ms: u64,
 
     /// raftkv slow lists a request that takes this long, in milliseconds. 0: each request that passes consensus [default: 5
     /// times the usual write, from 10 to 1000]
-    #[arg(long, value_name = "MS", value_parser = number::<u64>(SLOW_MS))]
+    #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(SLOW_MS))]
     pub slow_ms: Option<u64>,
 
     /// Time in which the node checks its log and snapshots for damage once, in hours. 0: only when raftkv scrub asks
-    #[arg(long, value_name = "HOURS", value_parser = number::<u64>(SCRUB_HOURS))]
+    #[arg(long, value_name = "HOURS", value_parser = Unit::HOURS.advising(SCRUB_HOURS))]
     #[arg(default_value_t = limits::SCRUB_INTERVAL.as_secs() / 3600)]
     pub scrub_hours: u64,
 
     /// Time for which a thread polls for its next event before it sleeps, in microseconds. 0: it sleeps at once
     /// [default: measured at start. 0 if waking a thread is fast, else a few times as long as that takes, at most 200]
-    #[arg(long, value_name = "US", value_parser = number::<u64>(SPIN_US))]
+    #[arg(long, value_name = "US", value_parser = Unit::US.advising(SPIN_US))]
     pub spin_us: Option<u64>,
 
     /// Number of threads that serve the clients of each port: 1 to 64. auto: two fewer than the cores. With several, one more
@@ -158,37 +159,37 @@ pub struct NodeArgs {
     pub net_threads: usize,
 
     /// Size of a new log segment, in MiB: 4 to 1024
-    #[arg(long, value_name = "MIB", value_parser = number::<u64>(SEGMENT_MIB))]
+    #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(SEGMENT_MIB))]
     #[arg(default_value_t = limits::SEGMENT_BYTES / MIB)]
     pub segment_mib: u64,
 
     /// When the log after a snapshot is larger than this, in MiB, and larger than the snapshot, the node takes another
     /// one, and removes the log before the last one. 0: the node does this only when raftkv snapshot asks. Until then,
     /// the log grows with every write
-    #[arg(long, value_name = "MIB", value_parser = number::<u64>(SNAPSHOT_LOG_MIB))]
+    #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(SNAPSHOT_LOG_MIB))]
     #[arg(default_value_t = limits::SNAPSHOT_LOG_BYTES / MIB)]
     pub snapshot_log_mib: u64,
 
     /// Most memory for the keys and values, in MiB. The smallest number of all members limits the data of the cluster. At
     /// the limit, writes that add data get `no_space` [default: 60 % of the memory; down to 40 % below 640 MiB]
-    #[arg(long, value_name = "MIB", value_parser = number::<u64>(DATA_MIB))]
+    #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(DATA_MIB))]
     pub data_mib: Option<u64>,
 
     /// Most memory for past versions of keys, in MiB, and at most 15 % of --data-mib. The leader's setting counts
-    #[arg(long, value_name = "MIB", default_value_t = limits::HISTORY_BYTES / MIB, value_parser = number::<u64>(HISTORY_MIB))]
+    #[arg(long, value_name = "MIB", default_value_t = limits::HISTORY_BYTES / MIB, value_parser = Unit::MIB.advising(HISTORY_MIB))]
     pub history_mib: u64,
 
     /// How long a replaced or deleted version stays readable, in seconds. The leader's setting counts
-    #[arg(long, value_name = "SECONDS", default_value_t = limits::HISTORY_AGE.as_secs(), value_parser = number::<u64>(HISTORY_SECONDS))]
+    #[arg(long, value_name = "SECONDS", default_value_t = limits::HISTORY_AGE.as_secs(), value_parser = Unit::SECONDS.advising(HISTORY_SECONDS))]
     pub history_seconds: u64,
 
     /// Memory that the node may use, in MiB; at least 64. Name a part of the machine's memory if several nodes share the machine
     /// [default: the memory of the machine, or the limit of the control group]
-    #[arg(long, value_name = "MIB", value_parser = number::<u64>(MEMORY_MIB))]
+    #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(MEMORY_MIB))]
     pub memory_mib: Option<u64>,
 
     /// Memory for the latest log entries, in MiB. For slow followers, the node reads older entries from the segments
-    #[arg(long, value_name = "MIB", value_parser = number::<u64>(LOG_MEMORY_MIB))]
+    #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(LOG_MEMORY_MIB))]
     #[arg(default_value_t = limits::LOG_MEMORY_BYTES_MAX as u64 / MIB)]
     pub log_memory_mib: u64,
 
@@ -208,7 +209,7 @@ pub struct NodeArgs {
     pub connection_requests_max: usize,
 
     /// Memory for the buffers of all connections together, in MiB. At the limit, the node stops reading from clients
-    #[arg(long, value_name = "MIB", value_parser = number::<u64>(BUFFERED_MIB))]
+    #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(BUFFERED_MIB))]
     #[arg(default_value_t = limits::BUFFERED_BYTES_MAX as u64 / MIB)]
     pub buffered_mib: u64,
 

@@ -15,7 +15,7 @@ pub fn take_time(keyword: &str, rest: &mut &[u8]) -> Result<Duration, Error> {
     str::from_utf8(word).ok().and_then(parse_time).ok_or_else(|| {
         let hint = if keyword == "TTL" && rest.is_empty() { "; EXPIRY key shows how long a key has left" } else { "" };
         let wrong = if word.is_empty() { String::new() } else { format!(", not {}", shown(word)) };
-        bad_arguments(format!("{keyword} needs a whole number with a unit (500ms, 30s, 5m, 2h, 7d){wrong}{hint}"))
+        bad_arguments(format!("{keyword} needs a number with a unit (500ms, 30s, 1h30m, 7d){wrong}{hint}"))
     })
 }
 

@@ -24,7 +24,7 @@ fn a_follower_answers_the_lines_of_leases() {
         ("LEASE SHOW #", "(nil)", ""),
         ("LEASE KEEP #", "ERR lease_expired", ""),
         ("TXN\nPUT b 1\nLEASE # PUT a 1\nCOMMIT", "ERR lease_expired", ""),
-        ("TTL 30 PUT a 1", "ERR bad_arguments TTL needs a whole number with a unit", ""),
+        ("TTL 30 PUT a 1", "ERR bad_arguments TTL needs a number with a unit", ""),
         ("TTL 99ms PUT a 1", "ERR bad_arguments", "from 100ms to 3650d"),
         ("TTL 1s ADD a 1", "ERR bad_arguments", "TTL 30s PUT key value"),
         ("TTL 1s LEASE # PUT a 1", "ERR bad_arguments", "one LEASE"),
