@@ -12,6 +12,7 @@ use crate::messages::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 use crate::methods::request;
+use crate::state::when_applied;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, run, wait};
 
@@ -57,8 +58,7 @@ pub(crate) fn revoke(cx: &mut Context<'_>) -> Flow {
     let asked: LeaseRevokeRequest = request(cx)?;
     ask(Request::Lease(LeaseCommand::End(lease_of(asked.id))), |answer, cx| match answer? {
         Outcome::Lease { revision, .. } => {
-            cx.node.note_revision(revision);
-            cx.finish(&LeaseRevokeResponse { header: cx.header(revision) })
+            when_applied(revision, cx, move |(), cx| cx.finish(&LeaseRevokeResponse { header: cx.header(revision) }))
         }
         _ => Err(CallError::unexpected()),
     })

@@ -45,7 +45,7 @@ pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
             // etcd's database is never empty, so its clients rely on these fields.
             let size = stored.data_bytes.max(1).cast_signed();
             let for_gateway = StatusResponse {
-                header: cx.header(status.revision),
+                header: cx.header(status.revision.max(cx.node.known_revision()).max(Revision(1))),
                 version: GATEWAY_VERSION.to_string(),
                 db_size: size,
                 leader: status.leader.as_ref().map_or(0, |leader| leader.id.get().into()),

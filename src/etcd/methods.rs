@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_base::api::{Action, Condition, ErrorCode, Transaction};
+use raftkv_base::api::{Action, Condition, ErrorCode, Outcome, Transaction};
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_base::{Instruction, Revision};
 
@@ -51,8 +51,8 @@ impl Shape {
 enum Needs {
     /// The store has a revision. If the client requires a leader, the node knows one.
     Store,
-    /// The store has a revision if there is a leader who can give it one.
-    StoreIfLed,
+    /// The node knows its revision for the header. The store has a revision if there is a leader who can give it one.
+    Header,
     Nothing,
     /// The caller need not even have a certificate.
     NoCertificate,
@@ -118,13 +118,13 @@ const METHODS: &[Row] = {
         row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, Handler, cluster::remove),
         row("/etcdserverpb.Cluster/MemberPromote", &[], Unary, Nothing, Handler, cluster::promote),
         row("/etcdserverpb.Maintenance/MoveLeader", &[], Unary, Nothing, Handler, cluster::move_leader),
-        row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Unary, StoreIfLed, Handler, maintenance::status),
-        row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Unary, StoreIfLed, Login, maintenance::alarm),
-        row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, StoreIfLed, Login, maintenance::defragment),
-        row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, StoreIfLed, Login, maintenance::hash),
-        row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, StoreIfLed, Login, maintenance::hash_kv),
+        row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], Unary, Header, Handler, maintenance::status),
+        row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Unary, Header, Login, maintenance::alarm),
+        row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Unary, Header, Login, maintenance::defragment),
+        row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Unary, Header, Login, maintenance::hash),
+        row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Unary, Header, Login, maintenance::hash_kv),
         row("/etcdserverpb.Maintenance/Snapshot", &[], Download, Store, Handler, snapshot::snapshot),
-        row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, StoreIfLed, Handler, auth::status),
+        row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], Unary, Header, Handler, auth::status),
         row("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Unary, Nothing, Open, auth::authenticate),
         row("/etcdserverpb.Auth/AuthEnable", &["auth/enable"], Unary, Store, Handler, auth::enable),
         row("/etcdserverpb.Auth/AuthDisable", &["auth/disable"], Unary, Store, Handler, auth::disable),
@@ -220,24 +220,36 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
     }
 }
 
-/// A store begins at revision 0, and etcd at 1.
+/// A store begins at revision 0, and etcd at 1. A node that has just started does not know its revision, and must ask a leader.
 fn prepare_store(&Row { needs, handler, .. }: &Row, cx: &mut Context<'_>) -> Flow {
     let has_leader = cx.node.leaderless_since().is_none();
     if needs == Needs::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
     }
-    let needs_store = needs == Needs::Store || (needs == Needs::StoreIfLed && has_leader);
+    let needs_store = needs == Needs::Store || needs == Needs::Header;
     if !needs_store || cx.node.known_revision() > Revision::ZERO {
         return handler(cx);
     }
-    if cx.local_revision() > Revision::ZERO {
-        cx.node.note_revision(Revision(1));
+    let own = cx.node.sound_revision();
+    if let Some(revision) = own.filter(|revision| *revision > Revision::ZERO) {
+        cx.node.note_revision(revision);
         return handler(cx);
+    }
+    if needs == Needs::Header && !has_leader {
+        let unknown = "this node does not know its revision before it has caught up with a leader";
+        return if own.is_some() { handler(cx) } else { Err(CallError::of(ErrorCode::NoLeader, unknown)) };
     }
     ask(Instruction::BeginRevisions.into(), move |answer, cx| match answer {
         Err(error) if error.code == ErrorCode::UpgradeNeeded => ask(empty_revision().into(), move |_, cx| handler(cx)),
         // The call goes on even if a full cluster refuses the write.
-        Err(error) if needs == Needs::Store && error.code != ErrorCode::NoSpace => Err(error.into()),
+        Err(error) if error.code == ErrorCode::NoSpace => handler(cx),
+        Err(error) if needs == Needs::Store || (own.is_none() && error.code == ErrorCode::NoLeader) => {
+            Err(error.into())
+        }
+        Ok(Outcome::Routine(result)) => {
+            cx.node.note_revision(result.revision);
+            handler(cx)
+        }
         _ => handler(cx),
     })
 }

@@ -43,6 +43,11 @@ pub(crate) fn require_key(key: &[u8]) -> Result<(), CallError> {
     if key.is_empty() { Err(CallError::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
 }
 
+/// The gateway's reads have always been linearizable.
+pub(crate) fn is_serializable(asked: &RangeRequest, cx: &Context<'_>) -> bool {
+    asked.serializable && !cx.is_gateway()
+}
+
 /// Goes on with the revision that the state must have.
 fn when_current(
     asked: &RangeRequest,
@@ -54,8 +59,7 @@ fn when_current(
     if needs_verdict(read.range(), cx) {
         return ask_verdict(read.range().clone(), |needed, cx| then(read, needed, cx));
     }
-    // The gateway's reads have always been linearizable. A follower acknowledges a write before it has applied it.
-    if asked.serializable && !cx.is_gateway() {
+    if is_serializable(asked, cx) {
         then(read, cx.node.known_revision().max(Revision(1)), cx)
     } else {
         confirm(|needed, cx| then(read, needed, cx))

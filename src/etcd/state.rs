@@ -8,6 +8,7 @@ use raftkv_base::{Moment, Revision, Role, SetId};
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
+use crate::call::CallHost;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, Flow, Step, Until, wait};
 
@@ -33,6 +34,26 @@ pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> 
 
 pub(crate) fn confirm(then: impl Continuation<Revision>) -> Flow {
     confirmation(|answer, cx| then(confirmed_revision(answer)?, cx))
+}
+
+/// Goes on when this node has applied the write with `revision`. Its serializable reads then show the write, also without a
+/// majority. The leader's commit notice comes before the result of a forwarded write, so a follower rarely has to ask.
+pub(crate) fn when_applied(revision: Revision, cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
+    let is_applied = move |node: &dyn CallHost| {
+        node.known_revision() >= revision || node.sound_revision().is_some_and(|own| own >= revision)
+    };
+    let go_on = move |cx: &mut Context<'_>| {
+        cx.node.note_revision(revision);
+        then((), cx)
+    };
+    if is_applied(cx.node) {
+        return go_on(cx);
+    }
+    confirmation(move |answer, cx| match answer {
+        Err(error) if !is_applied(cx.node) => Err(CallError::from(error).after_write()),
+        // A node that gets a snapshot forwards the confirmation. Its serializable reads wait for the noted revision.
+        _ => go_on(cx),
+    })
 }
 
 /// Work on the node's own state, in slices. Consensus waits during each slice.

@@ -15,6 +15,7 @@ use crate::access::ReadNeeds;
 use crate::answer::put_prefix;
 use crate::call::{CallHost, CallOptions, Dialect};
 use crate::messages::etcdserverpb::ResponseHeader;
+use crate::state::when_applied;
 use crate::status::{CallError, Code};
 
 pub(crate) type Flow = Result<Step, CallError>;
@@ -122,9 +123,9 @@ impl Context<'_> {
         read_state(&*self.node, self.caller(), needs, read)
     }
 
-    /// The node's own revision, which may lag.
+    /// The node's own revision, which may lag. While the state is unreadable, it is the last one that the port has noted.
     pub fn local_revision(&self) -> Revision {
-        self.node.sound_revision().unwrap_or_default()
+        self.node.sound_revision().unwrap_or_default().max(self.node.known_revision())
     }
 
     pub fn next_message<M: Message + Default>(&mut self) -> Result<Option<M>, CallError> {
@@ -158,8 +159,7 @@ pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> Flow {
 pub(crate) fn run(root: Instruction, then: impl Continuation<RoutineResult>) -> Flow {
     ask(root.into(), |answer, cx| {
         let result = routine_result(answer)?;
-        cx.node.note_revision(result.revision);
-        then(result, cx)
+        when_applied(result.revision, cx, |(), cx| then(result, cx))
     })
 }
 

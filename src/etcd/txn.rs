@@ -13,15 +13,17 @@ mod plan;
 
 use raftkv_base::api::{ErrorCode, ListingRestarts, Outcome, Request};
 use raftkv_base::{InstructionResult, Operation, Revision, RoutineResult};
+use raftkv_kv::{RoutineError, View};
 
 use self::outcome::TxnReport;
 pub(crate) use self::plan::end_of_lease;
 use self::plan::{Level, Plan};
+use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::messages::etcdserverpb::{PutRequest, PutResponse};
 use crate::methods::{only_message, request};
 use crate::range::require_key;
-use crate::state::Reading;
+use crate::state::{Reading, glance, when_applied};
 use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, ask, decode};
 
@@ -34,8 +36,7 @@ pub(crate) fn put(cx: &mut Context<'_>) -> Flow {
     cx.home().enter_key(&mut asked.key);
     ask(Request::Write(Operation::Put { key: asked.key, value: asked.value }), |answer, cx| {
         let Outcome::Put { revision } = answer? else { return Err(CallError::unexpected()) };
-        cx.node.note_revision(revision);
-        cx.finish(&PutResponse { header: cx.header(revision), prev_kv: None })
+        when_applied(revision, cx, move |(), cx| cx.finish(&PutResponse { header: cx.header(revision), prev_kv: None }))
     })
 }
 
@@ -50,7 +51,26 @@ pub(crate) fn txn(cx: &mut Context<'_>) -> Flow {
 }
 
 fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> Flow {
-    write(Plan::new(asked, cx)?, Level::Current, ListingRestarts::default())
+    let plan = Plan::new(asked, cx)?;
+    match plan.serializable_reads().map(ReadNeeds::Ranges) {
+        Some(needs) if !cx.has_users() || cx.node.passes_unseen(cx.caller(), &needs) => compare_here(plan, needs, cx),
+        _ => write(plan, Level::Current, ListingRestarts::default()),
+    }
+}
+
+/// Runs the conditions on the node's own state, so the transaction needs no leader.
+fn compare_here(plan: Plan, needs: ReadNeeds, cx: &mut Context<'_>) -> Flow {
+    let request = plan.request(Level::Current);
+    request.check()?;
+    let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
+    // No condition depends on the cluster time.
+    let compare = move |view: View<'_>| view.read_routine(&routine, 0, None);
+    glance(cx.node.known_revision().max(Revision(1)), needs, cx, compare, |result, cx| match result {
+        Ok(result) => read(result, plan, (Level::Current, ListingRestarts::default()), cx),
+        Err(RoutineError::Revision(error)) => Err(error.into()),
+        // Consensus words the refusal for a limit.
+        Err(_) => write(plan, Level::Current, ListingRestarts::default()),
+    })
 }
 
 fn write(plan: Plan, level: Level, restarts: ListingRestarts) -> Flow {
@@ -58,7 +78,10 @@ fn write(plan: Plan, level: Level, restarts: ListingRestarts) -> Flow {
         Err(error) if error.code == ErrorCode::UpgradeNeeded && level == Level::Current => {
             write(plan, Level::Older, restarts)
         }
-        answer => read(result_of(answer)?, plan, (level, restarts), cx),
+        answer => {
+            let result = result_of(answer)?;
+            when_applied(result.revision, cx, move |(), cx| read(result, plan, (level, restarts), cx))
+        }
     })
 }
 
@@ -83,7 +106,6 @@ fn result_of(answer: Answer) -> Result<RoutineResult, CallError> {
 
 fn read(result: RoutineResult, plan: Plan, attempt: (Level, ListingRestarts), cx: &mut Context<'_>) -> Flow {
     let (revision, has_written) = (result.revision, result.revision > result.began);
-    cx.node.note_revision(revision);
     let report = TxnReport::new(plan.root(), result, cx.home())?;
     if !report.has_reads() {
         return report.into_answer(cx.header(revision)).finish(cx);

@@ -258,7 +258,9 @@ impl Raft {
     }
 
     fn count_vote(&mut self, now: Moment, from: NodeId, reply: VoteResponse, out: &mut Outputs) {
-        let (RoleState::PreCandidate { pre_votes: ballot, .. } | RoleState::Candidate(ballot)) = &mut self.state else { return };
+        let (RoleState::PreCandidate { pre_votes: ballot, .. } | RoleState::Candidate(ballot)) = &mut self.state else {
+            return;
+        };
         if !reply.granted {
             return;
         }
@@ -269,7 +271,9 @@ impl Raft {
                 self.start_vote(now, Call::Silence, out);
             }
             // No voter is sure of the end of its log.
-            RoleState::PreCandidate { pre_votes: ballot, .. } if self.has_every_vote(ballot) => self.repair.note_nobody_is_sound(),
+            RoleState::PreCandidate { pre_votes: ballot, .. } if self.has_every_vote(ballot) => {
+                self.repair.note_nobody_is_sound()
+            }
             RoleState::Candidate(ballot) => {
                 let Some(won) = self.won(ballot) else { return };
                 let RoleState::Candidate(ballot) = std::mem::replace(&mut self.state, RoleState::Follower) else {

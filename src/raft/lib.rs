@@ -180,7 +180,10 @@ pub struct Raft {
 enum RoleState {
     Follower,
     /// `votes`: the node has campaigned in the current term, and late votes can still elect it.
-    PreCandidate { pre_votes: Ballot, votes: Option<Ballot> },
+    PreCandidate {
+        pre_votes: Ballot,
+        votes: Option<Ballot>,
+    },
     Candidate(Ballot),
     Leader(Box<LeaderState>),
 }

@@ -63,6 +63,8 @@ pub(super) struct Progress {
     /// this term.
     pub promised_until: Option<Moment>,
     pub appended_at: Moment,
+    /// The index in the last commit notice for the peer.
+    pub noticed_commit: LogIndex,
     /// The peer has lost entries that it had acknowledged in this term, although it knows no damage.
     pub went_back: bool,
     /// The snapshot that the peer is getting from this leader. The log after it stays.
@@ -98,6 +100,7 @@ impl Progress {
             round: 0,
             promised_until: None,
             appended_at: now,
+            noticed_commit: LogIndex::ZERO,
             went_back: false,
             snapshot: None,
             space: Space::Plenty,

@@ -30,13 +30,19 @@
 //!
 //! The answer also raises this node's commit index, as far as its log is known to equal the leader's. So a read just
 //! after a write need not wait for the next heartbeat. Entries that arrive later are committed on arrival.
+//!
+//! A *commit notice* is an answer without a request, and has only this last effect. The leader sends it before the results
+//! of forwarded writes, so that the follower can apply them before it acknowledges them. Older versions ignore it.
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::READ_QUESTION_ASKS_MAX;
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
 use super::reads::Reader;
-use super::{Body, Outputs, Raft, ReadId, ReadReady};
+use super::{Body, Message, Outputs, Raft, ReadId, ReadReady, RoleState};
+
+/// The token of a commit notice. The tokens of requests begin in the lower half of the range.
+const NOTICE_TOKEN: u64 = u64::MAX;
 
 /// The reads of a node that does not lead, oldest first.
 pub(super) struct ReadIndexRequests {
@@ -60,7 +66,7 @@ struct ReadIndexRequest {
 
 impl ReadIndexRequests {
     pub fn new(first_token: u64) -> ReadIndexRequests {
-        let token = if !holds(Guard::QuestionsNumberedOn) { 0 } else { first_token };
+        let token = if !holds(Guard::QuestionsNumberedOn) { 0 } else { first_token >> 1 };
         ReadIndexRequests { token, asked: None, waiting: Vec::new(), named: (Term::ZERO, LogIndex::ZERO) }
     }
 
@@ -162,6 +168,19 @@ impl Raft {
         self.send_read_index_request(leader, out);
     }
 
+    /// The commit notice for `peer`. `None`: this node does not lead, or has sent the same notice before.
+    pub fn commit_notice(&mut self, peer: NodeId) -> Option<Message> {
+        let RoleState::Leader(leading) = &mut self.state else { return None };
+        let progress = leading.peers.get_mut(&peer).filter(|progress| progress.noticed_commit < self.commit)?;
+        progress.noticed_commit = self.commit;
+        Some(self.header().message(peer, Body::ReadIndexReply { token: NOTICE_TOKEN, index: self.commit }))
+    }
+
+    fn on_commit_named(&mut self, term: Term, index: LogIndex) {
+        self.read_index_requests.named = self.read_index_requests.named.max((term, index));
+        self.commit = self.commit.max(index.min(self.verified));
+    }
+
     /// The leader has answered. The reads of the request are ready at `index`.
     pub(super) fn on_read_index_reply(
         &mut self,
@@ -169,14 +188,16 @@ impl Raft {
         (token, index): (u64, LogIndex),
         out: &mut Outputs,
     ) {
+        if token == NOTICE_TOKEN && (term, Some(from)) == (self.hard_state.term, self.leader) {
+            return self.on_commit_named(term, index);
+        }
         let requests = &mut self.read_index_requests;
         let is_of_now = requests.asks() == Some((term, from)) || !holds(Guard::ReadIndexOfThisTerm);
         if token != requests.token || !is_of_now {
             return;
         }
         let Some(request) = requests.close() else { return };
-        requests.named = (term, index);
-        self.commit = self.commit.max(index.min(self.verified));
+        self.on_commit_named(term, index);
         let index = if !holds(Guard::FollowerReadsApplied) { LogIndex::ZERO } else { index };
         out.reads_ready.extend(request.reads.into_iter().map(|id| ReadReady { id, index }));
     }

@@ -1,5 +1,6 @@
 //! Calls in situations that real nodes can't be brought into on purpose. `tests/interfaces` has the others.
 
+mod leaderless;
 mod node;
 
 use std::time::Duration;
@@ -18,6 +19,11 @@ use crate::{CallError, CallHost};
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const LEASE: i64 = 7;
+
+fn put(node: &mut Follower, key: &'static str) -> i64 {
+    let answer: PutResponse = node.call("/etcdserverpb.KV/Put", &PutRequest { key: key.into(), ..Default::default() });
+    answer.header.unwrap().revision
+}
 
 fn node_with_lease() -> Follower {
     let mut node = Follower::new();

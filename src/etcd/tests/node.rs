@@ -18,7 +18,8 @@ use crate::{Call, CallError, CallHost, CallOptions, Dialect, Method, Progress, R
 /// A call that is still ready after this many runs spins.
 const RUNS_MAX: usize = 100;
 
-/// As a real follower, it acknowledges a write before it has applied it. A linearizable read makes it catch up.
+/// It gets the result of a write before it has applied it, as the follower of an older leader does.
+/// A linearizable read makes it catch up.
 pub struct Follower {
     pub leader: Store,
     own: Store,

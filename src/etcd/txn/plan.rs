@@ -14,7 +14,7 @@ use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::messages::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
 use crate::range::read::{RangeRead, ReadAt};
-use crate::range::{require_key, selected_in};
+use crate::range::{is_serializable, require_key, selected_in};
 use crate::status::{CallError, Code};
 use crate::step::Context;
 
@@ -42,10 +42,13 @@ pub(super) struct Plan {
     /// The keys that any branch reads from the history. The write needs the right on them, so a refused read refuses the write.
     /// Empty for an anonymous caller, which has either all rights or none.
     later_reads: Vec<KeyRange>,
+    is_serializable: bool,
 }
 
 impl Plan {
     pub fn new(asked: OperationRequest, cx: &Context<'_>) -> Result<Plan, CallError> {
+        let is_serializable =
+            matches!(&asked, OperationRequest::RequestTxn(txn) if has_only_serializable_reads(txn, cx));
         let root = planned(asked, OPERATIONS_MAX, cx.call.options.dialect, cx.home())?;
         // etcd reports all other faults first.
         if let Planned::Txn { .. } = root {
@@ -55,7 +58,19 @@ impl Plan {
         if !cx.caller().is_anonymous() {
             root.list_reads(&mut later_reads);
         }
-        Ok(Plan { root, later_reads })
+        Ok(Plan { root, later_reads, is_serializable })
+    }
+
+    /// The keys of all conditions and operations, if the transaction has only serializable reads.
+    pub fn serializable_reads(&self) -> Option<Vec<KeyRange>> {
+        let (true, Planned::Txn { conditions, .. }) = (self.is_serializable, &self.root) else { return None };
+        let mut reads = Vec::new();
+        self.root.list_reads(&mut reads);
+        for condition in conditions {
+            let RoutineCondition::Each { range, .. } = condition else { return None };
+            reads.push(range.clone());
+        }
+        Some(reads)
     }
 
     pub fn root(&self) -> &Planned {
@@ -81,6 +96,14 @@ impl Plan {
             root => Instruction::all([root].into_iter().chain(hold).chain(rights).collect()).into(),
         }
     }
+}
+
+/// A transaction without operations has not asked for old data, so it stays linearizable.
+fn has_only_serializable_reads(txn: &TxnRequest, cx: &Context<'_>) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure).map(|operation| &operation.request).peekable();
+    operations.peek().is_some()
+        && operations
+            .all(|asked| matches!(asked, Some(OperationRequest::RequestRange(range)) if is_serializable(range, cx)))
 }
 
 fn invalid(sentence: &str) -> CallError {

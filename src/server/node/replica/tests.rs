@@ -509,3 +509,35 @@ fn a_forwarded_write_enters_the_log_only_in_its_term() {
         assert_eq!(rig.replica.view().last, LogIndex(last), "the write is meant for term {term}");
     }
 }
+
+#[test]
+fn a_follower_can_apply_a_forwarded_write_before_its_result_arrives() {
+    let mut leader = Rig::start(0);
+    leader.lead();
+    for id in [7, 8] {
+        let forwarded =
+            FromNet::Forwarded { caller: Default::default(), from: node(2), id, term: Term(2), request: put() };
+        leader.on_net(forwarded);
+    }
+    let accepted = Body::AppendAccepted { matched: LogIndex(4), round: 0 };
+    let events: Vec<ToNet> =
+        [2, 3].into_iter().flat_map(|from| leader.receive(from, 2, accepted.clone()).net).collect();
+    let [.., ToNet::Send { message }, ToNet::ForwardReply { id: 7, .. }, ToNet::ForwardReply { id: 8, .. }] =
+        &events[..]
+    else {
+        panic!("one notice comes before both results: {events:?}")
+    };
+
+    let mut follower = Rig::start(0);
+    follower.append(
+        2,
+        2,
+        (1, 1),
+        vec![noop(2, 2), super::testing::put_entry(3, 2, 1), super::testing::put_entry(4, 2, 1)],
+        2,
+    );
+    follower.receive(3, 1, message.body.clone());
+    assert_eq!(follower.replica.applied(), LogIndex(2), "only the leader's notice counts");
+    follower.receive(2, 2, message.body.clone());
+    assert_eq!(follower.replica.applied(), LogIndex(4));
+}

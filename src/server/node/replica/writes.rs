@@ -30,9 +30,10 @@ use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, StateDigest};
 
 use self::apply::{AppliedEntry, Results};
 use super::requests::admit::NewEntry;
-use super::requests::in_progress::PendingWrite;
+use super::requests::in_progress::{PendingWrite, Waiter};
 use super::requests::reply;
 use super::{Effects, Replica};
+use crate::net::ToNet;
 
 impl Replica {
     pub(super) fn on_truncated(&mut self, from: LogIndex, effects: &mut Effects) {
@@ -231,6 +232,9 @@ impl Replica {
                 results.next();
                 continue;
             };
+            if let Waiter::Peer { from, .. } = waiter {
+                effects.net.extend(self.raft.commit_notice(from).map(|message| ToNet::Send { message }));
+            }
             let result = reply::of_write(share, &mut results);
             reply::answer(waiter, Reply { result, leader: leader.clone() }, &mut effects.net);
         }

@@ -1,16 +1,13 @@
-//! Keeps a node from showing keys by rules that the cluster has replaced long ago.
+//! Keeps a node from showing a state that the cluster has replaced long ago.
 //!
-//! A node that has started applies the log from its snapshot on, or from the beginning. On the way, it passes states in which
-//! authentication was off, or in which a removed user still exists. Confirmed reads never see these states. Watches and etcd's
-//! serializable reads need no confirmation, so they wait until the replay is over.
+//! A node that has started applies the log from its snapshot on, or from the beginning, as far as a leader calls it committed. On
+//! the way, it passes states that lack writes which it has acknowledged, or in which a removed user still exists. Confirmed reads
+//! never see these states. Watches and etcd's serializable reads need no confirmation, so they wait until the replay is over.
 //!
-//! | state | event | next state |
-//! |---|---|---|
-//! | alone: keys are hidden only if the disk shows users | the first append of a leader | following |
-//! | following: keys are hidden | the node has applied that append's commit index, its own old log, and an entry of this term | over |
+//! The replay is over when the node has applied the commit index of a leader's first append, its own old log, and an entry of the
+//! current term.
 
-use raftkv_base::protobuf::version_of_envelope;
-use raftkv_base::{Entry, EntryKind, Envelope, LogIndex};
+use raftkv_base::LogIndex;
 use raftkv_raft::Recovered;
 
 use crate::node::replica::Replica;
@@ -20,21 +17,11 @@ pub(crate) struct Replay {
     last_at_start: LogIndex,
     /// The commit index in the first append that has had one.
     first_commit: LogIndex,
-    log_changes_users: bool,
 }
 
 impl Replay {
     pub fn of(recovered: &Recovered) -> Replay {
-        let changes_users = |entry: &Entry| {
-            entry.index > recovered.applied
-                && entry.kind == EntryKind::Commands
-                && Envelope::changes_access(version_of_envelope(&entry.data))
-        };
-        Replay {
-            last_at_start: recovered.log.last_index,
-            first_commit: LogIndex::ZERO,
-            log_changes_users: recovered.log.entries.iter().any(changes_users),
-        }
+        Replay { last_at_start: recovered.log.last_index, first_commit: LogIndex::ZERO }
     }
 }
 
@@ -58,8 +45,6 @@ impl Replica {
     /// Whether only a confirmed read may see the keys.
     #[inline]
     pub(crate) fn hides_keys(&self) -> bool {
-        self.access.replay.as_ref().is_some_and(|replay| {
-            replay.log_changes_users || self.access.is_in_use() || replay.first_commit > LogIndex::ZERO
-        })
+        self.access.is_replaying()
     }
 }

@@ -61,8 +61,8 @@ fn a_node_shows_no_key_while_it_replays_the_time_before_authentication() {
 }
 
 #[test]
-fn a_node_without_a_leader_hides_its_keys_only_if_its_log_changes_users() {
-    for (count, is_shown) in [(1, true), (2, false)] {
+fn a_restarted_node_hides_its_keys_until_it_has_a_leader_with_users_and_without() {
+    for count in [1, 2] {
         let mut entries = vec![entry(1, 1, EntryKind::Members, members().encode())];
         entries.extend(history().into_iter().take(count));
         let (term_runs, last_index) =
@@ -75,9 +75,9 @@ fn a_node_without_a_leader_hides_its_keys_only_if_its_log_changes_users() {
         };
         let mut rig = Rig::recovered(recovered, 0);
         rig.ask(waiting_poll());
-        assert_eq!(rig.served.sound_revision().is_some(), is_shown);
+        assert_eq!(rig.served.sound_revision(), None);
         let ended = codes(&rig.on_net(FromNet::EndWait { connection: CLIENT }));
-        assert_eq!(ended, [(!is_shown).then_some(ErrorCode::NoLeader)]);
+        assert_eq!(ended, [Some(ErrorCode::NoLeader)]);
         assert!(rig.replica.is_idle());
     }
 }
