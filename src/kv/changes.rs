@@ -1,6 +1,7 @@
 //! Reads the history as a series of changes, for watches. Pure.
 
 use bytes::Bytes;
+use raftkv_base::api::KeyRange;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Change, ChangePage, Revision, WatchPoll};
@@ -29,6 +30,15 @@ impl<'a> View<'a> {
         if knows_oldest { self.oldest_revision() } else { self.oldest_revision().next() }
     }
 
+    /// Whether `range` is one existing key without a change from the revision `from` on. Its watch misses nothing if it skips
+    /// the trimmed history. A client's compaction and a restore still end such a watch, because clients rely on that.
+    pub(crate) fn is_unchanged_key(self, range: &KeyRange, from: Revision) -> bool {
+        let record = range.only_key().and_then(|key| self.get(key));
+        record.is_some_and(|record| record.mod_revision() < from)
+            && from > self.readable_from()
+            && Some(from) >= self.compacted()
+    }
+
     /// Whether `change` has left its key present. Adds its work to `visits`.
     pub fn is_put(self, change: KeyChange<'_>, visits: &mut usize) -> bool {
         change.is_put || self.version_at(change.key, change.revision, visits).is_some()
@@ -40,6 +50,9 @@ impl<'a> View<'a> {
         let from = watch.from.unwrap_or(self.revision().next()).max(Revision(1));
         if from > self.revision() {
             return Ok(ChangePage::new(Vec::new(), from, from_key.clone()));
+        }
+        if from <= self.oldest_revision() && self.is_unchanged_key(&watch.range, from) {
+            return Ok(ChangePage::new(Vec::new(), self.revision().next(), Bytes::new()));
         }
         // Only etcd's calls ask for signals, or in older nodes for leases. They may lack the previous values of their first revision.
         let of_oldest = self

@@ -158,7 +158,11 @@ impl Group {
         let first = watches.first(view);
         if self.next.0 < first {
             self.next = (first, Bytes::new());
-            let compacted = self.ids.iter().copied().filter(|id| watches.from(*id) < first).collect();
+            let has_gap = |id: &i64| {
+                let from = watches.from(*id);
+                from < first && !view.is_unchanged_key(watches.range(*id), from)
+            };
+            let compacted = self.ids.iter().copied().filter(has_gap).collect();
             return Searched { compacted, ..Searched::default() };
         }
         let (revision, key) = std::mem::replace(&mut self.next, (until.next(), Bytes::new()));

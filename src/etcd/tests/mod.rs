@@ -2,6 +2,7 @@
 
 mod leaderless;
 mod node;
+mod resuming;
 
 use std::time::Duration;
 
