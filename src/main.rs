@@ -13,6 +13,10 @@ fn main() -> ExitCode {
     // Without huge pages, the p99 of 64 writing clients falls to 0.59 times. An error only means that the kernel has no
     // huge pages.
     #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    if rustix::thread::transparent_huge_pages_are_disabled() != Ok(true)
+        && rustix::thread::disable_transparent_huge_pages(true).is_ok()
+    {
+        raftkv::cli::allow_huge_pages_in_commands();
+    }
     raftkv::cli::main(std::env::args_os(), raftkv_commit::commit!())
 }

@@ -64,6 +64,7 @@ use arguments::{login, usage};
 use backup::{restore, verify};
 use cluster::{member, ready, scrub, slow, snapshot, status, support, transfer};
 use coordination::supervision::watchdog;
+pub use coordination::user_command::allow_huge_pages_in_commands;
 use coordination::{lease, lock, watch};
 use data_dir::{inspect, recover};
 pub use exit::Exit;

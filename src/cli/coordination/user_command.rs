@@ -4,9 +4,30 @@ use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitCode, ExitStatus};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::Exit;
 use crate::output::complain;
+
+static ALLOWS_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
+
+/// The program calls this if it has turned huge pages off for itself. A child inherits that setting, and would run more slowly than
+/// it does from a shell.
+pub fn allow_huge_pages_in_commands() {
+    ALLOWS_HUGE_PAGES.store(true, Ordering::Relaxed);
+}
+
+fn spawn(command: &mut Command) -> std::io::Result<Child> {
+    #[cfg(target_os = "linux")]
+    if ALLOWS_HUGE_PAGES.load(Ordering::Relaxed) {
+        // The same call has succeeded at the start, and a failure would only cost speed.
+        let _ = rustix::thread::disable_transparent_huge_pages(false);
+        let child = command.spawn();
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+        return child;
+    }
+    command.spawn()
+}
 
 /// `words` are the program and its arguments. No shell reads them.
 pub fn of(words: &[OsString]) -> Command {
@@ -18,7 +39,7 @@ pub fn of(words: &[OsString]) -> Command {
 
 /// Starts the command, or reports why it can't start.
 pub fn start(command: &mut Command) -> Result<Child, Exit> {
-    command.spawn().map_err(|error| {
+    spawn(command).map_err(|error| {
         let program = command.get_program().to_string_lossy();
         let is_file = program.contains('/') && std::path::Path::new(&*program).is_file();
         let hint = if is_file && error.kind() != ErrorKind::PermissionDenied {

@@ -163,3 +163,14 @@ fn a_lock_works_in_a_container_that_has_no_session_of_its_own() {
         assert!(output.status.success() && output.stdout == b"held\n", "{output:?}");
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_commands_of_a_lock_and_a_watch_get_the_huge_pages_of_their_shell() {
+    let site = crate::common::site::Site::prepare(1).start(&[]);
+    site.cluster.client().put("k", "v").unwrap();
+    let show = "sed -n /THP_enabled/p /proc/self/status";
+    for command in ["lock job", "watch k --from 1 --limit 1"] {
+        site.expect(&format!("raftkv {command} --timeout-ms 60000 -- {show}"), 0, &site.succeed(show));
+    }
+}
