@@ -4,12 +4,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftkv_base::api::Status;
+use raftkv_base::api::{ErrorCode, Status};
 use raftkv_base::{counted, mebibytes};
 use raftkv_client::{Client, Error, Seen};
 use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;
+use crate::exit::is_denial;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
 
@@ -27,7 +28,7 @@ Examples:
   raftkv scrub
   raftkv scrub --server 10.0.0.1:5001 --json
 
-Exit status: 0 no damage and no problems, 1 damage found or a node has problems, 3 a node can't be reached or did not \
+Exit status: 0 no damage and no problems, 1 refused, damage found or a node has problems, 3 a node can't be reached or did not \
 finish in time.")]
 pub struct ScrubArgs {
     #[command(flatten)]
@@ -38,6 +39,13 @@ pub struct ScrubArgs {
 struct NodeScrub {
     address: String,
     answer: Result<Status, Error>,
+}
+
+/// Why a node has given no result.
+enum ScrubFailure {
+    Request(Error),
+    /// The node has begun its check.
+    Unfinished(String),
 }
 
 pub fn run(args: ScrubArgs) -> Exit {
@@ -57,18 +65,23 @@ pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
     let client = &*client;
     let report = |asked: &NodeScrub| match finish(client, asked, until) {
         Ok((status, damaged)) => say(json, asked, &status, damaged),
-        Err(why) => fail(json, asked, &why),
+        Err(failure) => fail(json, asked, failure),
     };
     asked.iter().map(report).max().unwrap_or(Exit::Usage)
 }
 
 /// Waits until the node has finished its check. Returns its status, and the number of damaged places that it found.
-fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<(Status, u64), String> {
-    let before = asked.answer.as_ref().map_err(Error::why)?;
+fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<(Status, u64), ScrubFailure> {
+    let before = asked.answer.clone().map_err(ScrubFailure::Request)?;
+    let unfinished = |why| Err(ScrubFailure::Unfinished(why));
     loop {
-        let status = client.status(&asked.address).map_err(|error| error.why())?;
+        let status = match client.status(&asked.address) {
+            Ok(status) => status,
+            Err(error) if is_denial(&error) => return Err(ScrubFailure::Request(error)),
+            Err(error) => return unfinished(error.why()),
+        };
         if status.uptime < before.uptime {
-            return Err(format!("node {} restarted during its check; run the command again", status.id));
+            return unfinished(format!("node {} restarted during its check; run the command again", status.id));
         }
         if status.scrub.passes > before.scrub.passes {
             let damaged = status.scrub.damaged.saturating_sub(before.scrub.damaged);
@@ -76,11 +89,11 @@ fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<
         }
         if until.is_some_and(|until| Instant::now() >= until) {
             let (done, total) = (mebibytes(status.scrub.bytes_done), mebibytes(status.scrub.bytes_total));
-            return Err(format!("node {} has checked {done} of {total}, and continues by itself", status.id));
+            return unfinished(format!("node {} has checked {done} of {total}, and continues by itself", status.id));
         }
         let interrupt = client.settings().interrupt.as_ref();
         if interrupt.is_some_and(|interrupt| interrupt.load(Ordering::Relaxed)) {
-            return Err(format!("interrupted; node {} continues its check by itself", status.id));
+            return unfinished(format!("interrupted; node {} continues its check by itself", status.id));
         }
         std::thread::sleep(LOOK_AGAIN);
     }
@@ -118,20 +131,24 @@ fn verdict(status: &Status, damaged: u64) -> Exit {
     if damaged == 0 && status.problems.is_empty() { Exit::Done } else { Exit::Refused }
 }
 
-fn fail(json: bool, asked: &NodeScrub, why: &str) -> Exit {
-    match (json, &asked.answer) {
-        (false, _) => complain(&format!("{}: {why}", asked.address)),
-        (true, Err(error)) => {
-            let mut object = output::error_json(error);
-            object["address"] = json!(asked.address);
-            emit_json(&object);
+fn fail(json: bool, asked: &NodeScrub, failure: ScrubFailure) -> Exit {
+    let (mut object, why) = match &failure {
+        ScrubFailure::Request(error) => (output::error_json(error), error.why()),
+        ScrubFailure::Unfinished(why) => (json!({ "error": { "code": "timeout", "message": why } }), why.clone()),
+    };
+    if json {
+        if let Ok(status) = &asked.answer {
+            object["id"] = json!(status.id.get());
         }
-        (true, Ok(status)) => {
-            let error = json!({ "code": "timeout", "message": why });
-            emit_json(&json!({ "id": status.id.get(), "address": asked.address, "error": error }));
-        }
+        object["address"] = json!(asked.address);
+        emit_json(&object);
+    } else {
+        complain(&format!("{}: {why}", asked.address));
     }
-    Exit::Unreachable
+    match failure {
+        ScrubFailure::Request(error) if is_denial(&error) || error.is(ErrorCode::RateLimited) => Exit::Refused,
+        _ => Exit::Unreachable,
+    }
 }
 
 #[cfg(test)]

@@ -133,7 +133,8 @@ fn verdict(nodes: &[NodeFacts]) -> Exit {
         complain("the nodes demand a login; use --user root");
         return Exit::Refused;
     }
-    Exit::Unreachable
+    let is_refused = nodes.iter().any(|node| node.seen.status.as_ref().is_err_and(crate::exit::is_denial));
+    if is_refused { Exit::Refused } else { Exit::Unreachable }
 }
 
 fn is_denied<T>(answer: &Result<T, Error>) -> bool {

@@ -41,6 +41,16 @@ fn a_restore_keeps_users_roles_quotas_and_the_mode() {
 }
 
 #[test]
+fn a_missing_right_or_login_exits_as_a_refusal() {
+    let cluster = Processes::start(1);
+    protect(&cluster);
+    for line in ["scrub", "scrub --json", "snapshot", "slow", "status --latency", "transfer 1", "member remove 2"] {
+        Shell::of(&cluster, "shop").fail(line, 1, "shop");
+        Shell::anonymous(&cluster).fail(line, 1, "log");
+    }
+}
+
+#[test]
 fn a_new_node_waits_until_root_adds_it() {
     let mut cluster = Processes::start(1);
     let root = protect(&cluster);
