@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftkv_base::api::KeyRange;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
+use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, CHANGE_PAGE_CHANGES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Change, ChangePage, Revision, WatchPoll};
 
 use super::history::KeyChange;
@@ -79,7 +79,8 @@ impl<'a> View<'a> {
                 return Ok(ChangePage::new(changes, revision, Bytes::new()));
             }
             let key = Bytes::copy_from_slice(key);
-            if bytes >= CHANGE_PAGE_BYTES_MAX {
+            // Clients and peers of all versions refuse a page with more changes.
+            if bytes >= CHANGE_PAGE_BYTES_MAX || changes.len() == CHANGE_PAGE_CHANGES_MAX {
                 return Ok(ChangePage::new(changes, revision, key));
             }
             let current = self.version_at(&key, revision, visits).map(|version| version.record.found());

@@ -29,7 +29,7 @@ mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raftkv_base::limits::TRIM_VERSIONS_MAX;
+use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRIM_VERSIONS_MAX};
 use raftkv_base::{ChunkedQueue, KeyRange, Record, RecordParts, Revision};
 
 use self::labels::{Label, Labels};
@@ -345,6 +345,13 @@ impl History {
             .into_iter()
             .chain(creation.map(|creation| creation.revision))
             .min()
+    }
+
+    /// Whether `revision` deletes more keys than a transaction can, and the later revisions take less than `bytes_max`.
+    pub fn fits_after_large_delete(&self, revision: Revision, bytes_max: u64) -> bool {
+        let counts = self.count_until(revision);
+        let keys = counts.0 - self.count_until(revision.prev()).0;
+        keys > TRANSACTION_KEYS_MAX && self.bytes_after(revision, counts) < bytes_max
     }
 
     /// The revision up to which a trim drops `count` versions and creations at most, apart from those of that revision.

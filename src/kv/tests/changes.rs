@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftkv_base::limits::FRAME_BYTES_MAX;
-use raftkv_base::{Change, Found, KeyRange, Random, Watch, WatchPoll};
+use raftkv_base::{Change, Found, Instruction, KeyRange, Random, Routine, Watch, WatchPoll};
 
 use super::super::RevisionError;
 use super::*;
@@ -102,4 +102,16 @@ fn a_revision_that_is_larger_than_a_frame_comes_in_pages() {
         expected.len() == 20
             && watched(&store, Watch::default().from_revision(Revision(21)).with_previous()) == Ok(expected)
     );
+}
+
+#[test]
+fn only_a_large_delete_may_exceed_the_budget_of_the_history() {
+    let mut store = store();
+    store.on_level(raftkv_base::limits::ETCD_LEVEL);
+    (0..5000).for_each(|key| drop(store.apply(&put(key.to_string(), "v"))));
+    store.apply(&CommandKind::Routine(Routine::new(Instruction::Clear(KeyRange::default())).into()).into());
+    (0..2).for_each(|_| drop(store.apply(&put("later", vec![0; 2000]))));
+    let history = store.view().history().unwrap();
+    let fits = |revision, bytes_max| history.fits_after_large_delete(Revision(revision), bytes_max);
+    assert_eq!([fits(5001, 10_000), fits(5001, 1000), fits(5003, 10_000)], [true, false, false]);
 }

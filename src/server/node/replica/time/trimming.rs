@@ -90,11 +90,18 @@ impl Replica {
         let store = self.served.store();
         let (view, history) = (store.view(), store.view().history()?);
         let usual = history.trim_for(self.history_bytes_max(), expired_ms, proposed)?;
-        let Some(kept) = view.kept_for_compaction().into_iter().chain(view.held_from(self.clock.now_ms())).min() else {
-            return Some(usual);
-        };
-        let unneeded = Some(usual.min(kept)).filter(|oldest| *oldest > proposed.max(history.oldest()));
-        unneeded.or_else(|| history.trim_for(self.retained_bytes_max(), 0, proposed))
+        let held = view.held_from(self.clock.now_ms());
+        let Some(kept) = view.kept_for_compaction().into_iter().chain(held).min() else { return Some(usual) };
+        let if_new = |oldest: Revision| (oldest > proposed.max(history.oldest())).then_some(oldest);
+        if let Some(unneeded) = if_new(usual.min(kept)) {
+            return Some(unneeded);
+        }
+        let forced = history.trim_for(self.retained_bytes_max(), 0, proposed)?;
+        // One delete can exceed any budget, and its trim would end all watches of its keys. Its memory was data a moment ago.
+        let is_spared = self.has_memory()
+            && held.is_some_and(|held| held < forced)
+            && history.fits_after_large_delete(forced, self.retained_bytes_max());
+        if is_spared { if_new(forced.prev()) } else { Some(forced) }
     }
 
     /// Warns while the leader must soon drop revisions that a client has not compacted yet.
