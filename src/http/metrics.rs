@@ -144,8 +144,8 @@ impl Exposition {
 
     fn continuous_backup(&mut self, site: &Site) {
         self.head("backup_lag_seconds", "gauge", "Age of the latest moment that a continuous backup has stored.");
-        if let Some(lag) = site.served.backup_lag(raftkv_clock::now()) {
-            self.sample("backup_lag_seconds", "", format_args!("{:.3}", lag.as_secs_f64()));
+        if let Some(backup) = site.served.continuous_backup(raftkv_clock::now()) {
+            self.sample("backup_lag_seconds", "", format_args!("{:.3}", backup.lag.as_secs_f64()));
         }
     }
 

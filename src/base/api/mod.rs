@@ -38,7 +38,7 @@ pub use log::{LogPage, LogPoll};
 pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
 #[doc(hidden)]
 pub use paged_scan::{ListingRestarts, PagedScan};
-pub use reports::{OperationProgress, Report, StoredData, StoredSnapshot, TakenBackup};
+pub use reports::{ContinuousBackup, OperationProgress, Report, StoredData, StoredSnapshot, TakenBackup};
 #[doc(hidden)]
 pub use request::{Answer, MemberQuestion};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};

@@ -1,5 +1,7 @@
 //! The answers to [`super::Request::Storage`] and [`super::Request::Report`]: facts about one node for its operator.
 
+use std::time::Duration;
+
 use crate::{LogIndex, Revision};
 
 /// The data that a node stores, and the space that they take.
@@ -23,6 +25,33 @@ pub struct StoredData {
     /// The time at which the node's certificate expires, in ms since 1970. `None`: the node has no TLS.
     pub certificate_expires_ms: Option<u64>,
     pub progress: OperationProgress,
+    /// `None`: no continuous backup has polled this node since the node's start.
+    pub continuous_backup: Option<ContinuousBackup>,
+}
+
+/// The service of a continuous backup, as one node knows it. The service polls one node at a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ContinuousBackup {
+    /// The time since the last poll.
+    pub since_poll: Duration,
+    /// The age of the latest moment that the service has stored.
+    pub lag: Duration,
+}
+
+impl ContinuousBackup {
+    /// A service polls at least once a second, and leaves a frozen node after 2 s.
+    const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+    #[doc(hidden)]
+    pub fn new(since_poll: Duration, lag: Duration) -> ContinuousBackup {
+        ContinuousBackup { since_poll, lag }
+    }
+
+    /// Whether the service has polled this node within the last seconds.
+    pub fn is_running(&self) -> bool {
+        self.since_poll < ContinuousBackup::POLL_PAUSE_MAX
+    }
 }
 
 /// How far each long operation of a node is, in percent. `None`: the operation does not run.

@@ -958,6 +958,18 @@ pub struct Storage {
     pub certificate_expires_ms: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "9")]
     pub progress: ::core::option::Option<Progress>,
+    /// Absent: no continuous backup has polled this node since the node's start.
+    #[prost(message, optional, tag = "10")]
+    pub continuous_backup: ::core::option::Option<ContinuousBackup>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ContinuousBackup {
+    /// The time since the last poll of the service.
+    #[prost(uint64, tag = "1")]
+    pub since_poll_ms: u64,
+    /// The age of the latest moment that the service has stored.
+    #[prost(uint64, tag = "2")]
+    pub lag_ms: u64,
 }
 /// How far each long operation of a node is, in percent. Absent: the operation does not run.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -6,10 +6,10 @@ use super::convert::node_id;
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::api::{
-    Latency, Leader, OperationProgress, PeerStatus, Percentiles, Report, ScrubStatus, StageLatency, Status, StoredData,
-    StoredSnapshot, TakenBackup,
+    ContinuousBackup, Latency, Leader, OperationProgress, PeerStatus, Percentiles, Report, ScrubStatus, StageLatency,
+    Status, StoredData, StoredSnapshot, TakenBackup,
 };
-use crate::{LogIndex, NodeId, Revision, Role, Stage, Term};
+use crate::{LogIndex, NodeId, Revision, Role, Stage, Term, whole_ms};
 
 pub fn status_to_proto(status: &Status) -> proto::Status {
     let peers = status.peers.iter().map(|peer| proto::PeerStatus {
@@ -176,6 +176,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         data_bytes_max,
         certificate_expires_ms,
         progress: OperationProgress { snapshot: writing, backup: reading, install, defragmentation },
+        continuous_backup,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
@@ -200,6 +201,10 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         data_bytes_max,
         certificate_expires_ms,
         progress,
+        continuous_backup: continuous_backup.map(|ContinuousBackup { since_poll, lag }| proto::ContinuousBackup {
+            since_poll_ms: whole_ms(since_poll),
+            lag_ms: whole_ms(lag),
+        }),
     }
 }
 
@@ -214,6 +219,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         data_bytes_max,
         certificate_expires_ms,
         progress,
+        continuous_backup,
     } = *said;
     let progress = progress.map_or_else(
         OperationProgress::default,
@@ -246,6 +252,9 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         data_bytes_max,
         certificate_expires_ms,
         progress,
+        continuous_backup: continuous_backup.map(|proto::ContinuousBackup { since_poll_ms, lag_ms }| {
+            ContinuousBackup::new(Duration::from_millis(since_poll_ms), Duration::from_millis(lag_ms))
+        }),
     }
 }
 

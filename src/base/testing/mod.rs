@@ -318,6 +318,9 @@ fn storage(random: &mut Random) -> StoredData {
     (*log_bytes, *data_bytes, *data_bytes_max) = (number(random), number(random), number(random));
     (*disk_free, *disk_total) = (maybe(random, number), maybe(random, number));
     made.certificate_expires_ms = maybe(random, number);
+    made.continuous_backup = maybe(random, |random| {
+        crate::api::ContinuousBackup::new(Duration::from_millis(number(random)), Duration::from_millis(number(random)))
+    });
     let OperationProgress { snapshot, backup, install, defragmentation } = &mut made.progress;
     for percent in [snapshot, backup, install, defragmentation] {
         *percent = maybe(random, |random| random.below(101) as u32);

@@ -39,7 +39,7 @@ use std::time::Duration;
 use parking_lot::{MappedRwLockReadGuard, Mutex};
 use raftkv_auth::Access;
 use raftkv_base::access::{AccessMode, Caller, Needs};
-use raftkv_base::api::{Error, Leader, Reply, Request};
+use raftkv_base::api::{ContinuousBackup, Error, Leader, Reply, Request};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Moment, Record, Revision, Term};
 use raftkv_kv::{Store, View};
@@ -117,9 +117,10 @@ impl Served {
         *self.backup_lag.lock() = Some((now, lag));
     }
 
-    /// The age of the latest moment that a continuous backup has stored, as far as this node knows.
-    pub fn backup_lag(&self, now: Moment) -> Option<Duration> {
-        self.backup_lag.lock().map(|(polled, lag)| lag.saturating_add(now.since(polled)))
+    /// `None`: no continuous backup has polled this node since its start.
+    pub fn continuous_backup(&self, now: Moment) -> Option<ContinuousBackup> {
+        let (polled, lag) = (*self.backup_lag.lock())?;
+        Some(ContinuousBackup::new(now.since(polled), lag.saturating_add(now.since(polled))))
     }
 
     // ---- consensus -------------------------------------------------------------------------------------------

@@ -1,10 +1,10 @@
 //! The lines of `raftkv status` about stored data: the snapshot, the log, the data, the disk and the long operations of each
-//! node, and the last backup of the cluster.
+//! node, and the backups of the cluster.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftkv_base::api::{ErrorCode, StoredData, StoredSnapshot, TakenBackup};
-use raftkv_base::{NodeId, mebibytes};
+use raftkv_base::api::{ContinuousBackup, ErrorCode, StoredData, StoredSnapshot, TakenBackup};
+use raftkv_base::{NodeId, mebibytes, whole_ms};
 use raftkv_client::{Census, Client, Seen};
 use raftkv_http::json::{backup_json, storage_json};
 use serde_json::{Value, json};
@@ -69,6 +69,12 @@ impl Stored<'_> {
         backups.max_by_key(|(_, backup)| backup.ended_ms)
     }
 
+    /// The continuous backup, and the node that it has polled last.
+    fn continuous_backup(&self) -> Option<(Option<NodeId>, ContinuousBackup)> {
+        let known = self.known().filter_map(|(seen, storage)| Some((seen.id, storage.continuous_backup?)));
+        known.min_by_key(|(_, backup)| backup.since_poll)
+    }
+
     /// The lines after the table of nodes. Empty if no node knows its storage.
     pub fn lines(&self, now: SystemTime) -> String {
         let mut rows = vec![["ID", "SNAPSHOT", "LOG", "DATA", "DATA MAX", "DISK FREE"].map(String::from)];
@@ -84,6 +90,13 @@ impl Stored<'_> {
             None if rows.len() > self.nodes.len() => "none".to_string(),
             None => "none that these nodes know of".to_string(),
         };
+        let continuous = match self.continuous_backup() {
+            Some((_, backup)) if backup.is_running() => format!("running, lag {}", brief_span(backup.lag)),
+            Some((_, ContinuousBackup { since_poll, lag, .. })) => {
+                format!("not running, last seen {} ago, lag {}", brief_span(since_poll), brief_span(lag))
+            }
+            None => "none that these nodes know of".to_string(),
+        };
         let expiry = |(seen, storage): (&Seen, &StoredData)| {
             Some(format!(
                 "certificate of node {}: expires {}\n",
@@ -92,7 +105,7 @@ impl Stored<'_> {
             ))
         };
         let notes: String = self.known().filter_map(expiry).chain(self.known().filter_map(progress)).collect();
-        format!("\n{}\nlast backup: {backup}\n{notes}", aligned(&rows))
+        format!("\n{}\ncontinuous backup: {continuous}\nlast backup: {backup}\n{notes}", aligned(&rows))
     }
 
     /// Adds the same facts to the JSON of the census.
@@ -110,6 +123,12 @@ impl Stored<'_> {
             last
         });
         census["last_backup"] = json!(last);
+        census["continuous_backup"] = json!(self.continuous_backup().map(|(node, backup)| json!({
+            "running": backup.is_running(),
+            "lag_ms": whole_ms(backup.lag),
+            "since_poll_ms": whole_ms(backup.since_poll),
+            "node": node.map(NodeId::get),
+        })));
     }
 }
 
@@ -220,6 +239,7 @@ ID  SNAPSHOT   LOG     DATA     DATA MAX  DISK FREE
 1   8m32s ago  96 MiB  0.5 MiB  3072 MiB  120 GiB
 2   none       96 MiB  0.5 MiB  -         -
 
+continuous backup: none that these nodes know of
 last backup: 12s ago, revision 1500, from node 2
 "
         );
@@ -238,6 +258,21 @@ last backup: 12s ago, revision 1500, from node 2
         assert_eq!(last(vec![(&seen[0], Some(storage(None)))]).as_deref(), Some("last backup: none"));
         let some = last(vec![(&seen[0], Some(storage(None))), (&seen[1], None)]);
         assert_eq!(some.as_deref(), Some("last backup: none that these nodes know of"));
+    }
+
+    #[test]
+    fn the_latest_poll_tells_whether_the_continuous_backup_runs() {
+        let seen = [node(1, Role::Leader, 4), node(2, Role::Follower, 4)];
+        let polled = |seconds| {
+            let mut stored = storage(None);
+            stored.continuous_backup =
+                Some(ContinuousBackup::new(Duration::from_secs(seconds), Duration::from_secs(seconds + 2)));
+            Some(stored)
+        };
+        for (seconds, expected) in [(1, ": running, lag 3s\n"), (9, ": not running, last seen 9s ago, lag 11s\n")] {
+            let stored = Stored { nodes: vec![(&seen[0], polled(50)), (&seen[1], polled(seconds))], is_denied: false };
+            assert!(stored.lines(at_ms(0)).contains(expected), "{}", stored.lines(at_ms(0)));
+        }
     }
 
     #[test]

@@ -55,7 +55,7 @@ impl Replica {
         if let Request::Snapshot { at_least } = request {
             return self.on_snapshot_request(now, waiter, at_least, effects);
         }
-        if let Some(request) = self.for_background(&request, waiter.caller()) {
+        if let Some(request) = self.for_background(now, &request, waiter.caller()) {
             return self.ask_background(now, waiter, request, effects);
         }
         if request.is_for_backup() {
@@ -259,7 +259,7 @@ impl Replica {
         } else if let Request::Snapshot { at_least } = request {
             self.on_snapshot_request(now, waiter, at_least, effects);
         } else if let Request::Storage | Request::Slow(SlowCommand::List) = request
-            && let Some(asked) = self.for_background(&request, waiter.caller())
+            && let Some(asked) = self.for_background(now, &request, waiter.caller())
         {
             self.ask_background(now, waiter, asked, effects);
         } else if request.is_for_backup()
@@ -267,7 +267,7 @@ impl Replica {
                 request,
                 Request::Login(_) | Request::HashPassword(_) | Request::OfMember { .. } | Request::WatchSet(_)
             )
-            || self.for_background(&request, waiter.caller()).is_some()
+            || self.for_background(now, &request, waiter.caller()).is_some()
         {
             reply::answer(waiter, reply::only_for_own_clients(self.leader()), &mut effects.net);
         } else if self.lacks_snapshot() {

@@ -32,22 +32,23 @@ pub(crate) struct NodeRequests {
 
 impl Replica {
     /// Returns what the background thread needs for the request. `None`: another thread answers it.
-    pub(crate) fn for_background(&self, request: &Request, caller: Caller) -> Option<NodeRequest> {
+    pub(crate) fn for_background(&self, now: Moment, request: &Request, caller: Caller) -> Option<NodeRequest> {
         match *request {
             Request::ImageChunk { image, chunk } => Some(NodeRequest::ImageChunk { image, chunk }),
-            Request::Storage => Some(NodeRequest::Storage(Box::new(self.data_in_memory()))),
+            Request::Storage => Some(NodeRequest::Storage(Box::new(self.data_in_memory(now)))),
             Request::Report => Some(NodeRequest::Report),
             Request::Slow(command) => Some(NodeRequest::Slow { command, caller }),
             _ => None,
         }
     }
 
-    fn data_in_memory(&self) -> StoredData {
+    fn data_in_memory(&self, now: Moment) -> StoredData {
         let mut stored = StoredData::default();
         stored.data_bytes = self.data_bytes();
         stored.data_bytes_max = self.data_bytes_max();
         stored.progress.install = self.incomplete_state().map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmented_percent();
+        stored.continuous_backup = self.served.continuous_backup(now);
         stored
     }
 
