@@ -59,6 +59,8 @@ pub mod record;
 #[doc(hidden)]
 pub mod redis;
 #[doc(hidden)]
+pub mod restored_revision;
+#[doc(hidden)]
 pub mod role;
 #[doc(hidden)]
 pub mod routine;

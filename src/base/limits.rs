@@ -111,7 +111,7 @@ pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;
-/// With a plausible clock, it begins at this many revisions for each ms since 1970. No cluster writes as often as this.
+/// If the backup is ahead of the usual first revision, the cluster begins at this many revisions for each ms since 1970.
 pub const RESTORE_REVISIONS_PER_MS: u64 = 1000;
 /// Longest key, in bytes. Recovery and apply check it, too. Reached: `key_too_large`.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
@@ -271,7 +271,8 @@ pub const STAMP_INTERVAL_MAX: Duration = Duration::from_secs(10);
 pub const LOCK_NAME_BYTES_MAX: usize = 1024;
 /// Longest wait of a poll. Reached: the answer is an empty page.
 pub const POLL_WAIT_MAX: Duration = Duration::from_secs(30);
-/// A page of changes ends between two revisions, by the limits of a scan. Only at this size, it ends within a revision.
+/// A page of changes ends between two revisions, by the limits of a scan. It ends within a revision only at this size, or at
+/// [`CHANGE_PAGE_CHANGES_MAX`].
 pub const CHANGE_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most watches that one request adds to a set of watches, and most that it removes.
 pub const WATCH_SET_CALL_WATCHES_MAX: usize = 1024;

@@ -6,6 +6,8 @@
 //! | `service` | `--every`: makes backups for as long as it runs |
 //! | `continuous` | `--follow`: keeps a base and every later change, and restores any moment |
 //! | `names` | the names of the service's files |
+//! | `directory`, `inventory` | notice that a service has lost its directory, or a file |
+//! | `relogin` | reads the secret of a service again |
 //!
 //! `verify` and `restore` hold the commands with these names. `file` opens a backup for them, and `crypt` has the keys
 //! of encrypted backups. `etcd` converts a snapshot of etcd, and `hash` checks the end of a file of `etcdctl snapshot save`.
@@ -13,10 +15,13 @@
 pub(crate) mod continuous;
 mod copy;
 pub(crate) mod crypt;
+mod directory;
 mod etcd;
 pub(crate) mod file;
 mod hash;
+mod inventory;
 mod names;
+mod relogin;
 pub(crate) mod restore;
 mod service;
 pub(crate) mod verify;
@@ -29,10 +34,11 @@ use clap::{ArgGroup, Args};
 use continuous::{CHANGES_BYTES_MIN, Schedule};
 use copy::{Begun, Failure, begin_again};
 use crypt::{Encryption, KeyArgs};
+use directory::LockedDirectory;
 use raftkv_base::{LogIndex, Revision, counted};
 use raftkv_client::Client;
 use serde_json::{Value, json};
-use service::Service;
+use service::{Service, ServiceSetup};
 
 use super::Exit;
 use super::arguments::client::{TransferArgs, time_within};
@@ -67,7 +73,7 @@ Examples:
 raftkv manual backups explains the service, encryption, and how to restore.
 
 Exit status: 0 the backup is complete and durable, 1 it can't be written, 3 no node can give it. With --every or --follow: 0 \
-the service was stopped by a signal.")]
+the service was stopped by a signal, 1 it can't start or log in.")]
 pub struct BackupArgs {
     /// The new file. `-` writes to standard output
     #[arg(required_unless_present = "service", conflicts_with = "service")]
@@ -174,13 +180,19 @@ pub fn run(args: BackupArgs) -> Exit {
     };
     let mut client = args.cluster.client(&interrupt);
     let (json, keep) = (args.json, args.keep);
-    if let Some(directory) = args.follow {
+    let follows = args.follow.is_some();
+    if let Some(path) = args.follow.or(args.directory) {
+        let option = if follows { "--follow" } else { "--directory" };
+        let Ok(directory) = LockedDirectory::open(option, path).inspect_err(|why| complain(why)) else {
+            return Exit::Refused;
+        };
+        service::logger().init();
+        let setup = ServiceSetup { client, encryption, interrupt, directory, json };
         let every = args.every.unwrap_or(BASE_INTERVAL);
-        let schedule = Schedule { every, keep, changes_bytes_min: args.changes_bytes_min };
-        return continuous::follow(client, encryption, interrupt, &directory, schedule, json);
-    }
-    if let (Some(every), Some(directory)) = (args.every, args.directory) {
-        return Service { client, encryption, interrupt, directory, every, keep, json }.run();
+        if follows {
+            return continuous::follow(setup, Schedule { every, keep, changes_bytes_min: args.changes_bytes_min });
+        }
+        return Service::new(setup, every, keep).run();
     }
     let Some(destination) = destination else { return Exit::Usage };
     let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };

@@ -11,6 +11,7 @@ use raftkv_base::past::{
     Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastEnd, PastQuery,
     VersionPage,
 };
+use raftkv_base::restored_revision::is_restored_after;
 use raftkv_base::{KeyRange, Order, Revision};
 
 use super::expiry::tables::KeyEnd;
@@ -100,7 +101,7 @@ impl<'a> View<'a> {
                 DatedRevision::Ambiguous { first, last: before(labels.label_after(label.from)) }
             }
             Some(_) if first >= history.oldest() => DatedRevision::Found(first),
-            None if self.is_unchanged_until(history, first) && !self.is_restored_after(date_ms) => {
+            None if self.is_unchanged_until(history, first) && !is_restored_after(self.readable_from(), date_ms) => {
                 DatedRevision::Found(first)
             }
             _ => DatedRevision::TooOld { oldest_date_ms: labels.iter_from(0).next().and_then(date_of) },
@@ -110,11 +111,6 @@ impl<'a> View<'a> {
     /// Whether the state at `revision` is the one with which the cluster has begun.
     fn is_unchanged_until(self, history: &History, revision: Revision) -> bool {
         history.oldest() == self.readable_from() && history.first_change().is_none_or(|first| first > revision)
-    }
-
-    /// A restore takes the microseconds since 1970 as the first revision.
-    fn is_restored_after(self, date_ms: u64) -> bool {
-        self.readable_from().0 / 1000 > date_ms
     }
 
     fn differences(

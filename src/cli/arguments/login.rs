@@ -19,6 +19,8 @@ pub const NEW_PASSWORD_VARIABLE: &str = "RAFTKV_NEW_PASSWORD";
 
 /// A command may make several clients, but it asks for the password once.
 static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
+/// The options that have given [`CREDENTIALS`].
+static OPTIONS: OnceLock<LoginArgs> = OnceLock::new();
 
 #[derive(Args, Clone, Debug)]
 pub struct LoginArgs {
@@ -50,6 +52,7 @@ pub fn read_credentials(mut matches: &ArgMatches) -> Result<(), String> {
     }
     if let Some(credentials) = args.credentials()? {
         CREDENTIALS.get_or_init(|| credentials);
+        OPTIONS.get_or_init(|| args);
     }
     Ok(())
 }
@@ -57,6 +60,14 @@ pub fn read_credentials(mut matches: &ArgMatches) -> Result<(), String> {
 /// The result of [`read_credentials`].
 pub fn credentials() -> Option<Credentials> {
     CREDENTIALS.get().cloned()
+}
+
+/// Reads the file of the secret again. `None`: the secret has another source, or its file is unusable now. A pipe is no such file,
+/// because a second read could block.
+pub fn reread_credentials() -> Option<Credentials> {
+    let options = OPTIONS.get()?;
+    let file = options.token_file.as_ref().or(options.password_file.as_ref())?;
+    file.is_file().then(|| options.credentials())?.ok()?
 }
 
 /// The user's command gets no secret. It gets the name, so that a `raftkv` within it does not miss the user's home unnoticed.

@@ -18,16 +18,20 @@
 //! | `changes` | the format of a file of changes |
 //! | `base` | writes a base on a thread, and opens one |
 //! | `journal` | appends to the changes of a chain, and finds their end after a restart |
+//! | `continuity` | reads how far the files of a chain reach |
 //! | `follow` | the loop of the service |
 //! | `replay` | applies changes to a base |
 //! | `search` | finds and builds the state of one moment |
+//! | `lost_access` | the changes of users that an earlier moment lacks |
 //! | `verification` | `raftkv verify`: the spans, the gaps and the damage |
 
 mod base;
 mod catalog;
 mod changes;
+mod continuity;
 mod follow;
 mod journal;
+mod lost_access;
 mod replay;
 mod search;
 mod verification;
@@ -36,7 +40,7 @@ use std::path::Path;
 
 pub use follow::{CHANGES_BYTES_MIN, Schedule, follow};
 pub use replay::Position;
-pub(crate) use search::state_at;
+pub(crate) use search::{Purpose, state_at};
 pub use verification::verify;
 
 /// `-` is standard input, even if a directory has this name.

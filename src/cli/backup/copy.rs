@@ -15,6 +15,7 @@ use raftkv_disk::{ChunkContent, ImageError, ImageHead, ImageKind, ImageReader, r
 use super::super::Exit;
 use super::super::output::{error_json, is_from_older_node, local_error_json, sentence};
 use super::crypt::Encryption;
+use crate::exit::is_denial;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::{Progress, Waiting};
 
@@ -24,7 +25,7 @@ const BEGIN_AGAIN_MAX: usize = 5;
 /// Why there is no backup.
 #[derive(Debug)]
 pub enum Failure {
-    /// No node has begun an image.
+    /// No node has begun an image, or the user may no longer read it.
     NoImage(Error),
     /// The node that gave the image failed in the middle. Another one may give it.
     Node {
@@ -58,6 +59,10 @@ impl Failure {
             Failure::Output(_) => Exit::Refused,
             Failure::Node { .. } | Failure::Interrupted => Exit::Unreachable,
         }
+    }
+
+    pub fn is_login_refusal(&self) -> bool {
+        matches!(self, Failure::NoImage(error) if error.is_login_refusal())
     }
 
     pub fn sentence(&self) -> String {
@@ -211,6 +216,7 @@ fn name_of(shown: &str, id: ClusterId) -> String {
 fn broken(image: &Image, error: &Error) -> Failure {
     match error {
         Error::Interrupted => Failure::Interrupted,
+        error if is_denial(error) => Failure::NoImage(error.clone()),
         error => Failure::Node { address: image.address().to_string(), why: error.why() },
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use raftkv_disk::{EtcdImage, ImageError, ImageHead, ImageReader, begins_like_etcd};
 
-use super::continuous::{self, Position};
+use super::continuous::{self, Position, Purpose};
 use super::crypt::{self, KeyArgs};
 use super::etcd;
 use super::hash::{HashChecked, has_hash};
@@ -55,8 +55,19 @@ impl Refusal {
 }
 
 impl BackupFile {
-    /// Like [`BackupFile::open`], but also takes the directory of a continuous backup, and builds its state at `when`.
+    /// [`BackupFile::open_for`] a command that reads only keys.
     pub fn open_at(
+        path: &Path,
+        when: Option<When>,
+        keys: &KeyArgs,
+        temporary_folder: &Path,
+    ) -> Result<BackupFile, Refusal> {
+        BackupFile::open_for(Purpose::Keys, path, when, keys, temporary_folder)
+    }
+
+    /// Like [`BackupFile::open`], but also takes the directory of a continuous backup, and builds its state at `when`.
+    pub fn open_for(
+        purpose: Purpose,
         path: &Path,
         when: Option<When>,
         keys: &KeyArgs,
@@ -70,7 +81,7 @@ impl BackupFile {
             }
             return BackupFile::open(path, keys, temporary_folder);
         }
-        let (store, position) = continuous::state_at(path, keys, when)?;
+        let (store, position) = continuous::state_at(path, keys, when, purpose)?;
         let source: Box<dyn Read + Send> = Box::new(position.image_of(&store));
         let image = ImageReader::open(source).map_err(|error| Refusal::new(&name, &error))?;
         Ok(BackupFile { name, bytes: 0, image, etcd: None, position: Some(position) })

@@ -8,20 +8,40 @@ use clap::Args;
 use raftkv_args::addresses::{Address, parse_id};
 use raftkv_base::access::AccessMode;
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
-use raftkv_base::{NodeId, counted};
+use raftkv_base::restored_revision::{RevisionFloor, SHORT_REVISION_MAX};
+use raftkv_base::{NodeId, Revision, counted};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{DataDir, NewDirectory, RestoreError, Restored, Restoring, WalSettings, Wanted};
 use serde_json::json;
 
-use super::continuous::Position;
+use super::continuous::{Position, Purpose};
 use super::crypt::KeyArgs;
 use super::file::{BackupFile, FromEtcd, Refusal};
 use crate::Exit;
+use crate::arguments::client::number_within;
 use crate::input::interrupt::Interrupt;
 use crate::node::args::check_cluster_name;
 use crate::output::progress::Progress;
 use crate::output::{complain, confirm, emit, emit_json, local_error_json, shell_word};
 use crate::when::When;
+
+/// etcd's clients take revisions as signed numbers, and the new cluster needs room for its writes.
+const REVISION_ABOVE_MAX: u64 = 1 << 62;
+
+// The option that `restore` shares with `recover`. This is no doc comment, because clap would show it as their description.
+#[derive(Args, Debug)]
+pub struct RevisionArgs {
+    /// Begin above this revision, the highest that clients may have seen. Needed if version 0.3.0 or older has restored the cluster
+    /// since these data were written
+    #[arg(long, value_name = "N", value_parser = number_within(0..=REVISION_ABOVE_MAX), allow_negative_numbers = true)]
+    revision_above: Option<u64>,
+}
+
+impl RevisionArgs {
+    pub fn floor(&self) -> RevisionFloor {
+        RevisionFloor { now_ms: unix_ms(SystemTime::now()), above: Revision(self.revision_above.unwrap_or(0)) }
+    }
+}
 
 /// Makes the data directory of a new cluster of one node from a backup
 #[derive(Args, Debug)]
@@ -63,6 +83,9 @@ pub struct RestoreArgs {
     cluster: Option<String>,
 
     #[command(flatten)]
+    revision: RevisionArgs,
+
+    #[command(flatten)]
     keys: KeyArgs,
 
     /// Print the result as one JSON object
@@ -99,7 +122,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     // This comes first, because it needs no passphrase.
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     let interrupted = || refused("interrupted; nothing was restored".to_string());
-    let opened = BackupFile::open_at(&args.file, args.to, &args.keys, &args.data_dir);
+    let opened = BackupFile::open_for(Purpose::Restore, &args.file, args.to, &args.keys, &args.data_dir);
     let BackupFile { name: file, bytes, image, etcd, position } =
         opened.map_err(|refusal| if interrupt.is_set() { interrupted() } else { refusal })?;
     let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());
@@ -114,8 +137,11 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     let address = args.address.to_string();
     // The log stays empty here. The first start gives it a segment of the size in its own options.
     let settings = WalSettings { segment_bytes: SEGMENT_BYTES_MIN, ..WalSettings::default() };
-    let restoring = Restoring::begin(image, data_dir, &address, settings, unix_ms(SystemTime::now()));
-    let restored = restoring
+    let mut floor = args.revision.floor();
+    if let Some(position) = &position {
+        floor.above = floor.above.max(position.highest_revision);
+    }
+    let restored = Restoring::begin(image, data_dir, &address, settings, floor)
         .and_then(|restoring| finish(restoring, 2 * bytes, Progress::new("restore"), interrupt))
         .map_err(failed)?;
     directory.publish().map_err(|error| refused(error.to_string()))?;
@@ -139,6 +165,11 @@ pub fn finish(
                 complain(
                     "authentication is on in the new cluster, with the users and passwords of the old one; start its nodes \
                      with --certs unless they listen on loopback. For a lost password, see raftkv manual users",
+                );
+            }
+            if restored.revision > SHORT_REVISION_MAX {
+                complain(
+                    "the new revisions have more than 14 digits, which clients in Lua round; see raftkv manual backups",
                 );
             }
             return Ok(restored);

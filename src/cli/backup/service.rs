@@ -4,10 +4,12 @@
 //! |---|---|
 //! | a backup is complete, read back, and confirmed by the node | the oldest backups of the same cluster are removed |
 //! | a backup fails | the log says why; the next attempt follows within a minute, and nothing is removed |
+//! | the newest backup or the directory is lost | the log says so; a backup begins as soon as the directory exists |
+//! | a login fails | the service reads its secret again, and ends if the next login fails too |
 //! | the service starts again | the next backup begins when the last one is as old as the interval |
 //! | SIGTERM, SIGINT or SIGHUP | the half-written backup is removed, and the process ends with status 0 |
 
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,9 +18,12 @@ use log::LevelFilter;
 use raftkv_client::{Client, Patience};
 
 use super::super::Exit;
-use super::super::output::{complain, emit_json};
+use super::super::output::emit_json;
 use super::copy::{Begun, Failure, Tally, begin_again};
 use super::crypt::Encryption;
+use super::directory::{DirectoryState, LockedDirectory};
+use super::inventory::{CHECK_INTERVAL, Fingerprint, Inventory};
+use super::relogin::Relogin;
 use super::{Backup, names};
 use crate::input::interrupt::Interrupt;
 use crate::output::new_file::{IfExists, NewFile, remove_abandoned};
@@ -28,74 +33,121 @@ use crate::output::progress::Progress;
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 256 * 1024;
 
-pub struct Service {
+/// The parts that both kinds of services have.
+pub struct ServiceSetup {
     pub client: Client,
     pub encryption: Encryption,
     pub interrupt: Interrupt,
-    pub directory: PathBuf,
-    pub every: Duration,
-    /// `None` keeps all backups.
-    pub keep: Option<usize>,
+    pub directory: LockedDirectory,
     pub json: bool,
 }
 
+/// The reason for a backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    Start,
+    Interval,
+    /// The newest backup is lost.
+    Loss,
+}
+
+pub struct Service {
+    client: Client,
+    encryption: Encryption,
+    interrupt: Interrupt,
+    directory: LockedDirectory,
+    json: bool,
+    every: Duration,
+    /// `None` keeps all backups.
+    keep: Option<usize>,
+    inventory: Inventory,
+    /// The backup whose loss causes another one at once.
+    newest: Option<PathBuf>,
+}
+
 impl Service {
+    pub fn new(setup: ServiceSetup, every: Duration, keep: Option<usize>) -> Service {
+        let ServiceSetup { client, encryption, interrupt, directory, json } = setup;
+        let inventory = Inventory::default();
+        Service { client, encryption, interrupt, directory, json, every, keep, inventory, newest: None }
+    }
+
     pub fn run(mut self) -> Exit {
-        let _lock = match lock("--directory", &self.directory) {
-            Ok(lock) => lock,
-            Err(why) => {
-                complain(&why);
-                return Exit::Refused;
-            }
-        };
-        logger().init();
-        if let Err(error) = remove_abandoned(&self.directory, |name| names::parts(name).is_some()) {
+        if let Err(error) = remove_abandoned(self.directory.path(), |name| names::parts(name).is_some()) {
             log::warn!("a half-written backup of an earlier run can't be removed: {error}");
         }
-        let mut is_start = true;
+        for name in self.names().unwrap_or_default().iter().filter(|name| names::parts(name).is_some()) {
+            self.inventory.accept(&self.directory.path().join(name));
+        }
+        let mut occasion = Occasion::Start;
+        let mut relogin = Relogin::new();
         while !self.interrupt.is_set() {
             let begun = Instant::now();
-            let due = match begin_again(|why| log::warn!("{why}"), |failed| self.back_up(is_start, failed)) {
+            let due = match begin_again(|why| log::warn!("{why}"), |failed| self.back_up(occasion, failed)) {
                 Ok(pause) => {
-                    is_start = false;
+                    occasion = Occasion::Interval;
+                    relogin.on_success();
                     begun + pause
                 }
                 Err(Failure::Interrupted) => break,
+                Err(failure) if failure.is_login_refusal() => {
+                    if !relogin.prepare_retry(&failure, &mut self.client, &self.interrupt) {
+                        return failure.exit();
+                    }
+                    continue;
+                }
                 Err(failure) => {
                     let pause = self.every.min(RETRY_AFTER);
                     log::error!("no backup: {}; another attempt follows in {} s", failure.sentence(), pause.as_secs());
                     Instant::now() + pause
                 }
             };
-            self.wait_until(due);
+            if self.await_loss(due) {
+                occasion = Occasion::Loss;
+            }
         }
         log::info!("stopped");
         Exit::Done
     }
 
-    fn wait_until(&self, until: Instant) {
+    /// Checks the files until `until`. Returns true as soon as the service can replace a lost backup.
+    fn await_loss(&mut self, until: Instant) -> bool {
         let flag = self.interrupt.flag();
-        Patience { until, interrupt: Some(&flag) }.pause(until.saturating_duration_since(Instant::now()));
+        while Instant::now() < until && !self.interrupt.is_set() {
+            Patience { until, interrupt: Some(&flag) }.pause(CHECK_INTERVAL);
+            let Ok(state) = self.directory.check() else { continue };
+            let lost = self.inventory.take_lost();
+            if state == DirectoryState::Replaced || self.newest.as_ref().is_some_and(|newest| lost.contains(newest)) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Makes a backup, unless the service has just started and the last one is still young. Returns the time from the begin
     /// of this call to the next backup.
-    fn back_up(&mut self, is_start: bool, failed: &[String]) -> Result<Duration, Failure> {
+    fn back_up(&mut self, occasion: Occasion, failed: &[String]) -> Result<Duration, Failure> {
+        self.directory.check()?;
         let mut begun = Begun::begin(&mut self.client, failed)?;
         let series = names::series(&begun);
-        if let Some(age) = self.age_of_last(&series).filter(|age| is_start && *age < self.every) {
+        if occasion == Occasion::Start
+            && let Some((age, path)) = self.last_backup(&series).filter(|(age, _)| *age < self.every)
+        {
+            self.newest = Some(path);
             let left = self.every - age;
             log::info!("the last backup is {} s old; the next one follows in {} s", age.as_secs(), left.as_secs());
             return Ok(left);
         }
         let name = names::name(&series, &begun, !matches!(self.encryption, Encryption::None));
-        let path = self.directory.join(&name);
+        let path = self.directory.path().join(&name);
         let file = NewFile::create(&path, IfExists::Refuse)?;
         let progress = io::stderr().is_terminal().then(|| Progress::new("backup"));
         let tally = begun.write_to(file, &self.encryption, &self.interrupt, progress)?;
         let (bytes, checksum) = (tally.bytes, tally.checksum());
         tally.output.publish()?;
-        read_back(&path, checksum, &self.interrupt)?;
+        self.inventory.insert(&path, read_back(&path, checksum, &self.interrupt)?);
+        // A job that moves each backup to an archive must not cause backups without end.
+        self.newest = (occasion != Occasion::Loss).then(|| path.clone());
         let stored = Backup::new(path.display().to_string(), &begun, bytes);
         log::info!("{}", stored.sentence());
         if self.json {
@@ -110,26 +162,26 @@ impl Service {
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        let names = self.directory.read_dir()?.map(|entry| Ok(entry?.file_name().into_string().ok()));
+        let names = self.directory.path().read_dir()?.map(|entry| Ok(entry?.file_name().into_string().ok()));
         Ok(names.collect::<io::Result<Vec<_>>>()?.into_iter().flatten().collect())
     }
 
-    /// `None`: there is no backup of this cluster, or the clock was set back.
-    fn age_of_last(&self, series: &str) -> Option<Duration> {
+    /// Returns its age and its path. `None`: there is no backup of this cluster, or the clock was set back.
+    fn last_backup(&self, series: &str) -> Option<(Duration, PathBuf)> {
         let names = self.names().ok()?;
         let same = names.iter().filter(|name| names::parts(name).is_some_and(|(of, ..)| of == series));
-        let age = |name: &String| self.directory.join(name).metadata().ok()?.modified().ok()?.elapsed().ok();
-        same.filter_map(age).min()
+        let with_age = |path: PathBuf| Some((path.metadata().ok()?.modified().ok()?.elapsed().ok()?, path));
+        same.map(|name| self.directory.path().join(name)).filter_map(with_age).min()
     }
 
-    fn remove_outdated(&self, series: &str, new: &str) {
+    fn remove_outdated(&mut self, series: &str, new: &str) {
         let Some(keep) = self.keep else { return };
         let names = self.names().unwrap_or_else(|error| {
-            log::warn!("old backups stay, because {} can't be read: {error}", self.directory.display());
+            log::warn!("old backups stay, because {} can't be read: {error}", self.directory.path().display());
             Vec::new()
         });
         for name in names::outdated(names, series, new, keep) {
-            match std::fs::remove_file(self.directory.join(&name)) {
+            match self.inventory.remove_file(&self.directory.path().join(&name)) {
                 Ok(()) => log::info!("removed the old backup {name}"),
                 Err(error) => log::warn!("the old backup {name} can't be removed: {error}"),
             }
@@ -139,9 +191,10 @@ impl Service {
 
 /// Compares the file on the disk with what was written. Removes it if it differs, because it would take the place of an
 /// older and intact backup.
-pub fn read_back(path: &Path, written: u32, interrupt: &Interrupt) -> Result<(), Failure> {
+pub fn read_back(path: &Path, written: u32, interrupt: &Interrupt) -> Result<Fingerprint, Failure> {
+    let fingerprint = Fingerprint::of(path)?;
     let why = match checksum_on_disk(path, interrupt) {
-        Ok(read) if read == written => return Ok(()),
+        Ok(read) if read == written => return Ok(fingerprint),
         Err(Failure::Output(error)) => error.to_string(),
         Err(failure) => return Err(failure),
         Ok(_) => "it holds other bytes than were written".to_string(),
@@ -167,30 +220,6 @@ fn checksum_on_disk(path: &Path, interrupt: &Interrupt) -> Result<u32, Failure> 
     }
 }
 
-/// Two services in one directory would make twice as many backups, and remove each other's. The system releases the lock
-/// when this process ends.
-pub fn lock(option: &str, directory: &Path) -> Result<File, String> {
-    let wrong = |why: &str| Err(format!("{option} {}: {why}", directory.display()));
-    let opened = match File::open(directory) {
-        Ok(opened) => opened,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return wrong("there is no such directory; create it, or check whether its volume is mounted");
-        }
-        Err(error) => return wrong(&error.to_string()),
-    };
-    if !directory.is_dir() {
-        return wrong("this is no directory");
-    }
-    match opened.try_lock() {
-        Ok(()) => Ok(opened),
-        Err(TryLockError::WouldBlock) => wrong("another backup service uses it; give each service its own directory"),
-        Err(TryLockError::Error(error)) => {
-            complain(&format!("{} can't be locked ({error}); run only one backup service there", directory.display()));
-            Ok(opened)
-        }
-    }
-}
-
 /// Each line has the time in UTC and the level, like the log of a node.
 pub fn logger() -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
@@ -204,18 +233,6 @@ pub fn logger() -> env_logger::Builder {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_directory_has_room_for_one_service() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = lock("--directory", folder.path()).unwrap();
-        assert!(lock("--directory", folder.path()).unwrap_err().contains("another backup service"));
-        drop(first);
-        assert!(lock("--directory", folder.path()).is_ok());
-        assert!(lock("--directory", &folder.path().join("none")).unwrap_err().contains("create it"));
-        std::fs::write(folder.path().join("file"), "").unwrap();
-        assert!(lock("--directory", &folder.path().join("file")).unwrap_err().contains("no directory"));
-    }
 
     #[test]
     fn a_file_that_the_disk_has_changed_is_removed() {

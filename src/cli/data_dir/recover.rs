@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, ValueHint};
 use raftkv_base::api::ErrorCode;
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
+use raftkv_base::restored_revision::RevisionFloor;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
-use raftkv_clock::unix_ms;
 use raftkv_disk::{
     DataDir, Identity, ImageHead, ImageReader, ImageSource, OpenError, ReadSoFar, ReplacedDirectory, RestoreError,
     Restoring, WalSettings, Wanted,
@@ -18,7 +18,7 @@ use raftkv_server::node::survivor::{LostEntries, Survivor};
 
 use super::inspect::members_text;
 use crate::Exit;
-use crate::backup::restore::{finish, start_command};
+use crate::backup::restore::{RevisionArgs, finish, start_command};
 use crate::cluster::status::storage::ago;
 use crate::input::confirmation;
 use crate::input::interrupt::Interrupt;
@@ -66,6 +66,9 @@ pub struct RecoverArgs {
     /// Go on although the log is damaged, and give up the first lost entry and all after it
     #[arg(long)]
     accept_loss: bool,
+
+    #[command(flatten)]
+    revision: RevisionArgs,
 }
 
 pub fn run(args: &RecoverArgs) -> Exit {
@@ -94,7 +97,7 @@ fn recover(args: &RecoverArgs) -> Result<Exit, String> {
         confirmation::ask("Make a new cluster from this node?")?;
     }
     let interrupt = Interrupt::watch().map_err(|_| "nothing has changed".to_string())?;
-    let made = make_new(&directory, survivor, &old, &interrupt);
+    let made = make_new(&directory, survivor, &old, args.revision.floor(), &interrupt);
     if interrupt.is_set() {
         complain("interrupted; nothing has changed");
         drop(directory);
@@ -227,18 +230,18 @@ fn make_new(
     directory: &ReplacedDirectory,
     survivor: Survivor,
     old: &Identity,
+    floor: RevisionFloor,
     interrupt: &Interrupt,
 ) -> Result<(), RestoreError> {
     let Survivor { about, records, written_ms, .. } = survivor;
-    let now_ms = unix_ms(SystemTime::now());
     let address = address_of(&about.members.1, old.node);
-    let head = ImageHead { taken_ms: written_ms.unwrap_or(now_ms), cluster_name: old.cluster_name.clone() };
+    let head = ImageHead { taken_ms: written_ms.unwrap_or(floor.now_ms), cluster_name: old.cluster_name.clone() };
     let image = ImageReader::open(ImageSource::new(&head, about, records))?;
     let wanted = Wanted { node: old.node, cluster_name: old.cluster_name.clone() };
     let data_dir = DataDir::open(&directory.unfinished(), &wanted)?;
     // The log stays empty here. The first start gives it a segment of the size in its own options.
     let settings = WalSettings { segment_bytes: SEGMENT_BYTES_MIN, ..WalSettings::default() };
-    let restoring = Restoring::begin(image, data_dir, &address, settings, now_ms)?;
+    let restoring = Restoring::begin(image, data_dir, &address, settings, floor)?;
     finish(restoring, 0, Progress::new("recover"), interrupt).map(|_| ())
 }
 

@@ -9,7 +9,7 @@
 //! | last entry, feature level, cluster time | as in the image. The log begins after that entry |
 //! | cluster id | new, so that no node of the old cluster talks to this one |
 //! | members | the new node alone, with the id of its new directory |
-//! | revision | [`RESTORE_REVISIONS_PER_MS`] for each ms since 1970; with a wrong clock, [`RESTORE_REVISION_GAP`] above the image |
+//! | revision | far above that of the image: see [`RevisionFloor`] |
 //! | first readable revision | the new revision |
 //! | leases, lifetimes of keys | as in the image, with the time that they had left |
 //! | users, roles, quotas, the mode of authentication | as in the image |
@@ -25,7 +25,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_base::access::AccessMode;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::restored_revision::RevisionFloor;
 use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
 use raftkv_kv::Digest;
 use raftkv_raft::{Install, Persist, SnapshotPart};
@@ -74,16 +75,16 @@ pub struct Restoring<R: Read> {
 }
 
 impl<R: Read> Restoring<R> {
-    /// `data_dir` is new, and `address` is that of its node. `now_ms` is Unix time, in milliseconds.
+    /// `data_dir` is new, and `address` is that of its node.
     pub fn begin(
         image: ImageReader<R>,
         data_dir: DataDir,
         address: &str,
         settings: WalSettings,
-        now_ms: u64,
+        floor: RevisionFloor,
     ) -> Result<Restoring<R>, RestoreError> {
-        let gap = revision_gap(image.about().revision, image.head().taken_ms, now_ms);
-        let about = in_new_cluster(image.about(), gap, &data_dir, address)?;
+        let revision = floor.first_revision(image.about().revision, image.head().taken_ms);
+        let about = in_new_cluster(image.about(), revision, &data_dir, address)?;
         let log = data_dir.open_log(settings, &mut |_| {})?;
         let first = part_of(&about, 0, about.chunk().into());
         let mut incoming = log.snapshots.receive(&first)?;
@@ -142,7 +143,7 @@ fn part_of(about: &SnapshotAbout, offset: u64, data: Bytes) -> SnapshotPart {
 
 fn in_new_cluster(
     image: &SnapshotAbout,
-    gap: u64,
+    revision: Option<Revision>,
     data_dir: &DataDir,
     address: &str,
 ) -> Result<SnapshotAbout, RestoreError> {
@@ -154,8 +155,7 @@ fn in_new_cluster(
             image.level
         )));
     }
-    let gap = if holds(Guard::RestoredRevisionsNew) { gap } else { 0 };
-    let revision = image.revision.0.checked_add(gap).map(Revision);
+    let revision = if holds(Guard::RestoredRevisionsNew) { revision } else { Some(image.revision) };
     let revision = revision.ok_or_else(|| unsuitable(format!("no cluster reaches its revision {}", image.revision)))?;
     let cluster = match holds(Guard::RestoredClusterNew) {
         true => ClusterId(random_u128()?),
@@ -170,28 +170,4 @@ fn in_new_cluster(
         members: (image.members.0, Arc::new(members)),
         ..*image
     })
-}
-
-/// The distance from an image's revision to the first new one. A restore knows nothing of other restores, so only the time of
-/// day can order them. With a fixed gap, an older backup would begin below a cluster that was restored twice.
-fn revision_gap(image: Revision, taken_ms: u64, now_ms: u64) -> u64 {
-    const YEAR_2020_MS: u64 = 1_577_836_800_000;
-    let [by_age, by_clock] =
-        [now_ms.saturating_sub(taken_ms), now_ms].map(|ms| ms.saturating_mul(RESTORE_REVISIONS_PER_MS));
-    let is_clock_plausible = now_ms >= taken_ms.max(YEAR_2020_MS) && by_clock > image.0.saturating_add(by_age);
-    if is_clock_plausible { by_clock - image.0 } else { RESTORE_REVISION_GAP.saturating_add(by_age) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_old_backup_begins_above_a_cluster_that_was_restored_twice() {
-        let at = |minute: u64| 1_800_000_000_000 + minute * 60_000;
-        let restore = |image: u64, taken, now| image + revision_gap(Revision(image), at(taken), at(now));
-        let once = restore(7, 0, 1);
-        let twice = restore(once + 100, 2, 3);
-        assert!([once + 100, twice, twice + 100, restore(7, 0, 4)].is_sorted());
-    }
 }

@@ -79,7 +79,7 @@ fn one_survivor_becomes_a_cluster_that_other_nodes_join() {
     cluster.spawn(1);
     assert_has_all(&cluster, 1);
     let written = cluster.client_of(&[1], common::PATIENCE).put("after", "1").expect("the node leads alone");
-    assert!(written > Revision(RESTORE_REVISION_GAP), "{written}");
+    assert!(written > Revision(RESTORE_REVISION_GAP) && written.to_string().len() <= 14, "{written}");
 
     // Node 3 comes back with its old directory, and the new cluster refuses it.
     cluster.spawn(3);
@@ -189,4 +189,11 @@ fn a_running_node_of_the_old_cluster_keeps_a_recovery_from_beginning() {
     let why = refusal(recover(&directory, &["--yes"]));
     assert!(why.contains("node 3 still runs, and its log ends with entry"), "{why}");
     assert_eq!(tree(&directory), before);
+}
+
+#[test]
+fn a_recovery_begins_above_the_named_revision() {
+    let cluster = stopped();
+    let said = recovered(recover(&cluster.data_dir(1), &["--yes", "--revision-above", "700000000000000000"]));
+    assert!(said.contains("begins with revision 700"), "{said}");
 }

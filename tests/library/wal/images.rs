@@ -4,6 +4,7 @@
 use std::io::ErrorKind;
 
 use raftkv::base::limits::{RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
+use raftkv::base::restored_revision::RevisionFloor;
 use raftkv::base::{Command, InstanceId, NodeId, Operation, Record, Revision};
 use raftkv::disk::{
     DataDir, DiskOperation, ImageError, ImageHead, ImageReader, LoadedState, LoadingStep, MemoryDisk, OpenedLog,
@@ -48,7 +49,8 @@ fn restore(disk: &MemoryDisk, image: &[u8]) -> Result<Restored, RestoreError> {
 
 fn restore_at(now_ms: u64, disk: &MemoryDisk, image: &[u8]) -> Result<Restored, RestoreError> {
     let data_dir = DataDir::on(disk.attach(), &wanted(), InstanceId(5))?;
-    let mut restoring = Restoring::begin(ImageReader::open(image)?, data_dir, "seven:5001", settings(), now_ms)?;
+    let floor = RevisionFloor { now_ms, above: Revision::ZERO };
+    let mut restoring = Restoring::begin(ImageReader::open(image)?, data_dir, "seven:5001", settings(), floor)?;
     loop {
         if let Some(restored) = restoring.step()? {
             return Ok(restored);

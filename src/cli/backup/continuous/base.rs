@@ -14,6 +14,7 @@ use super::super::Backup;
 use super::super::copy::{Begun, Failure};
 use super::super::crypt::{self, Encryption, Keyring};
 use super::super::file::Refusal;
+use super::super::inventory::Fingerprint;
 use super::super::service::read_back;
 use super::catalog::{Catalog, Part, PartKind};
 use crate::input::interrupt::Interrupt;
@@ -22,6 +23,8 @@ use crate::output::new_file::{IfExists, NewFile};
 /// A base that is durable, and was read back.
 pub struct StoredBase {
     pub backup: Backup,
+    pub path: PathBuf,
+    pub fingerprint: Fingerprint,
     /// The node still trusts the state that it has given.
     pub is_confirmed: bool,
 }
@@ -62,13 +65,13 @@ fn store(
     let tally = begun.write_to(NewFile::create(&path, IfExists::Refuse)?, encryption, interrupt, None)?;
     let (bytes, checksum) = (tally.bytes, tally.checksum());
     tally.output.publish()?;
-    read_back(&path, checksum, interrupt)?;
+    let fingerprint = read_back(&path, checksum, interrupt)?;
     let backup = Backup::new(path.display().to_string(), &begun, bytes);
     let confirmed = begun.confirm();
     if let Err(error) = &confirmed {
         log::warn!("raftkv status won't show this base, and old files stay: {}", error.message());
     }
-    Ok(StoredBase { backup, is_confirmed: confirmed.is_ok() })
+    Ok(StoredBase { backup, path, fingerprint, is_confirmed: confirmed.is_ok() })
 }
 
 /// A base of which only the description was read.

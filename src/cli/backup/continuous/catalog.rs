@@ -160,6 +160,12 @@ impl Namer {
         Namer { directory: directory.to_path_buf(), series, chain, last_number }
     }
 
+    /// Counts on after `earlier`, whose files the directory may lack. They can then come back without mixing two chains.
+    pub fn skip(&mut self, earlier: &Namer) {
+        self.chain = self.chain.max(earlier.chain + 1);
+        self.last_number = self.last_number.max(earlier.last_number);
+    }
+
     pub fn next(&mut self, kind: PartKind, index: LogIndex) -> PathBuf {
         self.last_number += 1;
         let (ending, _) = ENDINGS.into_iter().find(|(_, known)| *known == kind).expect("each kind has an ending");

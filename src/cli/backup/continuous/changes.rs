@@ -40,6 +40,7 @@ use raftkv_disk::sync_directory;
 
 use super::super::crypt::stream::{self, Head};
 use super::super::crypt::{Encryption, Keyring, wrong_key};
+use super::super::inventory::Fingerprint;
 
 const MAGIC: &[u8; 8] = b"raftkvCH";
 const VERSION: u32 = 1;
@@ -145,6 +146,7 @@ pub struct ChangesWriter {
     file: File,
     sealer: Option<StreamSealer>,
     has_pages: bool,
+    written_bytes: u64,
 }
 
 impl ChangesWriter {
@@ -156,9 +158,10 @@ impl ChangesWriter {
         };
         let mut head = [&MAGIC[..], &VERSION.to_be_bytes(), &key_head].concat();
         head.extend_from_slice(&crc32fast::hash(&head).to_be_bytes());
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        // After a truncation by another program, a write at the old offset would give the file its expected size again.
+        let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(|error| named(&path, &error))?;
-        let mut writer = ChangesWriter { path, file, sealer, has_pages: false };
+        let mut writer = ChangesWriter { path, file, sealer, has_pages: false, written_bytes: 0 };
         writer.write(head, start.encode())?;
         sync_directory(writer.path.parent().expect("the file is in a directory"))?;
         Ok(writer)
@@ -171,6 +174,15 @@ impl ChangesWriter {
         Ok(bytes)
     }
 
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// What [`ChangesWriter::path`] must lead to.
+    pub fn fingerprint(&self) -> io::Result<Fingerprint> {
+        Ok(Fingerprint::new(&self.file.metadata()?, self.written_bytes))
+    }
+
     /// Writes `bytes`, and a frame with `body`.
     fn write(&mut self, mut bytes: Vec<u8>, mut body: Vec<u8>) -> io::Result<u64> {
         if let Some(sealer) = &mut self.sealer {
@@ -180,6 +192,7 @@ impl ChangesWriter {
         let length = (body.len() as u32).to_be_bytes();
         let checksums = [&length[..], &body].map(|checked| crc32fast::hash(checked).to_be_bytes());
         bytes.raw(&length).raw(checksums.as_flattened()).raw(&body);
+        self.written_bytes += bytes.len() as u64;
         let written = self.file.write_all(&bytes).and_then(|()| self.file.sync_data());
         if written.is_err() && !self.has_pages {
             // Otherwise each attempt on a full disk would leave a file. A file that stays does no harm.

@@ -4,28 +4,34 @@
 //! |---|---|
 //! | a page arrives | it is durable before the next poll. An empty page is stored once a second |
 //! | no node has the next entry, the last one differs, or another cluster answers | a new chain begins with a new base |
+//! | the last base, later changes or the directory are lost | the same, as soon as the directory exists |
 //! | the interval is over, or the changes have outgrown the last base | a thread writes a base, and the changes go on |
 //! | a regular base is complete, and the changes have reached it | outdated files are removed |
 //! | a base fails | the changes go on; the next attempt follows after a growing pause |
 //! | the first poll is refused for its login, its rights or the version of the nodes | the process ends |
+//! | a later login fails | the service reads its secret again, and ends if the next login fails too |
 //! | any other failure | the log says why; the next attempt follows after a second |
 //! | SIGTERM, SIGINT or SIGHUP | a half-written base is removed, and the process ends with status 0 |
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftkv_base::EntryId;
 use raftkv_base::api::{ErrorCode, LogPage, LogPoll};
-use raftkv_client::{Client, LogFollower, Patience};
+use raftkv_base::{EntryId, LogIndex};
+use raftkv_client::{LogFollower, Patience};
 
 use super::super::copy::{Begun, Failure};
 use super::super::crypt::{Encryption, Keyring};
+use super::super::directory::{DirectoryState, LockedDirectory};
+use super::super::inventory::{CHECK_INTERVAL, Inventory};
 use super::super::names;
-use super::super::service::{lock, logger};
+use super::super::relogin::Relogin;
+use super::super::service::ServiceSetup;
 use super::base::{BaseJob, OpenBase, StoredBase};
 use super::catalog::{Catalog, Namer, Part, PartKind};
 use super::changes::FileStart;
+use super::continuity::check_since_last_base;
 use super::journal::ChangesJournal;
 use crate::Exit;
 use crate::input::interrupt::Interrupt;
@@ -51,19 +57,10 @@ pub struct Schedule {
     pub changes_bytes_min: u64,
 }
 
-pub fn follow(
-    client: Client,
-    encryption: Encryption,
-    interrupt: Interrupt,
-    directory: &Path,
-    schedule: Schedule,
-    json: bool,
-) -> Exit {
-    let prepared = lock("--follow", directory).and_then(|lock| {
-        logger().init();
-        Ok((lock, resume(directory, encryption, &schedule)?))
-    });
-    let (_lock, (chain, encryption)) = match prepared {
+pub fn follow(setup: ServiceSetup, schedule: Schedule) -> Exit {
+    let ServiceSetup { client, encryption, interrupt, directory, json } = setup;
+    let mut inventory = Inventory::default();
+    let (chain, encryption) = match resume(directory.path(), encryption, &schedule, &mut inventory) {
         Ok(prepared) => prepared,
         Err(why) => {
             complain(&why);
@@ -74,7 +71,10 @@ pub fn follow(
         log: LogFollower::new(client),
         encryption: Arc::new(encryption),
         interrupt,
-        directory: directory.to_path_buf(),
+        directory,
+        inventory,
+        checked_at: Instant::now(),
+        relogin: Relogin::new(),
         schedule,
         json,
         chain,
@@ -91,11 +91,13 @@ fn resume(
     directory: &Path,
     encryption: Encryption,
     schedule: &Schedule,
+    inventory: &mut Inventory,
 ) -> Result<(Option<Chain>, Encryption), String> {
     if let Err(error) = remove_abandoned(directory, |name| Part::parse(name.into()).is_some()) {
         log::warn!("a half-written base of an earlier run can't be removed: {error}");
     }
     let catalog = Catalog::read(directory).map_err(|error| error.to_string())?;
+    catalog.parts.iter().for_each(|part| inventory.accept(&part.path));
     let refusal = |why: &str| {
         format!("--follow {}: {why}; go on as the backup was begun, or use a new directory", directory.display())
     };
@@ -109,7 +111,13 @@ fn resume(
     if has_key && is_encrypted == Some(false) {
         return Err(refusal("its files are not encrypted"));
     }
-    let chain = resumed.map(|resumed| Chain::new(resumed.journal, &catalog, schedule));
+    let mut chain = resumed.map(|resumed| Chain::new(resumed.journal, &catalog, schedule));
+    if let (Some(chain), Some(parts)) = (&mut chain, catalog.chains().next_back())
+        && let Err(why) = check_since_last_base(parts, &mut keyring)
+    {
+        log::warn!("{why}; a new base begins");
+        chain.base_bytes = None;
+    }
     Ok((chain, keyring.into_encryption().map_err(|error| error.to_string())?))
 }
 
@@ -118,6 +126,10 @@ struct Chain {
     journal: ChangesJournal,
     /// The size of the last base. `None`: no base is complete, so nothing can be restored yet.
     base_bytes: Option<u64>,
+    /// The index of the last base. The latest moment needs no earlier file.
+    base_index: LogIndex,
+    /// A file that the latest moment needs is lost, so further changes are of no use.
+    is_broken: bool,
     /// The age of its oldest file when the service began. Without a base, nothing since then can be restored.
     age: Duration,
     regular_due: Instant,
@@ -136,11 +148,30 @@ impl Chain {
             catalog.parts.iter().filter(|part| part.chain == *chain).filter_map(Part::age).max().unwrap_or_default();
         Chain {
             base_bytes: last_base.map(Part::bytes),
+            base_index: last_base.map_or(LogIndex::ZERO, |base| base.index),
+            is_broken: false,
             age,
             journal,
             regular_due,
             owes_removal: false,
             stored_at: None,
+        }
+    }
+
+    fn needs(&self, part: &Part) -> bool {
+        part.chain == self.journal.namer.chain && part.index >= self.base_index
+    }
+
+    /// Why `page` does not continue this chain.
+    fn gap_before(&self, page: &LogPage) -> Option<&'static str> {
+        if self.journal.cluster() != page.cluster {
+            Some("another cluster answers")
+        } else if page.is_gone {
+            Some("no node has the next entry")
+        } else if self.journal.is_contradicted_by(page) {
+            Some("the nodes have gone back to an earlier state")
+        } else {
+            self.is_broken.then_some("files of the backup are lost")
         }
     }
 
@@ -181,7 +212,11 @@ struct FollowService {
     log: LogFollower,
     encryption: Arc<Encryption>,
     interrupt: Interrupt,
-    directory: PathBuf,
+    directory: LockedDirectory,
+    inventory: Inventory,
+    /// When the service has last checked all files.
+    checked_at: Instant,
+    relogin: Relogin,
     schedule: Schedule,
     json: bool,
     chain: Option<Chain>,
@@ -204,9 +239,11 @@ impl FollowService {
             }
         }
         let mut reported: Option<Instant> = None;
+        let mut exit = Exit::Done;
         while !self.interrupt.is_set() {
             let next_turn = match self.turn() {
                 Ok(next_turn) => {
+                    self.relogin.on_success();
                     if reported.take().is_some() {
                         log::info!("the changes are stored again");
                     }
@@ -216,6 +253,14 @@ impl FollowService {
                 Err(failure) if self.node_clock.is_none() && is_lasting(&failure) => {
                     complain(&sentence(&failure));
                     return failure.exit();
+                }
+                Err(failure) if failure.is_login_refusal() => {
+                    if !self.relogin.prepare_retry(&failure, self.log.client(), &self.interrupt) {
+                        exit = failure.exit();
+                        break;
+                    }
+                    reported = None;
+                    continue;
                 }
                 Err(failure) => {
                     if reported.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
@@ -231,7 +276,20 @@ impl FollowService {
         }
         self.finish_base();
         log::info!("stopped");
-        Exit::Done
+        exit
+    }
+
+    /// Fails while the directory is lost.
+    fn check_files(&mut self) -> Result<(), Failure> {
+        let is_replaced = self.directory.check()? == DirectoryState::Replaced;
+        if is_replaced || self.checked_at.elapsed() >= CHECK_INTERVAL {
+            let mut lost = self.inventory.take_lost().into_iter().filter_map(Part::parse);
+            self.checked_at = Instant::now();
+            if let Some(chain) = &mut self.chain {
+                chain.is_broken |= is_replaced || lost.any(|part| chain.needs(&part));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the time of the next turn.
@@ -239,13 +297,16 @@ impl FollowService {
         if self.job.as_ref().is_some_and(BaseJob::is_finished) {
             self.finish_base();
         }
+        // The polls go on without a directory, so that the nodes show a running service whose lag grows.
+        let checked = self.check_files();
         let asked_at = Instant::now();
         let journal = self.chain.as_ref().map(|chain| &chain.journal);
         let (cluster, after) =
             (journal.map(ChangesJournal::cluster), journal.map_or(EntryId::default(), ChangesJournal::last));
         let page = self.log.poll(cluster, LogPoll { after, lag: self.lag.0 + self.lag.1.elapsed() })?;
         self.node_clock = Some((page.date_ms, Instant::now()));
-        if cluster != Some(page.cluster) || page.is_gone || journal.is_some_and(|it| it.is_contradicted_by(&page)) {
+        checked?;
+        if self.chain.as_ref().is_none_or(|chain| chain.gap_before(&page).is_some()) {
             self.begin_chain(&page)?;
             return Ok(Instant::now());
         }
@@ -262,7 +323,7 @@ impl FollowService {
         let chain = self.chain.as_mut().expect("the page continues a chain");
         let is_complete = chain.journal.is_completed_by(&page);
         if !page.entries.is_empty() || chain.stored_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) {
-            chain.journal.store(page, &self.encryption)?;
+            chain.journal.store(page, &self.encryption, &mut self.inventory)?;
             chain.stored_at = Some(asked_at);
         }
         if is_complete && chain.base_bytes.is_some() {
@@ -274,20 +335,18 @@ impl FollowService {
     /// `page` does not continue the present chain, if there is one.
     fn begin_chain(&mut self, page: &LogPage) -> Result<(), Failure> {
         self.finish_base();
-        let catalog = Catalog::read(&self.directory)?;
+        let catalog = Catalog::read(self.directory.path())?;
         let begun = self.begin_image()?;
-        let namer = Namer::of_new_chain(&self.directory, &catalog, names::series(&begun));
+        let mut namer = Namer::of_new_chain(self.directory.path(), &catalog, names::series(&begun));
+        if let Some(earlier) = &self.chain {
+            namer.skip(&earlier.journal.namer);
+            let why = earlier.gap_before(page).expect("the page does not continue the chain");
+            log::warn!("a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
+        }
         let start = FileStart { cluster: begun.cluster, after: begun.last, date_ms: 0, checksum: None };
         let chain = Chain::new(ChangesJournal::new(namer, start), &catalog, &self.schedule);
         let kind = chain.due_base(&self.schedule).expect("a new chain has no base");
-        if let Some(Chain { journal, .. }) = self.chain.replace(chain) {
-            let why = match journal.cluster() == page.cluster {
-                true if page.is_gone => "no node has the next entry",
-                true => "the nodes have gone back to an earlier state",
-                false => "another cluster answers",
-            };
-            log::warn!("a gap follows entry {}, because {why}; a new base begins", journal.last().index);
-        }
+        self.chain = Some(chain);
         self.start_job(begun, kind)
     }
 
@@ -327,7 +386,7 @@ impl FollowService {
     fn finish_base(&mut self) {
         let (Some(job), Some(chain)) = (self.job.take(), &mut self.chain) else { return };
         let kind = job.kind;
-        let StoredBase { backup, is_confirmed } = match job.finish() {
+        let StoredBase { backup, path, fingerprint, is_confirmed } = match job.finish() {
             Ok(stored) => stored,
             Err(failure) => return self.base_failures.note(failure),
         };
@@ -336,7 +395,9 @@ impl FollowService {
             emit_json(&backup.json());
         }
         self.base_failures = BaseFailures::default();
+        self.inventory.insert(&path, fingerprint);
         chain.base_bytes = Some(backup.bytes);
+        chain.base_index = backup.index;
         chain.journal.bytes_since_base = 0;
         if kind == PartKind::RegularBase {
             chain.regular_due = Instant::now() + self.schedule.every;
@@ -348,12 +409,12 @@ impl FollowService {
         let chain = self.chain.as_mut().filter(|chain| chain.owes_removal && chain.journal.has_passed_bases());
         let (Some(chain), Some(keep)) = (chain, self.schedule.keep) else { return };
         chain.owes_removal = false;
-        let catalog = match Catalog::read(&self.directory) {
+        let catalog = match Catalog::read(self.directory.path()) {
             Ok(catalog) => catalog,
             Err(error) => return log::warn!("old files stay: {error}"),
         };
         for part in catalog.outdated(&chain.journal.namer.series, keep) {
-            match std::fs::remove_file(&part.path) {
+            match self.inventory.remove_file(&part.path) {
                 Ok(()) => log::info!("removed the old file {}", part.name()),
                 Err(error) => log::warn!("the old file {} can't be removed: {error}", part.name()),
             }

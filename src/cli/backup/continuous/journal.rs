@@ -12,6 +12,7 @@ use raftkv_base::api::LogPage;
 use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex};
 
 use super::super::crypt::{Encryption, Keyring};
+use super::super::inventory::Inventory;
 use super::catalog::{Catalog, Namer, Part, PartKind};
 use super::changes::{ChangesError, ChangesReader, ChangesWriter, Checkpoint, FileStart, StoredPage};
 
@@ -99,7 +100,7 @@ impl ChangesJournal {
     }
 
     /// Makes a page durable. After an error, a part of it may be durable: see [`ChangesJournal::last`].
-    pub fn store(&mut self, page: LogPage, encryption: &Encryption) -> io::Result<()> {
+    pub fn store(&mut self, page: LogPage, encryption: &Encryption, inventory: &mut Inventory) -> io::Result<()> {
         let first = self.last().index.0.saturating_add(1);
         if !page.entries.iter().zip(first..).all(|(entry, index)| entry.index.0 == index) {
             return Err(io::Error::other(format!("a node was asked for the entries from {first} on, and gave others")));
@@ -112,12 +113,12 @@ impl ChangesJournal {
         while let Some(cut) = self.cuts.first().copied().filter(|cut| *cut <= last) {
             let before: Vec<Entry> = entries.drain(..entries.partition_point(|entry| entry.index <= cut)).collect();
             if !before.is_empty() {
-                self.append(&StoredPage { date_ms, checkpoint: None, entries: before }, encryption)?;
+                self.append(&StoredPage { date_ms, checkpoint: None, entries: before }, encryption, inventory)?;
             }
             self.cuts.remove(&cut);
             self.writer = None;
         }
-        self.append(&StoredPage { date_ms, checkpoint, entries }, encryption)
+        self.append(&StoredPage { date_ms, checkpoint, entries }, encryption, inventory)
     }
 
     /// Whether the node has another entry in the place of the last stored one.
@@ -139,8 +140,14 @@ impl ChangesJournal {
         Ok(self.writer.insert(writer))
     }
 
-    fn append(&mut self, page: &StoredPage, encryption: &Encryption) -> io::Result<()> {
-        let appended = self.open(encryption)?.append(page);
+    fn append(&mut self, page: &StoredPage, encryption: &Encryption, inventory: &mut Inventory) -> io::Result<()> {
+        let writer = self.open(encryption)?;
+        inventory.check(writer.path());
+        let appended = writer.append(page);
+        match writer.fingerprint() {
+            Ok(fingerprint) if appended.is_ok() => inventory.insert(writer.path(), fingerprint),
+            _ => inventory.accept(writer.path()),
+        }
         self.bytes_since_base += appended.inspect_err(|_| self.writer = None)?;
         self.on_durable(page);
         Ok(())

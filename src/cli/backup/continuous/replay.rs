@@ -53,6 +53,8 @@ impl fmt::Display for RestorePoint {
 pub struct Position {
     pub point: RestorePoint,
     pub cluster_name: String,
+    /// The highest revision that the search has met at a later moment, also of a newer cluster. Clients may have seen it.
+    pub highest_revision: Revision,
     /// The last entry that the state includes, perhaps only in part.
     last: EntryId,
     level: u32,
@@ -126,7 +128,8 @@ impl ChainReplay {
         let store = loaded.map_err(|error| Refusal::new(&base.part.name(), &error))?;
         let SnapshotAbout { last, level, cluster_time_ms, members, .. } = base.image.about().clone();
         let (point, cluster_name) = (RestorePoint::of_base(&base), base.image.head().cluster_name.clone());
-        let position = Position { point, cluster_name, last, level, cluster_time_ms, members };
+        let position =
+            Position { point, cluster_name, highest_revision: Revision::ZERO, last, level, cluster_time_ms, members };
         let files = chain.iter().filter(|part| !part.is_base() && part.index >= last.index).cloned().collect();
         Ok(ChainReplay {
             store,

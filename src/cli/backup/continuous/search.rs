@@ -2,8 +2,10 @@
 //!
 //! The search takes the newest chain that has the moment. In it, the replay begins with the last sound base before the moment.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use raftkv_base::Revision;
 use raftkv_kv::Store;
 
 use super::super::crypt::{KeyArgs, Keyring};
@@ -11,38 +13,61 @@ use super::super::file::Refusal;
 use super::base::OpenBase;
 use super::catalog::{Catalog, Part, without_base};
 use super::changes::ChangesReader;
+use super::continuity::last_date_ms;
+use super::lost_access::AccessSummary;
 use super::replay::{ChainReplay, Goal, Position, RestorePoint, Stop};
 use crate::input::interrupt;
 use crate::output::complain;
 use crate::when::{When, local_date};
 
+/// What the caller takes from a moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Keys,
+    /// Also the users. They change without a revision, so only a date names the end of a span.
+    Restore,
+}
+
 /// The state of the continuous backup in `directory` at `when`, or else the latest one. The state has its history and its
 /// sessions. Warns on standard error about damage on the way. Damage that hides the latest state is an error.
-pub(crate) fn state_at(directory: &Path, keys: &KeyArgs, when: Option<When>) -> Result<(Store, Position), Refusal> {
+pub(crate) fn state_at(
+    directory: &Path,
+    keys: &KeyArgs,
+    when: Option<When>,
+    purpose: Purpose,
+) -> Result<(Store, Position), Refusal> {
     let catalog = Catalog::read_backup(directory)?;
     let goal = match when {
         Some(When::Revision(revision)) => Goal::Revision(revision),
         Some(When::Date { unix_ms }) => Goal::Date(unix_ms),
         None => Goal::End,
     };
-    let mut search = Search { goal, keyring: Keyring::new(keys), faults: Vec::new(), before: None, later: Vec::new() };
-    let newest = catalog.parts.last().map(|part| &part.series);
+    let mut search = Search {
+        goal,
+        purpose,
+        keyring: Keyring::new(keys),
+        faults: Vec::new(),
+        before: None,
+        later: Vec::new(),
+        latest_access: BTreeMap::new(),
+        highest_revision: Revision::ZERO,
+    };
     let mut has_lost_end = false;
     for chain in catalog.chains().rev() {
-        let series = &chain[0].series;
         if goal == Goal::End && !chain.iter().any(Part::is_base) {
             complain(&without_base(chain));
+        }
+        if goal != Goal::End && purpose == Purpose::Restore {
+            search.note_latest_access(chain)?;
         }
         match search.look_into(chain)? {
             Sought::Reached(replay) if has_lost_end => {
                 search.before = Some(replay.position.point);
                 break;
             }
-            Sought::Reached(replay) => {
-                search.faults.iter().for_each(|fault| complain(&fault.message));
-                if Some(series) != newest {
-                    complain(&format!("this moment belongs to the earlier cluster {}", replay.position.cluster()));
-                }
+            Sought::Reached(mut replay) => {
+                search.warn(&catalog, &chain[0].series, &replay);
+                replay.position.highest_revision = search.highest_revision;
                 return Ok((replay.store, replay.position));
             }
             Sought::EndsEarlier if goal == Goal::End => break,
@@ -51,7 +76,12 @@ pub(crate) fn state_at(directory: &Path, keys: &KeyArgs, when: Option<When>) -> 
             Sought::BeginsLater => has_lost_end |= goal == Goal::End && chain.iter().any(Part::is_base),
         }
     }
-    Err(search.refusal(directory))
+    Err(search.refusal(directory, &catalog))
+}
+
+/// A date as the options take it, to the millisecond.
+fn exact_date(date_ms: u64) -> String {
+    format!("@{}.{:03}", date_ms / 1000, date_ms % 1000)
 }
 
 /// The relation of a chain to the goal.
@@ -64,15 +94,67 @@ enum Sought {
 
 struct Search {
     goal: Goal,
+    purpose: Purpose,
     keyring: Keyring,
     faults: Vec<Refusal>,
     /// The nearest moment before the goal.
     before: Option<RestorePoint>,
     /// The bases after the goal, the nearest last.
     later: Vec<Part>,
+    /// The users at the last sound moment of each series.
+    latest_access: BTreeMap<String, AccessSummary>,
+    /// See [`Position::highest_revision`].
+    highest_revision: Revision,
 }
 
 impl Search {
+    /// Replays the end of the newest readable chain of a cluster. This comes before the search, so that only one state is in memory.
+    fn note_latest_access(&mut self, chain: &[Part]) -> Result<(), Refusal> {
+        if self.latest_access.contains_key(&chain[0].series) {
+            return Ok(());
+        }
+        let load = |part| OpenBase::open(part, &mut self.keyring).and_then(|base| ChainReplay::begin(base, chain)).ok();
+        let Some(mut replay) = chain.iter().rev().filter(|part| part.is_base()).find_map(load) else { return Ok(()) };
+        if replay.run(Goal::End, &mut self.keyring)? != Stop::Reached {
+            complain(
+                "warning: damage hides the latest changes; they may have removed users, or turned authentication on",
+            );
+        }
+        self.highest_revision = self.highest_revision.max(replay.position.point.revision);
+        self.latest_access.insert(chain[0].series.clone(), AccessSummary::of(&replay.store));
+        Ok(())
+    }
+
+    /// `replay` has reached the goal in a chain of `series`.
+    fn warn(&mut self, catalog: &Catalog, series: &str, replay: &ChainReplay) {
+        self.faults.iter().for_each(|fault| complain(&fault.message));
+        if catalog.parts.last().is_some_and(|newest| newest.series == series) {
+            self.warn_about_newer_cluster(catalog);
+        } else {
+            complain(&format!("this moment belongs to the earlier cluster {}", replay.position.cluster()));
+        }
+        let latest = self.latest_access.get(series);
+        if let Some(warning) = latest.and_then(|latest| AccessSummary::of(&replay.store).warning(latest)) {
+            complain(&warning);
+        }
+    }
+
+    /// After a disaster, nodes may form an empty cluster without users, and the service then follows that cluster.
+    fn warn_about_newer_cluster(&mut self, catalog: &Catalog) {
+        let Some(Part { series: newest, .. }) = catalog.parts.last() else { return };
+        let earlier = catalog.chains().take_while(|chain| chain[0].series != *newest);
+        let Some(earlier) = earlier.filter(|chain| chain.iter().any(Part::is_base)).last() else { return };
+        let way_out = match last_date_ms(earlier, &mut self.keyring).filter(|_| self.purpose == Purpose::Restore) {
+            Some(date_ms) => format!("--to {} restores the end of", exact_date(date_ms)),
+            None => "raftkv verify shows the moments of".to_string(),
+        };
+        complain(&format!(
+            "warning: the latest moment belongs to a newer cluster ({newest}) than the rest of the directory, and may lack \
+             the earlier keys and users; {way_out} the cluster {}",
+            earlier[0].series
+        ));
+    }
+
     fn look_into(&mut self, chain: &[Part]) -> Result<Sought, Refusal> {
         // A base of the wanted revision is later than its write. So it is only the second choice.
         let mut equal = Vec::new();
@@ -142,15 +224,37 @@ impl Search {
         Ok(Sought::EndsEarlier)
     }
 
+    /// Says how to get `end`, the last moment before the goal.
+    fn advice(&self, end: RestorePoint, catalog: &Catalog) -> String {
+        let has_newest_base = catalog.chains().next_back().is_some_and(|chain| chain.iter().any(Part::is_base));
+        match self.purpose {
+            Purpose::Keys => "to take it, name its revision".to_string(),
+            Purpose::Restore if has_newest_base && self.faults.is_empty() && self.later.is_empty() => {
+                "to take it, leave out --to".to_string()
+            }
+            Purpose::Restore => format!(
+                "--to {} takes revision {}, but lacks all later changes, also of users and authentication",
+                exact_date(end.date_ms),
+                end.revision
+            ),
+        }
+    }
+
     /// Names the nearest moments.
-    fn refusal(mut self, directory: &Path) -> Refusal {
+    fn refusal(mut self, directory: &Path, catalog: &Catalog) -> Refusal {
         let after = self.later.iter().rev().find_map(|part| {
             let mut base = OpenBase::open(part, &mut self.keyring).ok()?;
             base.check().ok().map(|()| RestorePoint::of_base(&base))
         });
         let nearest = match (self.before, after) {
+            (Some(before), Some(after)) if self.purpose == Purpose::Restore => {
+                format!("the nearest moments are {before} and {after}; {}", self.advice(before, catalog))
+            }
             (Some(before), Some(after)) => format!("the nearest moments are {before} and {after}"),
-            (Some(before), None) => format!("the latest moment is {before}; to take it, name its revision"),
+            (Some(before), None) => {
+                self.warn_about_newer_cluster(catalog);
+                format!("the latest moment is {before}; {}", self.advice(before, catalog))
+            }
             (None, Some(after)) => format!("the earliest moment is {after}"),
             // No base can be read. All files then have the same fault, such as a wrong key.
             (None, None) if !self.faults.is_empty() => return self.faults.swap_remove(0),

@@ -1,6 +1,8 @@
 //! Continuous backups of real nodes: `raftkv backup --follow`, and the commands that read its directory.
 
+mod advice;
 mod damage;
+mod losses;
 mod moments;
 mod service;
 
@@ -40,9 +42,14 @@ impl Service {
 
     /// The shell that becomes the service runs `prelude` first.
     fn start_after(site: &Site, prelude: &str, options: &str) -> Service {
+        Service::spawn(site, prelude, &format!("--follow backup {options}"))
+    }
+
+    /// A service of either kind.
+    fn spawn(site: &Site, prelude: &str, options: &str) -> Service {
         let log = site.path("service.log");
         let mut command = Command::new("sh");
-        command.args(["-ec", &format!("{prelude}\nexec \"$0\" backup --follow backup {options}"), RAFTKV]);
+        command.args(["-ec", &format!("{prelude}\nexec \"$0\" backup {options}"), RAFTKV]);
         command.env("RAFTKV_SERVERS", site.cluster.addresses().join(",")).env_remove("RUST_LOG");
         command.current_dir(site.path("")).stdin(Stdio::null()).stderr(File::create(&log).unwrap());
         Service { child: command.spawn().unwrap(), log }
