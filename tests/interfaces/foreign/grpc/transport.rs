@@ -70,3 +70,17 @@ fn a_client_that_offers_both_versions_gets_each_path_in_http2() {
     let watch = r#"{"create_request":{"key":"aw==","range_end":"AA==","start_revision":1}}"#;
     site.expect(&format!("curl -N $AS_CLIENT https://$HTTP/v3/watch -d '{watch}' | head -c 900"), 0, "b25l");
 }
+
+#[test]
+fn a_login_holds_only_for_the_streams_that_have_its_header() {
+    let site = Site::prepare(1).secured().start(PATIENT);
+    site.succeed(
+        "export RAFTKV_CERTS=certs/client RAFTKV_NEW_PASSWORD=long-password
+         raftkv put k v; raftkv user add root --role root; raftkv auth enable",
+    );
+    let requests = ["-u root:long-password", "", "-u root:long-password", "-u root:wrong"].map(|login| {
+        let report = "-o /dev/null -w '%{http_version} %{num_connects} %{http_code},'";
+        format!("--noproxy '*' $AS_CLIENT {login} {report} https://$HTTP/v1/kv/k")
+    });
+    assert_eq!(site.succeed(&format!("curl {}", requests.join(" --next "))), "2 1 200,2 0 401,2 0 200,2 0 401,");
+}
