@@ -26,6 +26,9 @@ const KEEPALIVE: TcpKeepalive =
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
 /// Most unsent bytes in the kernel's buffer for one peer. A heartbeat can't overtake data in that buffer.
 const PEER_UNSENT_BYTES: u32 = 128 * 1024;
+/// The same for a connection with several streams. By default, a small answer would wait behind up to 4 MiB of a large one.
+#[cfg(target_os = "linux")]
+const MULTIPLEXED_UNSENT_BYTES: u32 = 256 * 1024;
 
 #[derive(Debug)]
 pub struct Socket(TcpStream);
@@ -40,6 +43,12 @@ impl Socket {
         #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
         Ok(Socket(stream))
+    }
+
+    /// Keeps the kernel's queue short, so that the session decides which stream sends next. A failure costs only latency.
+    pub fn prepare_multiplexing(&self) {
+        #[cfg(target_os = "linux")]
+        let _ = SockRef::from(&self.0).set_tcp_notsent_lowat(MULTIPLEXED_UNSENT_BYTES);
     }
 
     /// Begins to connect to a peer. The socket becomes writable when the attempt has ended. [`Socket::connected`]

@@ -270,6 +270,7 @@ impl Net {
             open.session.on_end();
         } else if let Some(successor) = open.session.on_bytes(&self.chunk[..length]) {
             open.session = successor;
+            connection.transport.socket.prepare_multiplexing();
         }
         self.advance_session(id);
     }

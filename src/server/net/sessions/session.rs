@@ -15,7 +15,7 @@ pub struct Tag {
 
 /// One connection without its socket. Only [`ClientSession::advance`] does work that is not linear in the input.
 pub trait ClientSession: Send {
-    /// Returns a session that replaces this one, if the bytes show another protocol.
+    /// Returns a session that replaces this one, if the bytes show a protocol with several streams.
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn ClientSession>>;
     /// The client has ended its output.
     fn on_end(&mut self);
