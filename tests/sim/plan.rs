@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{
-    LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, REDIS_LEVEL, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
+    KEY_LISTS_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
     TRANSACTIONS_LEVEL,
 };
 use raftkv_raft::LeaderLeaseConfig;
@@ -326,7 +326,7 @@ impl Plan {
     /// The feature level of the newest program in this run.
     pub fn level(&self) -> u32 {
         match self.changes {
-            _ if self.has_users || self.has_expiry => REDIS_LEVEL,
+            _ if self.has_users || self.has_expiry => KEY_LISTS_LEVEL,
             _ if self.has_transactions => TRANSACTIONS_LEVEL,
             Some(_) => MEMBER_CHANGES_LEVEL,
             None => SNAPSHOTS_LEVEL,
@@ -489,9 +489,9 @@ fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
     let is_old = |at: usize, random: &mut Random| is_mixed && at < plan.founders() && random.below(2) == 0;
     let behind = |at: usize| match at + plan.nodes {
         // The old program has no users.
-        _ if plan.has_users => 2,
-        // Expiry, routines, runs, etcd's commands and scripts share their plans, so an old program may lack all five.
-        place if plan.has_expiry => [6, 5, 4, 3, 1][place % 5],
+        _ if plan.has_users => 4,
+        // Expiry, routines, runs, etcd's commands, scripts and lists of keys share their plans, so an old program may lack all six.
+        place if plan.has_expiry => [8, 7, 6, 5, 3, 1][place % 6],
         _ => 1,
     };
     (0..plan.nodes).map(|at| plan.level() - behind(at) * u32::from(is_old(at, random))).collect()

@@ -1,9 +1,11 @@
 //! An agent that raises a shared counter like a client of Redis: it reads, and then writes if the key is unchanged.
 //!
-//! Its routines also change the keys of the tenants, which may expire.
+//! Its routines also change the keys of the tenants, which may expire. Its lists of keys have one part. It leaves some of them
+//! unfinished, so that snapshots hold staged parts.
 
 use bytes::Bytes;
 use raftkv_base::api::{Outcome, Request};
+use raftkv_base::routine::ListPart;
 use raftkv_base::{Instruction, InstructionResult, RoutineCondition};
 
 use super::super::chance::Chance;
@@ -25,6 +27,11 @@ impl Behaviour for Counter {
     fn request(&mut self, world: &mut World) -> Request {
         let Some(condition) = self.condition.take() else { return Instruction::Get(COUNTER).into() };
         let key = Bytes::from(format!("e{}", world.random.below(8)));
+        if world.asked.is_multiple_of(5) {
+            let is_last = world.asked.is_multiple_of(2);
+            let part = ListPart { list: world.asked, number: 0, is_last, keys: vec![key, "e0".into()] };
+            return Instruction::DeleteList(Box::new(part)).into();
+        }
         let other = match world.random.below(3) {
             0 => Instruction::Delete(key),
             1 => Instruction::Add { key, amount: 1 },

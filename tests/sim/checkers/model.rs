@@ -259,7 +259,10 @@ impl WorkingCopy {
                 self.lifetimes.detach(key);
                 InstructionResult::Done
             }
-            Instruction::HoldHistory => InstructionResult::Done,
+            Instruction::DeleteList(part) if part.is_last => {
+                InstructionResult::Number(self.delete(|key| part.keys.contains(key)) as i64)
+            }
+            Instruction::HoldHistory | Instruction::DeleteList(_) => InstructionResult::Done,
             Instruction::Add { key, amount } => self
                 .add(key, *amount)
                 .map_or(InstructionResult::Fault(InstructionFault::NoInteger), InstructionResult::Number),
