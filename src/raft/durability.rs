@@ -88,7 +88,9 @@ impl Durability {
 
     pub fn on_persisted(&mut self, seq: PersistSeq, now: Moment) {
         let seq = if !holds(Guard::CompletionCoversItsPart) { self.last_seq } else { seq };
-        if let Some(oldest) = self.in_flight.front().filter(|batch| batch.seq <= seq) {
+        // A batch that only holds messages says nothing about the disk.
+        let mut completed = self.in_flight.iter().take_while(|batch| batch.seq <= seq);
+        if let Some(oldest) = completed.find(|batch| !self.covers(batch.end, batch.hard_state)) {
             self.last_write = (oldest.queued_at, now);
         }
         while self.in_flight.front().is_some_and(|batch| batch.seq <= seq) {

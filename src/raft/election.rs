@@ -11,6 +11,7 @@
 //! - A node that stores or has just sent its vote neither campaigns nor grants pre-votes. So no new term begins meanwhile.
 //! - A candidate whose timeout has passed asks for pre-votes again, but still counts the votes of its term.
 //! - A candidate that loses a vote to a rival waits for a random number of round trips, so that the votes don't split again.
+//! - If an election takes long, or a disk is slow, a node leaves the first attempt in each term to a lower id.
 //! - A new leader waits for the first answers longer than it has waited for its votes.
 
 use std::collections::BTreeMap;
@@ -26,6 +27,10 @@ use super::{Body, COUNTER_MAX, Outputs, Raft, RoleState, quorum};
 
 /// A candidate that has lost a vote waits for up to this many round trips.
 const BACKOFF_ROUND_TRIPS_MAX: u32 = 4;
+/// An election takes about as long as this many writes.
+const ELECTION_WRITES: u32 = 4;
+/// The longest time for which a node defers to a lower id. The last voter of a failed election is free by then.
+const DEFERRAL_MAX: Duration = Duration::from_secs(4);
 
 /// The votes that a candidate has received, with each voter's data directory.
 #[derive(Default)]
@@ -358,6 +363,9 @@ impl Raft {
         if self.leader_is_gone {
             self.give_way(now, from, is_covered, out);
         }
+        if granted && from < self.config.id {
+            self.maybe_defer_to(now, from, out);
+        }
         let (log_is_empty, suspect) = (self.log.is_empty(), self.repair.is_suspect());
         let body = Body::PreVoteReply { proposed, granted, log_is_empty, suspect, wait_ms };
         let mut header = self.header();
@@ -379,6 +387,21 @@ impl Raft {
         }
         if matches!(self.state, RoleState::Follower) {
             self.election_deadline = self.election_deadline.max(now + self.config.heartbeat);
+        }
+    }
+
+    /// Postpones this node's campaign by the time of a slow election, because the random timeouts are too short to prevent
+    /// a split vote. It does so once in a term, because `rival` may be unable to win.
+    fn maybe_defer_to(&mut self, now: Moment, rival: NodeId, out: &mut Outputs) {
+        let election_time = now.since(self.leader_heard_at).max(self.durability.write_time() * ELECTION_WRITES);
+        if election_time <= 2 * self.config.election_timeout_max || self.deferred_term > self.hard_state.term {
+            return;
+        }
+        self.deferred_term = self.hard_state.term.next();
+        self.election_deadline = self.election_deadline.max(now + election_time.min(DEFERRAL_MAX));
+        if let RoleState::PreCandidate { votes, .. } = &mut self.state {
+            self.state = votes.take().map_or(RoleState::Follower, RoleState::Candidate);
+            self.announce(format!("node {rival} campaigns, too"), out);
         }
     }
 

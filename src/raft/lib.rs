@@ -152,6 +152,8 @@ pub struct Raft {
     election_deadline: Moment,
     /// Until then, this node's vote may be on its way to the candidate.
     vote_in_transit_until: Moment,
+    /// The last term whose election this node has left to a lower id for a while.
+    deferred_term: Term,
     ticked_at: Moment,
     /// The node was stalled until its election deadline was near or over, and got extra time to read the messages of
     /// the stall.
@@ -243,6 +245,7 @@ impl Raft {
             verified: applied,
             election_deadline: now,
             vote_in_transit_until: Moment::ZERO,
+            deferred_term: Term::ZERO,
             ticked_at: now,
             has_caught_up: false,
             promised_until: Moment::ZERO,

@@ -497,6 +497,7 @@ scripts! {
     election_five
     election_hung_disk
     election_slow_disks
+    election_slow_rivals
     election_persist
     election_prevote
     election_prevote_terms
