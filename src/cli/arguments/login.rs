@@ -1,5 +1,7 @@
 //! The options with which a client command logs in. No option takes a secret, because every process can read the arguments.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Once, OnceLock};
@@ -15,6 +17,8 @@ use crate::output::complain;
 pub const USER_VARIABLE: &str = "RAFTKV_USER";
 pub const PASSWORD_VARIABLE: &str = "RAFTKV_PASSWORD";
 pub const TOKEN_VARIABLE: &str = "RAFTKV_TOKEN";
+pub const PASSWORD_FILE_VARIABLE: &str = "RAFTKV_PASSWORD_FILE";
+pub const TOKEN_FILE_VARIABLE: &str = "RAFTKV_TOKEN_FILE";
 pub const NEW_PASSWORD_VARIABLE: &str = "RAFTKV_NEW_PASSWORD";
 
 /// A command may make several clients, but it asks for the password once.
@@ -28,11 +32,11 @@ pub struct LoginArgs {
     #[arg(long = "user", value_name = "NAME", env = USER_VARIABLE, hide_env_values = true)]
     login_user: Option<String>,
 
-    /// Read the password of --user from this file
+    /// Read the password of --user from this file. RAFTKV_PASSWORD_FILE may name the file instead
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 
-    /// Log in with the token in this file. RAFTKV_TOKEN may hold the token instead
+    /// Log in with the token in this file. RAFTKV_TOKEN_FILE may name the file, or RAFTKV_TOKEN hold the token
     #[arg(long, value_name = "FILE", conflicts_with = "password_file")]
     token_file: Option<PathBuf>,
 }
@@ -108,9 +112,24 @@ impl LoginArgs {
                 with_token(user, &token, TOKEN_VARIABLE).map(Some)
             }
             (Some(password), _) => with_password(user, &password, PASSWORD_VARIABLE).map(Some),
-            (None, _) if user.is_empty() => Ok(None),
-            (None, _) => ask_for_password(user).map(Some),
+            (None, _) => from_file_variables(user),
         }
+    }
+}
+
+/// Without these variables, the terminal gives the password of `user`.
+fn from_file_variables(user: &str) -> Result<Option<Credentials>, String> {
+    let path_in = |name| secrets::from_variable(name).map(|path| PathBuf::from(OsStr::from_bytes(path.expose())));
+    match (path_in(PASSWORD_FILE_VARIABLE), path_in(TOKEN_FILE_VARIABLE)) {
+        (password, Some(file)) if password.is_none() || user.is_empty() => {
+            let token = secrets::from_file(&file, TOKEN_FILE_VARIABLE)?;
+            with_token(user, &token, &format!("the file of {TOKEN_FILE_VARIABLE}")).map(Some)
+        }
+        (Some(file), _) => {
+            with_password(user, &secrets::from_file(&file, PASSWORD_FILE_VARIABLE)?, PASSWORD_FILE_VARIABLE).map(Some)
+        }
+        (None, _) if user.is_empty() => Ok(None),
+        (None, _) => ask_for_password(user).map(Some),
     }
 }
 

@@ -10,7 +10,10 @@ use raftkv_args::addresses::Servers;
 use raftkv_args::tls::CERTS_VARIABLE;
 
 use super::client::SERVERS_VARIABLE;
-use super::login::{NEW_PASSWORD_VARIABLE, PASSWORD_VARIABLE, TOKEN_VARIABLE, USER_VARIABLE};
+use super::login::{
+    NEW_PASSWORD_VARIABLE, PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE, TOKEN_FILE_VARIABLE, TOKEN_VARIABLE,
+    USER_VARIABLE,
+};
 use super::shell_syntax::ShellSyntax;
 use crate::output::complain;
 
@@ -23,7 +26,7 @@ struct ClientVariable {
     guesses: &'static [&'static str],
 }
 
-const CLIENT_VARIABLES: [ClientVariable; 8] = [
+const CLIENT_VARIABLES: [ClientVariable; 10] = [
     ClientVariable {
         name: SERVERS_VARIABLE,
         option: "server",
@@ -31,12 +34,10 @@ const CLIENT_VARIABLES: [ClientVariable; 8] = [
     },
     ClientVariable { name: CERTS_VARIABLE, option: "certs", guesses: &["RAFTKV_CERTS_DIR", "RAFTKV_CACERT"] },
     ClientVariable { name: USER_VARIABLE, option: "user", guesses: &["RAFTKV_USERNAME"] },
-    ClientVariable {
-        name: PASSWORD_VARIABLE,
-        option: "password-file",
-        guesses: &["RAFTKV_PASSWORD_FILE", "RAFTKV_PASS"],
-    },
-    ClientVariable { name: TOKEN_VARIABLE, option: "token-file", guesses: &["RAFTKV_TOKEN_FILE"] },
+    ClientVariable { name: PASSWORD_VARIABLE, option: "password-file", guesses: &["RAFTKV_PASS"] },
+    ClientVariable { name: TOKEN_VARIABLE, option: "token-file", guesses: &[] },
+    ClientVariable { name: PASSWORD_FILE_VARIABLE, option: "password-file", guesses: &[] },
+    ClientVariable { name: TOKEN_FILE_VARIABLE, option: "token-file", guesses: &[] },
     ClientVariable { name: NEW_PASSWORD_VARIABLE, option: "new-password-file", guesses: &[] },
     ClientVariable { name: "RAFTKV_KEY_FILE", option: "key-file", guesses: &[] },
     ClientVariable { name: "RAFTKV_PASSPHRASE_FILE", option: "passphrase-file", guesses: &["RAFTKV_PASSPHRASE"] },
