@@ -18,8 +18,9 @@ use crate::state::confirmation;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, Flow, Until, ask, run, wait};
 
-/// How long a token from Authenticate begins new calls.
-const TOKEN_LIFE_S: u64 = 3600;
+/// A token from Authenticate ends only with its credential. etcd renews a token at each use, and many clients never log in again. A
+/// node doesn't know of the uses at other nodes, so it can't end an idle token either.
+const TOKEN_END_S: u64 = u64::MAX;
 const ROOT: &str = "root";
 /// etcd's least key. As a `range_end`, it stands for no end.
 const ZERO: &[u8] = &[0];
@@ -97,7 +98,7 @@ fn log_in(credentials: Credentials) -> Flow {
 
 /// The leader proposes the signing key shortly after the first user.
 fn sign(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> Flow {
-    match cx.node.sign_login(caller, cx.node.unix_ms() / 1000 + TOKEN_LIFE_S) {
+    match cx.node.sign_login(caller, TOKEN_END_S) {
         Some(token) => cx.finish(&AuthenticateResponse { header: cx.header(cx.local_revision()), token }),
         None if cx.node.now() < deadline => wait(Until::Pause, move |cx| sign(caller, deadline, cx)),
         None => Err(CallError::of(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment")),

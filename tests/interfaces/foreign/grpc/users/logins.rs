@@ -11,6 +11,7 @@ fn a_token_holds_at_each_node_until_the_password_changes() {
     let mut guarded = Guarded::start(3, AccessMode::On);
     guarded.add_with_rules("ada", &[(Permission::ReadWrite, "")]);
     let token = guarded.log_in("ada", 1).token;
+    assert_eq!(&token.as_ref().unwrap()[21..37], "f".repeat(16), "the token names no end");
     let mut clients = [1, 2, 3].map(|node| guarded.anonymous(node));
     for client in &mut clients {
         client.token = token.as_ref().map(|token| token.replacen("_0", "_1", 1));
