@@ -28,10 +28,21 @@ pub enum AuditScope {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditEvent {
+    pub time: EventTime,
     pub event: &'static str,
     /// `None`: the client has no user.
     pub user: Option<String>,
     pub details: Vec<(&'static str, Detail)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventTime {
+    /// The sink reads its clock.
+    Now,
+    /// The date of the event's log entry.
+    UnixMs(u64),
+    /// The entry is old, and has no date.
+    Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +56,7 @@ pub enum Detail {
 
 impl AuditEvent {
     pub fn new(event: &'static str, user: Option<&str>) -> AuditEvent {
-        AuditEvent { event, user: user.map(str::to_string), details: Vec::new() }
+        AuditEvent { time: EventTime::Now, event, user: user.map(str::to_string), details: Vec::new() }
     }
 
     pub fn with(self, name: &'static str, detail: impl Into<Detail>) -> AuditEvent {

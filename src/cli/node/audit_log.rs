@@ -1,30 +1,36 @@
 //! Writes the audit log: one line of JSON for each event. A thread of its own writes the file, so a slow disk stalls no request.
 //!
 //! The events wait in a queue of bounded memory. The lines that find no room there, or on the disk, are counted, and a later line
-//! tells their number. Before each write, the thread checks whether the path still names its file. So a rotation needs no signal.
+//! tells their number. The thread also opens the file, so a pipe or a disk that hangs can't block the node's start.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+mod file;
+
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use jiff::Timestamp;
 use raftkv_base::{LogIndex, NodeId};
 use raftkv_http::json::bytes_json;
-use raftkv_server::audit::{AuditEvent, AuditSink, Detail};
+use raftkv_server::audit::{AuditEvent, AuditSink, Detail, EventTime};
 use serde_json::{Value, json};
+
+use self::file::RotatedFile;
+use crate::output;
 
 /// The most memory for events that wait.
 const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// One write has about this many bytes at most.
 const WRITTEN_BYTES_TARGET: usize = 64 * 1024;
-/// A start searches this much of the file for its last `index`.
-const SEARCHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// A node that starts waits this long for the file.
+const OPEN_AWAITED_MAX: Duration = Duration::from_secs(3);
+/// The thread tries this often to open a file that was not ready at the start.
+const OPEN_PAUSE: Duration = Duration::from_millis(100);
 /// An idle thread tries this often to write the number of dropped lines.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A node that stops waits this long for its last lines.
@@ -40,6 +46,8 @@ pub struct AuditLog {
 #[derive(Debug, Default)]
 struct Counts {
     queued_bytes: AtomicUsize,
+    /// The lines that are neither written nor dropped.
+    waiting_lines: AtomicU64,
     dropped: AtomicU64,
 }
 
@@ -49,24 +57,55 @@ enum ToWriter {
 }
 
 impl AuditLog {
-    /// Fails if the file can't be opened now.
+    /// Fails if the system refuses the file. If the file is only not ready, the events wait for it.
     pub fn open(path: &Path, node: NodeId) -> io::Result<AuditLog> {
         let (queue, letters) = unbounded();
+        let (report, first_attempt) = bounded(1);
         let counts = Arc::<Counts>::default();
-        let file = RotatedFile { file: append_to(path)?, path: path.to_path_buf(), ends_within_line: false };
-        let writer =
-            Writer { file, node, counts: Arc::clone(&counts), text: Vec::new(), reported: 0, has_failed: false };
-        std::thread::Builder::new().name("audit".into()).spawn(move || writer.run(&letters))?;
-        Ok(AuditLog { queue, counts, last_index: last_index_in(path).unwrap_or_default() })
+        let (own_path, own_counts) = (path.to_path_buf(), Arc::clone(&counts));
+        std::thread::Builder::new().name("audit".into()).spawn(move || {
+            if let Some(file) = await_file(&own_path, &report, &own_counts) {
+                Writer { file, node, counts: own_counts, text: Vec::new(), reported: 0, has_failed: false }
+                    .run(&letters);
+            }
+        })?;
+        let hangs = |_| Err(io::Error::new(ErrorKind::WouldBlock, "its disk does not answer"));
+        let last_index = match first_attempt.recv_timeout(OPEN_AWAITED_MAX).unwrap_or_else(hangs) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                let path = path.display();
+                output::complain(&format!(
+                    "warning: the lines of the audit log {path} wait in memory, because {error}"
+                ));
+                LogIndex::ZERO
+            }
+            opened => opened?,
+        };
+        Ok(AuditLog { queue, counts, last_index })
     }
 
     /// Waits a short time until the earlier events are in the file.
     pub fn flush(&self) {
         let (done, wait) = bounded(1);
-        if self.queue.send(ToWriter::Flush(done)).is_ok() {
-            let _ = wait.recv_timeout(FLUSH_AWAITED_MAX);
+        if self.queue.send(ToWriter::Flush(done)).is_ok() && wait.recv_timeout(FLUSH_AWAITED_MAX).is_err() {
+            let lines = self.counts.waiting_lines.load(Relaxed) + self.dropped();
+            log::warn!("the audit log takes no lines, so it lacks up to {lines} of this run");
         }
     }
+}
+
+/// `report` gets the result of the first attempt. `None`: the [`AuditLog`], which shares `counts`, is gone.
+fn await_file(path: &Path, report: &Sender<io::Result<LogIndex>>, counts: &Arc<Counts>) -> Option<RotatedFile> {
+    while Arc::strong_count(counts) > 1 {
+        match RotatedFile::open(path) {
+            Ok(file) => {
+                let _ = report.try_send(Ok(file.last_index().unwrap_or_default()));
+                return Some(file);
+            }
+            Err(error) => drop(report.try_send(Err(error))),
+        }
+        std::thread::sleep(OPEN_PAUSE);
+    }
+    None
 }
 
 impl AuditSink for AuditLog {
@@ -84,6 +123,7 @@ impl AuditSink for AuditLog {
         self.counts.dropped.fetch_add((count - events.len()) as u64, Relaxed);
         if !events.is_empty() {
             events.shrink_to_fit();
+            self.counts.waiting_lines.fetch_add(events.len() as u64, Relaxed);
             self.counts.queued_bytes.fetch_add(held_bytes, Relaxed);
             let _ = self.queue.send(ToWriter::Events { at: Timestamp::now(), events, held_bytes });
         }
@@ -95,61 +135,6 @@ impl AuditSink for AuditLog {
 
     fn last_index(&self) -> LogIndex {
         self.last_index
-    }
-}
-
-/// Without a result, the node repeats the lines since its snapshot.
-fn last_index_in(path: &Path) -> Option<LogIndex> {
-    let length = path.metadata().ok().filter(|metadata| metadata.is_file())?.len();
-    let mut tail = vec![0; length.min(SEARCHED_BYTES_MAX) as usize];
-    let offset = length - tail.len() as u64;
-    File::open(path).ok()?.read_exact_at(&mut tail, offset).ok()?;
-    let index_in = |line| serde_json::from_slice::<Value>(line).ok()?["index"].as_u64();
-    tail.rsplit(|byte| *byte == b'\n').find_map(index_in).map(LogIndex)
-}
-
-fn append_to(path: &Path) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).mode(0o600).open(path)
-}
-
-struct RotatedFile {
-    path: PathBuf,
-    file: File,
-    /// A full disk has taken only a part of the last line.
-    ends_within_line: bool,
-}
-
-impl RotatedFile {
-    /// The old file stays in use while no new one can be made.
-    fn follow_rotation(&mut self) {
-        let identity = |metadata: io::Result<std::fs::Metadata>| metadata.ok().map(|it| (it.dev(), it.ino()));
-        if identity(self.path.metadata()) != identity(self.file.metadata())
-            && let Ok(file) = append_to(&self.path)
-        {
-            self.file = file;
-            self.ends_within_line = false;
-        }
-    }
-
-    /// Leaves in `text` what it could not write.
-    fn write(&mut self, text: &mut &[u8]) -> io::Result<()> {
-        self.follow_rotation();
-        if self.ends_within_line {
-            self.file.write_all(b"\n")?;
-            self.ends_within_line = false;
-        }
-        while !text.is_empty() {
-            match self.file.write(text) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(bytes) => {
-                    self.ends_within_line = text[bytes - 1] != b'\n';
-                    *text = &text[bytes..];
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
     }
 }
 
@@ -188,15 +173,18 @@ impl Writer {
         self.report_dropped();
         let text = std::mem::take(&mut self.text);
         let mut rest = &text[..];
-        let Err(error) = self.file.write(&mut rest) else {
+        let lines_in = |text: &[u8]| text.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let written = self.file.write(&mut rest);
+        self.counts.waiting_lines.fetch_sub(lines_in(&text), Relaxed);
+        let Err(error) = written else {
             self.has_failed &= text.is_empty();
             return;
         };
-        self.counts.dropped.fetch_add(rest.iter().filter(|byte| **byte == b'\n').count() as u64, Relaxed);
+        self.counts.dropped.fetch_add(lines_in(rest), Relaxed);
         if !std::mem::replace(&mut self.has_failed, true) {
             log::warn!(
                 "the audit log {} can't be written, so its lines are dropped: {error}",
-                self.file.path.display()
+                self.file.path().display()
             );
         }
     }
@@ -216,9 +204,25 @@ impl Writer {
 }
 
 /// The fields keep their order, so that each line begins with its time.
-fn write_line(at: Timestamp, node: NodeId, AuditEvent { event, user, details }: &AuditEvent, out: &mut Vec<u8>) {
+fn write_line(recorded_at: Timestamp, node: NodeId, event: &AuditEvent, out: &mut Vec<u8>) {
     const GROWS: &str = "a vector grows";
-    write!(out, r#"{{"time":"{at:.3}","node":{node},"event":"{event}","user":{}"#, json!(user)).expect(GROWS);
+    let AuditEvent { time, event, user, details } = event;
+    let at = match *time {
+        EventTime::Now => Some(recorded_at),
+        EventTime::UnixMs(ms) => Timestamp::from_millisecond(ms.cast_signed()).ok(),
+        EventTime::Unknown => None,
+    };
+    let time = json!(at.map(|at| format!("{at:.3}")));
+    write!(out, r#"{{"time":{time},"node":{node},"event":"{event}""#).expect(GROWS);
+    let mut escaped = BytesMut::new();
+    let mut write_field = |name: &str, value: &Value| {
+        // JSON allows characters that a terminal takes for commands.
+        escaped.clear();
+        output::line(&mut escaped, value);
+        write!(out, r#","{name}":"#).expect(GROWS);
+        out.extend_from_slice(escaped.trim_ascii_end());
+    };
+    write_field("user", &json!(user));
     for (name, detail) in details {
         let value: Value = match detail {
             Detail::Text(text) => json!(text),
@@ -226,14 +230,16 @@ fn write_line(at: Timestamp, node: NodeId, AuditEvent { event, user, details }: 
             Detail::Number(number) => json!(number),
             Detail::Key(key) => bytes_json(key),
         };
-        write!(out, r#","{name}":{value}"#).expect(GROWS);
+        write_field(name, &value);
     }
     out.extend_from_slice(b"}\n");
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::{File, OpenOptions};
     use std::io::{BufRead, BufReader};
+    use std::os::unix::fs::MetadataExt;
 
     use bytes::Bytes;
     use rustix::fs::{CWD, FileType, Mode, mknodat};
@@ -276,6 +282,42 @@ mod tests {
         log.record(vec![write_of("a"), write_of("b")]);
         log.flush();
         assert_eq!(log.dropped(), 2);
+    }
+
+    #[test]
+    fn a_line_is_printable_and_does_not_continue_a_torn_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, hidden) = (folder.path().join("audit"), "\u{9b}2J\u{7f}\u{85}\u{2028}\u{202e}");
+        std::fs::write(&path, "{}").unwrap();
+        let log = AuditLog::open(&path, node()).unwrap();
+        log.record(vec![AuditEvent::new("write", Some(hidden)).with("key", Bytes::from(hidden))]);
+        log.flush();
+        assert!(std::fs::read(&path).unwrap().iter().all(|byte| matches!(byte, b' '..=b'~' | b'\n')));
+        assert_eq!(lines_of(&path)[1]["key"], hidden);
+    }
+
+    #[test]
+    fn the_lines_without_a_directory_are_counted_and_told_after_its_return() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        let log = AuditLog::open(&path, node()).unwrap();
+        std::fs::remove_dir_all(&folder).unwrap();
+        log.record(vec![write_of("a"), write_of("b")]);
+        log.flush();
+        assert_eq!(log.dropped(), 2);
+        std::fs::create_dir(&folder).unwrap();
+        log.flush();
+        assert_eq!(lines_of(&path)[0]["lines"], 2);
+    }
+
+    #[test]
+    fn a_pipe_opens_without_a_reader_and_its_first_reader_gets_the_earlier_lines() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pipe");
+        mknodat(CWD, &path, FileType::Fifo, Mode::RWXU, 0).unwrap();
+        let log = AuditLog::open(&path, node()).unwrap();
+        log.record(vec![write_of("early")]);
+        assert!(BufReader::new(File::open(path).unwrap()).lines().next().unwrap().unwrap().contains("early"));
     }
 
     /// A pipe that nobody reads stands for a disk that hangs.
