@@ -26,6 +26,9 @@ pub(crate) fn of_user(rights: &Rights, need: Need<'_>, leases: &dyn LeaseFacts) 
         }
         Right::Lease(..) => "its roles lack that right on a key of the lease".to_string(),
         Right::Power(Power::Monitor) => "that needs the role monitor".to_string(),
+        Right::Power(Power::Backup) if !rights.home.is_none() => {
+            "that needs the role backup, and a user without a home; raftkv export saves the keys of a home".to_string()
+        }
         Right::Power(Power::Backup) => "that needs the role backup".to_string(),
         Right::Power(Power::Compact) => "that needs the role compact".to_string(),
         Right::Power(Power::Scripts) => "that needs the role scripts".to_string(),

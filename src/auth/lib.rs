@@ -18,6 +18,7 @@
 //! | `items` | their form in snapshots and backups |
 //! | `rights`, `key_set`, `key_index` | what one user may do, in a form that is quick to ask |
 //! | `judge`, `denial` | the decision; the sentences of refusals |
+//! | `lockout` | the changes that remove root's last way to log in |
 //! | `quotas` | the bounds and the use of prefixes |
 //! | `secrets` | hashes of passwords, and tokens |
 //! | `logins` | the order and the pace in which a node checks passwords |
@@ -29,6 +30,7 @@ mod items;
 mod judge;
 mod key_index;
 mod key_set;
+mod lockout;
 pub mod logins;
 mod quotas;
 mod rates;
@@ -41,7 +43,9 @@ mod tests;
 
 pub use denial::keys_text;
 pub use judge::{Judge, LeaseFacts, NoLeases};
+pub use lockout::may_lock_out;
 pub use quotas::{Growth, Quotas};
 pub use rates::Rates;
-pub use rights::{BUILT_IN_ROLES, ROOT, Rights};
+pub use reports::Grant;
+pub use rights::{BACKUP, BUILT_IN_ROLES, ROOT, Rights};
 pub use state::Access;

@@ -1,11 +1,15 @@
 //! Answers the questions about users, roles and quotas. No answer holds a hash or a token.
 
+use bytes::Bytes;
+use raftkv_base::KeyRange;
 use raftkv_base::access::{
-    AccessQuery, AccessRefusal, AccessReport, AccessStatus, Need, Permission, Right, RoleInfo, Rule, UserInfo,
+    AccessQuery, AccessRefusal, AccessReport, AccessStatus, Caller, Home, Need, Permission, Right, RoleInfo, Rule,
+    UserInfo,
 };
 
 use crate::denial;
 use crate::judge::NoLeases;
+use crate::rights::{BUILT_IN_ROLES, ROOT};
 use crate::state::{Access, Role, User};
 
 fn user_info((name, user): (&String, &User)) -> UserInfo {
@@ -23,7 +27,48 @@ fn role_info((name, role): (&String, &Role)) -> RoleInfo {
     RoleInfo { name: name.clone(), rules: role.rules.clone() }
 }
 
+/// One rule of a user's role, or the meaning of a built-in role.
+#[derive(Debug)]
+pub struct Grant {
+    pub role: String,
+    /// For people. It names whole keys, as the rule does.
+    pub text: String,
+    /// The prefix that the rule lets the user list, as the user names it.
+    pub readable_prefix: Option<Bytes>,
+}
+
+fn readable_prefix(Rule { permission, range }: &Rule, home: &Home) -> Option<Bytes> {
+    let is_listable = permission.reads() && *range == KeyRange::prefix(&range.start);
+    (is_listable && range.start.starts_with(&home.0)).then(|| range.start.slice(home.0.len()..))
+}
+
 impl Access {
+    /// Whether `caller` has a right that names no lease, whatever the mode.
+    pub fn grants(&self, caller: Caller, need: Need<'_>) -> bool {
+        self.judge(caller, &NoLeases).decide(&need).is_ok()
+    }
+
+    pub fn grants_of(&self, caller: Caller) -> Vec<Grant> {
+        let Some(rights) = self.rights_of(caller) else { return Vec::new() };
+        let mut grants = Vec::new();
+        for role in &rights.roles {
+            if let Some(stored) = self.roles.get(role).filter(|_| role != ROOT) {
+                grants.extend(stored.rules.iter().map(|rule| Grant {
+                    role: role.clone(),
+                    text: format!(
+                        "{} on {}",
+                        rule.permission.as_str(),
+                        denial::keys_text(&rule.range, &Home::default())
+                    ),
+                    readable_prefix: readable_prefix(rule, &rights.home),
+                }));
+            } else if let Some((_, meaning)) = BUILT_IN_ROLES.iter().find(|(name, _)| name == role) {
+                grants.push(Grant { role: role.clone(), text: meaning.to_string(), readable_prefix: None });
+            }
+        }
+        grants
+    }
+
     pub fn describe(&self, query: &AccessQuery) -> AccessReport {
         self.try_describe(query).unwrap_or_else(AccessReport::Refused)
     }

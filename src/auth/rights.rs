@@ -10,7 +10,7 @@ use crate::key_set::KeySet;
 
 /// The name of a user, and of a role.
 pub const ROOT: &str = "root";
-const BACKUP: &str = "backup";
+pub const BACKUP: &str = "backup";
 const MONITOR: &str = "monitor";
 const COMPACT: &str = "compact";
 const HOME: &str = "home";

@@ -112,7 +112,12 @@ impl Client {
     ) -> Result<Outcome, Error> {
         let (_, answer) = match self.greet(address, request, patience) {
             Err(error) if error.is(ErrorCode::NoLeader) || error.is(ErrorCode::BadFrame) => {
-                self.open(address, request, self.settings.dial_timeout, patience)?
+                let (channel, answer) = self.open(address, request, self.settings.dial_timeout, patience)?;
+                // The credentials may be right.
+                if answer.result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::LoginRequired) {
+                    return Err(error);
+                }
+                (channel, answer)
             }
             greeted => greeted?,
         };

@@ -4,9 +4,10 @@ use raftkv_base::access::{Need, Needs, Permission, Power, Right, TOKEN_STEM};
 use raftkv_base::api::{ErrorCode, KeyRange, Request};
 use raftkv_base::{Instruction, Revision};
 
+use crate::call::CallHost;
 use crate::state::confirmation;
-use crate::status::CallError;
-use crate::step::{Context, Continuation, Flow, ask, run};
+use crate::status::{CallError, Code};
+use crate::step::{Context, Continuation, Exchange, Flow, ask, run};
 
 /// The rights for one look at the node's own state. The handler must look at nothing else.
 #[derive(Clone, Debug)]
@@ -47,11 +48,11 @@ pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flo
     // Another node may have signed the token for a user that this node has not applied yet.
     confirmation(move |answer, cx| {
         cx.call.identity = cx.node.user_of_token(&token);
-        match answer {
-            _ if cx.call.identity.is_some() => then((), cx),
-            Err(error) if error.code != ErrorCode::LoginRequired => Err(error.into()),
-            _ => on_unknown_token(cx, then),
+        if cx.call.identity.is_some() {
+            return then((), cx);
         }
+        cx.node.check_users_confirmed(answer)?;
+        on_unknown_token(cx, then)
     })
 }
 
@@ -67,6 +68,17 @@ fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) ->
         cx.call.identity = cx.node.certified_user();
     }
     then((), cx)
+}
+
+/// Tells a client that lacks a login whether to log in again, or to try again.
+pub(crate) fn explain_refusal(status: CallError, call: &Exchange, node: &dyn CallHost) -> CallError {
+    if !status.requires_login() || status.code == Code::Unauthenticated {
+        return status;
+    }
+    if call.identity.is_some() {
+        return status.about_token();
+    }
+    node.doubt_about_certificate().map_or(status, CallError::from)
 }
 
 /// Whether consensus must see a read of `range` first. It counts the user's rate, and reports refusals, also those of a trial.

@@ -49,16 +49,24 @@ impl From<AccessRefusal> for CallError {
 
 // ---- logins ----------------------------------------------------------------------------------------------------
 
-/// Goes on when this node has each acknowledged change of the users. A node without a leader uses its own state.
-fn catch_up(cx: &mut Context<'_>, then: impl Continuation<()>) -> Flow {
-    if cx.node.leaderless_since().is_some() { then((), cx) } else { confirmation(|_, cx| then((), cx)) }
+/// Goes on when this node has each acknowledged change of the users.
+fn catch_up(then: impl Continuation<()>) -> Flow {
+    confirmation(|answer, cx| {
+        cx.node.check_users_confirmed(answer)?;
+        then((), cx)
+    })
 }
 
+/// A node without a leader may say that a client needs a login, but not that it needs none.
 pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
-    catch_up(cx, |(), cx| {
+    let report = |(), cx: &mut Context<'_>| {
         let (enabled, auth_revision) = (cx.node.access_mode() == AccessMode::On, cx.node.access_changes() + 1);
         cx.finish(&AuthStatusResponse { header: cx.header(cx.local_revision()), enabled, auth_revision })
-    })
+    };
+    if cx.node.leaderless_since().is_some() && cx.node.access_mode() == AccessMode::On {
+        return report((), cx);
+    }
+    catch_up(report)
 }
 
 /// Clients go on without a token after this sentence.
@@ -69,15 +77,16 @@ fn not_enabled() -> CallError {
 pub(crate) fn authenticate(cx: &mut Context<'_>) -> Flow {
     let AuthenticateRequest { name, password } = request(cx)?;
     let credentials = Credentials::password(name, password);
-    if !cx.node.ignores_logins() {
+    if cx.node.access_mode() != AccessMode::Off {
         return log_in(credentials);
     }
-    catch_up(cx, |(), cx| if cx.node.ignores_logins() { Err(not_enabled()) } else { log_in(credentials) })
+    catch_up(|(), cx| if cx.node.ignores_logins() { Err(not_enabled()) } else { log_in(credentials) })
 }
 
 fn log_in(credentials: Credentials) -> Flow {
     ask(Request::Login(Box::new(credentials)), |answer, cx| {
-        if cx.node.ignores_logins() {
+        let is_verdict = answer.as_ref().err().is_none_or(|error| error.code == ErrorCode::LoginFailed);
+        if is_verdict && cx.node.ignores_logins() {
             return Err(not_enabled());
         }
         let Outcome::LoggedIn(identity) = answer? else { return Err(CallError::unexpected()) };

@@ -83,6 +83,10 @@ pub trait CallHost {
     fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
     /// The user of the connection's certificate.
     fn certified_user(&mut self) -> Option<Arc<Identity>>;
+    /// Succeeds if this node has each change of the users that was acknowledged before the read with this `answer`.
+    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error>;
+    /// The error for a call without a user, if this node may only lack the user of the connection's certificate.
+    fn doubt_about_certificate(&self) -> Option<Error>;
     /// `None`: the cluster has no signing key yet.
     fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String>;
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error>;
@@ -370,10 +374,8 @@ impl Call {
             // The withdrawal may fail too. A repeated call without a lease would then wait behind its own first key.
             status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
         }
-        let report = |status: CallError| {
-            let has_lost_user = self.exchange.identity.is_some() && status.requires_login();
-            self.method.report(if has_lost_user { status.about_token() } else { status })
-        };
+        let report =
+            |status: CallError| self.method.report(crate::access::explain_refusal(status, &self.exchange, node));
         self.state = CallState::Ended(Some(status.map_err(report)));
         self.exchange.inbox.clear();
         self.exchange.gathered_bytes = 0;

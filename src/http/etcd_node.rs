@@ -178,6 +178,14 @@ impl CallHost for EtcdNode<'_, '_> {
         self.known_users.of_certificate.get_or_insert_with(|| self.visit.certified_user().map(Arc::new)).clone()
     }
 
+    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
+        raftkv_server::reads::check_users_confirmed(self.visit.served(), answer)
+    }
+
+    fn doubt_about_certificate(&self) -> Option<Error> {
+        self.visit.unmatched_certificate()?.doubt()
+    }
+
     fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String> {
         self.visit.served().access().sign_login(caller, until_s)
     }

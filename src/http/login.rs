@@ -7,8 +7,9 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_base::access::{Caller, Identity};
-use raftkv_base::api::{Answer, Credentials, Error, ErrorCode, Outcome, Request};
+use raftkv_base::api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Request};
 use raftkv_server::net::Visit;
+use raftkv_server::reads::{UnmatchedCertificate, check_users_confirmed};
 
 use super::request::HttpRequest;
 use super::routes::{Handled, HttpStep, ask, is_probe};
@@ -21,6 +22,15 @@ pub struct HttpUser {
     holds_for: Option<(Option<String>, u64)>,
     /// The same for the login in progress.
     awaited: Option<(Option<String>, u64)>,
+    /// The certificate, for the requests without a user.
+    unmatched: Option<UnmatchedCertificate>,
+}
+
+/// The header of a request that needs a login first.
+pub enum HeaderLogin {
+    Needed(Result<Credentials, Error>),
+    /// Logins have no effect by the rules of this node, but it may lack the latest ones.
+    IfInEffect(Credentials),
 }
 
 /// The page has its own form. With the scheme Basic, the browser would show another one over it.
@@ -53,9 +63,10 @@ impl HttpUser {
     }
 
     /// Takes the user of a new request. Returns the credentials if they need a login first.
-    pub fn begin(&mut self, request: &HttpRequest, visit: &mut Visit<'_>) -> Option<Result<Credentials, Error>> {
+    pub fn begin(&mut self, request: &HttpRequest, visit: &mut Visit<'_>) -> Option<HeaderLogin> {
         let changes = visit.served().access_changes();
-        if changes == 0 {
+        let has_lease = visit.port.now < visit.served().until();
+        if changes == 0 && (has_lease || is_probe(request)) {
             return None;
         }
         if is_probe(request) {
@@ -65,15 +76,20 @@ impl HttpUser {
             };
             return None;
         }
-        // A proxy may add a header of its own, which has done no harm so far.
-        let header = request.header("authorization").filter(|_| !visit.served().access().ignores_logins());
-        if self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes) {
-            return None;
+        // A proxy may add a header of its own, which does no harm while logins have no effect.
+        let sent = request.header("authorization");
+        let header = sent.filter(|_| !visit.served().access().ignores_logins());
+        if !self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes) {
+            let key = Some((header.map(str::to_string), changes));
+            self.identity = visit.certified_user().map(Arc::new);
+            self.unmatched = visit.unmatched_certificate();
+            (self.holds_for, self.awaited) = if header.is_some() { (None, key) } else { (key, None) };
+            if let Some(header) = header {
+                return Some(HeaderLogin::Needed(credentials_of(header)));
+            }
         }
-        let key = Some((header.map(str::to_string), changes));
-        self.identity = visit.certified_user().map(Arc::new);
-        (self.holds_for, self.awaited) = if header.is_some() { (None, key) } else { (key, None) };
-        header.map(credentials_of)
+        let ignored = sent.filter(|_| header.is_none() && !has_lease)?;
+        credentials_of(ignored).ok().map(HeaderLogin::IfInEffect)
     }
 
     /// Moves a request into the user's home.
@@ -84,15 +100,18 @@ impl HttpUser {
         }
     }
 
-    /// Each answer of the node passes here, also that to a login.
+    /// Each answer of the node passes here, also that to a login. A login without effect gets the user that the request has anyway.
     pub fn on_answer(&mut self, answer: &mut Answer) {
         match (answer, &self.identity) {
+            (Ok(Outcome::LoggedIn(identity)), own) if identity.caller.is_anonymous() => {
+                *identity = own.clone().unwrap_or_default();
+                self.holds_for = self.awaited.take().or(self.holds_for.take());
+            }
             (Ok(Outcome::LoggedIn(identity)), _) => {
                 self.holds_for = self.awaited.take();
-                if !identity.caller.is_anonymous() {
-                    self.identity = Some(Arc::clone(identity));
-                }
+                self.identity = Some(Arc::clone(identity));
             }
+            (Err(error), None) => self.unmatched.iter().for_each(|certificate| certificate.revise(error)),
             (Ok(outcome), Some(identity)) if !identity.home.is_none() => identity.home.leave(outcome),
             _ => {}
         }
@@ -101,9 +120,28 @@ impl HttpUser {
 
 /// Puts a login before the first question of `handled`. A request that asks the node nothing needs no user, and etcd's gateway
 /// has its own tokens.
-pub fn after_login(credentials: Result<Credentials, Error>, handled: Handled) -> Handled {
-    let Ok(HttpStep::Ask(..)) = handled else { return handled };
-    ask(Request::Login(Box::new(credentials?)), |answer, _| answer.map_err(Into::into).and(handled))
+pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
+    let Ok(HttpStep::Ask(first, _)) = &handled else { return handled };
+    match login {
+        HeaderLogin::Needed(credentials) => log_in(credentials?, handled),
+        // The node answers these by its own rules, also without a leader.
+        HeaderLogin::IfInEffect(_)
+            if first.describe().handling == Handling::AboutNode || matches!(first, Request::Login(_)) =>
+        {
+            handled
+        }
+        HeaderLogin::IfInEffect(credentials) => ask(Request::for_revision(), |answer, site| {
+            if !site.served.access().ignores_logins() {
+                return log_in(credentials, handled);
+            }
+            check_users_confirmed(&site.served, answer)?;
+            handled
+        }),
+    }
+}
+
+fn log_in(credentials: Credentials, then: Handled) -> Handled {
+    ask(Request::Login(Box::new(credentials)), |answer, _| answer.map_err(Into::into).and(then))
 }
 
 #[cfg(test)]

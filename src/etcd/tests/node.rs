@@ -239,6 +239,14 @@ impl CallHost for Follower {
         None
     }
 
+    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
+        answer.map(drop)
+    }
+
+    fn doubt_about_certificate(&self) -> Option<Error> {
+        None
+    }
+
     fn sign_login(&self, _: access::Caller, _: u64) -> Option<String> {
         None
     }

@@ -70,6 +70,7 @@ pub struct Served {
     access_changes: AtomicU64,
     access_mode: AtomicU32,
     pub access_counters: AccessCounters,
+    pub(crate) users_state: super::users::PublishedUsersState,
     /// The node has applied the log as far as it was at the start.
     has_caught_up: AtomicBool,
     pub(crate) redis: SharedRedis,

@@ -177,6 +177,8 @@ pub struct UserStanding {
     pub has_users: bool,
     /// Whether a client needs a user.
     pub is_enforced: bool,
+    /// Whether the client has a verified certificate with a name.
+    pub has_certificate: bool,
     /// Confines a client of Redis that has no home.
     pub redis_prefix: Bytes,
 }

@@ -4,12 +4,12 @@ use raftkv::api::{Credentials, MemberChange, Request};
 use raftkv::base::access::{AccessChange, AccessMode};
 use serde_json::{Value, json};
 
-use super::guarded::{Guarded, PASSWORD, get, put, tenant};
+use super::guarded::{Guarded, PASSWORD, get, put, tenant, user};
 use crate::common::id;
 use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
 
-fn audited(nodes: usize, options: &[&str]) -> Guarded {
+pub fn audited(nodes: usize, options: &[&str]) -> Guarded {
     let mut site = Site::prepare(nodes);
     for node in 1..=nodes {
         site.cluster.add_options(node, &["--audit-log", site.path(&format!("audit{node}")).to_str().unwrap()]);
@@ -18,7 +18,7 @@ fn audited(nodes: usize, options: &[&str]) -> Guarded {
 }
 
 /// The lines that have all fields of `pattern`.
-fn lines_like(cluster: &Guarded, node: usize, pattern: &Value) -> Vec<Value> {
+pub fn lines_like(cluster: &Guarded, node: usize, pattern: &Value) -> Vec<Value> {
     let text = std::fs::read_to_string(cluster.site.path(&format!("audit{node}"))).unwrap_or_default();
     let lines =
         text.split_inclusive('\n').filter(|line| line.ends_with('\n')).map(|line| line.parse::<Value>().unwrap());
@@ -94,9 +94,10 @@ fn a_restart_adds_the_lines_that_a_crash_has_lost() {
         cluster.root.change(AccessChange::AddRole { role: role.into() });
     }
     assert_eq!(cluster.site.cluster.stop(1), Some(0));
+    let time = lines_like(&cluster, 1, &json!({ "role": "lost" }))[0]["time"].clone();
     cluster.site.succeed("sed -i /lost/d audit1");
     cluster.site.cluster.start_all();
-    await_line(&cluster, 1, json!({ "role": "lost", "user": "root", "applied": "after a restart" }));
+    await_line(&cluster, 1, json!({ "role": "lost", "user": "root", "applied": "after a restart", "time": time }));
     assert_eq!(lines_like(&cluster, 1, &json!({ "role": "kept" })).len(), 1);
 }
 
@@ -161,4 +162,31 @@ fn a_full_disk_costs_lines_but_no_request() {
         dropped.unwrap().parse::<u64>().unwrap() >= 2
     });
     site.cluster.await_log(1, "its lines are dropped", 1);
+}
+
+#[test]
+fn a_late_line_about_the_members_claims_no_time() {
+    let mut cluster = audited(2, &[]);
+    let untimed = json!({ "event": "members", "time": null });
+    for node in 1..=2 {
+        await_line(&cluster, node, json!({ "event": "set_mode" }));
+        assert_eq!(lines_like(&cluster, node, &untimed), [Value::Null; 0]);
+    }
+    // Without authentication, no snapshot shortens the replay.
+    cluster.site = Site::prepare(1).start(&[]);
+    cluster.site.cluster.client().put("k", "v").unwrap();
+    cluster.site.cluster.stop(1);
+    let path = cluster.site.path("audit1");
+    cluster.site.cluster.add_options(1, &["--audit-log", path.to_str().unwrap()]);
+    cluster.site.cluster.start_all();
+    await_line(&cluster, 1, untimed);
+}
+
+#[test]
+fn a_user_cannot_pose_as_the_rescue_login() {
+    let mut cluster = audited(1, &["--audit-writes"]);
+    cluster.root.add_user(user("(rescue)", &["root"]));
+    cluster.link(1, Some("(rescue)")).ask(&put("k", "v")).unwrap();
+    await_line(&cluster, 1, json!({ "event": "write", "user": "\"(rescue)\"" }));
+    assert!(lines_like(&cluster, 1, &json!({ "user": "(rescue)" })).is_empty());
 }

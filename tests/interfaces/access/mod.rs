@@ -4,6 +4,7 @@ mod audit;
 mod bounds;
 pub mod guarded;
 mod http;
+mod lagging;
 mod matrix;
 mod redis;
 mod turning_on;

@@ -1,9 +1,10 @@
 //! The ways from an open cluster to a protected one, and back in after a lost password.
 
 use raftkv::api::{Credentials, ErrorCode, Outcome, Request};
+use raftkv::base::Instruction;
 use raftkv::base::access::{AccessChange, AccessMode};
 
-use super::guarded::{Guarded, PASSWORD, get, hash_of, put, user};
+use super::guarded::{Guarded, Link, PASSWORD, get, hash_of, put, user};
 use crate::common::site::Site;
 use crate::foreign::rest::Gateway;
 
@@ -67,4 +68,30 @@ fn a_node_refuses_a_short_rescue_password_and_an_audit_log_that_it_cannot_write(
             part,
         );
     }
+}
+
+#[test]
+fn no_change_removes_the_last_login_with_the_role_root() {
+    use AccessChange::*;
+    let refuses = |link: &mut Link, change: AccessChange| {
+        let refusal = link.ask(&Instruction::from(change).into()).unwrap_err();
+        assert!(refusal.message.contains("nobody could act as root"), "{refusal:?}");
+    };
+    let no_password = |user: &str| SetPassword { user: user.into(), hash: None };
+    let mut cluster = Guarded::start(1);
+    cluster.root.change(RemoveToken { user: "root".into(), label: "tests".into() });
+    refuses(&mut cluster.root, no_password("root"));
+
+    cluster.root.add_user(user("admin", &["root"]));
+    let mut admin = cluster.link(1, None);
+    admin.log_in(Credentials::token(cluster.root.add_token("admin", "only"))).unwrap();
+    admin.change(no_password("root"));
+    admin.change(no_password("admin"));
+    refuses(&mut admin, RemoveToken { user: "admin".into(), label: "only".into() });
+    refuses(&mut admin, RevokeRole { user: "admin".into(), role: "root".into() });
+    refuses(&mut admin, RemoveUser { user: "admin".into() });
+
+    admin.change(SetMode(AccessMode::Off));
+    admin.change(RemoveUser { user: "admin".into() });
+    refuses(&mut cluster.link(1, None), SetMode(AccessMode::On));
 }

@@ -193,11 +193,19 @@ impl Net {
         }
     }
 
-    fn pass_reply(&mut self, origin: Origin, reply: Reply, ready: Moment) {
+    fn pass_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
-        if reply.result.is_err() && self.served.is_stopping() {
-            conversation.on_node_stopping();
+        if let Err(error) = &mut reply.result {
+            if self.served.is_stopping() {
+                conversation.on_node_stopping();
+            }
+            if error.code == ErrorCode::LoginRequired
+                && origin.requester.caller.is_anonymous()
+                && let Some(name) = connection.transport.certificate_name()
+            {
+                crate::reads::UnmatchedCertificate::new(name, &self.served).revise(error);
+            }
         }
         conversation.on_reply(origin.sequence, reply, &self.admission);
         connection.unwritten.add(ready, origin.requests);

@@ -84,6 +84,7 @@ impl ConnectionUser {
         self.standing.has_users = changes > 0;
         self.standing.is_enforced = served.access_mode() == AccessMode::On;
         self.standing.redis_prefix = served.access().redis_prefix().clone();
+        self.standing.has_certificate = certificate_name.is_some();
         self.is_news = true;
         let certified =
             certificate_name.and_then(|name| served.access().identify_certificate(name)).unwrap_or_default();

@@ -29,7 +29,7 @@ use crate::net::{
     Admission, Confirmation, ConnectionId, FlightId, FromNet, LoopId, Origin, ReadRounds, Requester, Slots,
     is_confirmation,
 };
-use crate::reads::Served;
+use crate::reads::{Served, UnmatchedCertificate};
 
 /// This bit of a slot marks the id of a ticket.
 const TICKET_BIT: u32 = 1 << 31;
@@ -375,6 +375,11 @@ impl Visit<'_> {
             self.desk.events.push(FromNet::Certified(Requester::new(identity.caller, self.remote.address)));
         }
         Some(identity)
+    }
+
+    /// The connection's certificate, for a request without a user.
+    pub fn unmatched_certificate(&self) -> Option<UnmatchedCertificate> {
+        Some(UnmatchedCertificate::new((self.remote.certificate_name)()?, &self.desk.served))
     }
 
     /// `request` has passed [`Request::check`]. Returns the answer if it is there at once. Otherwise

@@ -4,14 +4,17 @@
 //! |---|---|
 //! | `logins` | answers logins |
 //! | `replay` | hides the keys while a node that has started has old rules |
+//! | `lockout` | keeps root's last way to log in |
 //! | `auditing` | finds the events for the audit log |
 //!
 //! While the cluster has never had a user, each request passes after one test of a number.
 
 mod auditing;
+mod lockout;
 mod logins;
 mod replay;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,14 +26,15 @@ use raftkv_base::address::is_loopback;
 use raftkv_base::api::{Answer, Error, ErrorCode, Handling, Outcome, Reply, Request, Status};
 use raftkv_base::protobuf::LoggedCommand;
 use raftkv_base::{CommandKind, Instruction, KeyRange, LogIndex, Moment, Routine, RunAdmission, Term};
-use raftkv_raft::Recovered;
+use raftkv_raft::{Input, Recovered};
 
 use self::replay::Replay;
-use super::requests::in_progress::Waiter;
+use super::requests::in_progress::{ConfirmedBy, PendingReads, Waiter};
 use super::requests::reply;
 use super::{Effects, Replica};
 use crate::audit::{AuditEvent, AuditScope};
-use crate::net::Origin;
+use crate::net::{LoopId, Origin};
+use crate::reads::may_lack_users;
 
 /// The log gets one line about the refusals of a trial in this time.
 const TRIAL_LINE_PAUSE: Duration = Duration::from_secs(1);
@@ -65,6 +69,9 @@ pub(crate) struct AccessControl {
     last_at_start: LogIndex,
     /// Events of this turn that are not in the effects yet.
     events: Vec<AuditEvent>,
+    /// The unanswered requests whose refusals the audit log leaves out: see [`is_probe`].
+    open_probes: BTreeSet<Origin>,
+    unapplied: Vec<lockout::UnappliedChange>,
 }
 
 impl AccessControl {
@@ -81,6 +88,8 @@ impl AccessControl {
             replay: Some(Replay::of(recovered)),
             last_at_start: recovered.log.last_index,
             events: Vec::new(),
+            open_probes: BTreeSet::new(),
+            unapplied: Vec::new(),
         }
     }
 
@@ -101,10 +110,25 @@ impl AccessControl {
     }
 }
 
+/// Whether `raftkv status` sends this request for each user, and works without the right for it. It asks for the storage, and
+/// confirms the leader with a read of the zero byte.
+fn is_probe(origin: Origin, request: &Request) -> bool {
+    let is_of_status = match request {
+        Request::Storage => true,
+        Request::Get { key, .. } => key[..] == [0],
+        _ => false,
+    };
+    is_of_status && origin.connection.owner() < LoopId::FIRST_OF_SESSIONS
+}
+
 impl Replica {
     pub fn guarded(mut self, settings: AccessSettings) -> Replica {
         self.access.logins = Logins::new(settings.secret.clone(), settings.rescue_password.as_ref());
         self.access.settings = settings;
+        if let Some(replay) = &mut self.access.replay {
+            replay.is_founder =
+                self.access.last_at_start == LogIndex::ZERO && self.raft.view().members.is_voter(self.id);
+        }
         self
     }
 
@@ -143,8 +167,17 @@ impl Replica {
         let served = Arc::clone(&self.served);
         let store = served.store();
         let (judge, description) = (store.view().judge(origin.requester.caller), request.describe());
+        if self.access.is_audited() && judge.rights().is_some() && is_probe(origin, request) {
+            self.access.open_probes.insert(origin);
+        }
         if description.handling == Handling::AboutNode || origin.requester.caller.is_anonymous() {
             judge.enforce(request)?;
+        }
+        // An image and the log have whole keys, so a home rules them out in each mode.
+        if (request.is_for_backup() || matches!(request, Request::ImageChunk { .. }))
+            && judge.rights().is_some_and(|rights| !rights.home.is_none())
+        {
+            judge.decide(request)?;
         }
         // A watch polls as often as its keys change.
         let is_counted = description.wait().is_none() && !matches!(request, Request::Login(_));
@@ -155,10 +188,36 @@ impl Replica {
         if self.access.mode == AccessMode::Trial
             && !judge.is_enforcing()
             && let Err(refusal) = judge.decide(request)
+            && !(judge.rights().is_some() && is_probe(origin, request))
         {
-            self.note_trial_refusal(now, origin, judge.rights().map(|rights| &rights.user[..]), refusal);
+            let user = judge.rights().map(|rights| auditing::audited_name(origin.requester.caller, &rights.user));
+            self.note_trial_refusal(now, origin, user.as_deref(), refusal);
         }
         Ok(())
+    }
+
+    /// Refuses by the rules that this node has applied, but calls no credential unknown that it may only lack.
+    #[cold]
+    pub(super) fn refuse_at_arrival(&mut self, now: Moment, waiter: Waiter, refusal: Error, effects: &mut Effects) {
+        if refusal.code != ErrorCode::LoginRequired {
+            return self.refuse(waiter, refusal, effects);
+        }
+        if !self.served.access().is_stranger(waiter.caller()) {
+            return self.refuse(waiter, may_lack_users(), effects);
+        }
+        self.publish_users_state();
+        let may_have_certificate = waiter.caller().is_anonymous() && self.access.settings.certifies_peers;
+        if !may_have_certificate || now < self.served.until() || !self.can_confirm_login() {
+            return self.refuse(waiter, refusal, effects);
+        }
+        // The refusal waits like a read. The client's loop then looks for the user of the certificate again.
+        let id = self.waiting.add_reads(PendingReads {
+            reads: Vec::new(),
+            answers: vec![(waiter, Err(refusal))],
+            confirmed_by: ConfirmedBy::Leader,
+            deadline: now + self.request_timeout,
+        });
+        self.raft.step(now, Input::ReadHere { id }, &mut effects.raft);
     }
 
     fn note_trial_refusal(&mut self, now: Moment, origin: Origin, user: Option<&str>, refusal: Error) {
@@ -172,18 +231,17 @@ impl Replica {
     }
 
     /// Keeps a write without its right out of the log. A new leader may lack the latest rules, and leaves the verdict to `apply`.
-    pub(super) fn check_write(&self, waiter: Waiter, write: &Request) -> Result<(), Error> {
+    pub(super) fn check_write(&mut self, waiter: Waiter, write: &Request) -> Result<(), Error> {
         if self.has_applied_own_entry() && !self.allows_a_part(waiter, write) {
             self.enforce(waiter, write)?;
         }
         let unnumbered = if let Request::Once { write, .. } = write { &**write } else { write };
         let Request::Routine(routine) = unnumbered else { return Ok(()) };
-        match routine.root() {
-            Instruction::ChangeAccess(change) if **change == AccessChange::SetMode(AccessMode::On) => {
-                self.raft.view().members.all().try_for_each(|member| self.check_peer_address(&member.address))
-            }
-            _ => Ok(()),
+        let Instruction::ChangeAccess(change) = routine.root() else { return Ok(()) };
+        if **change == AccessChange::SetMode(AccessMode::On) {
+            self.raft.view().members.all().try_for_each(|member| self.check_peer_address(&member.address))?;
         }
+        self.check_lockout(waiter, change)
     }
 
     /// Without a lease, another node may lead already, and may have granted the right. The refusal then waits like a read.
@@ -266,9 +324,11 @@ impl Replica {
     }
 
     pub(super) fn tend_access(&mut self, now: Moment, effects: &mut Effects) {
+        self.publish_users_state();
         if !self.access.is_in_use() {
             return;
         }
+        self.forget_applied_changes();
         self.access.logins.tick(now);
         self.access.rates.forget_paid(now);
         let is_proposed = self.access.key_proposed > (self.raft.term_and_leader().0, self.applied);

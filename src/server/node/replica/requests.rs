@@ -43,7 +43,7 @@ impl Replica {
         if self.access.is_in_use()
             && let Err(refusal) = self.check_at_arrival(now, origin, &request)
         {
-            return self.refuse(waiter, refusal, effects);
+            return self.refuse_at_arrival(now, waiter, refusal, effects);
         }
         if let Request::Status | Request::Scrub | Request::Latency | Request::Trace(_) = request {
             effects.scrub |= request == Request::Scrub;
@@ -246,7 +246,7 @@ impl Replica {
         if request.describe().handling == Handling::AboutNode
             && let Err(refusal) = self.enforce(waiter, &request)
         {
-            self.refuse(waiter, refusal, effects);
+            self.refuse_at_arrival(now, waiter, refusal, effects);
         } else if let Request::Status | Request::Scrub | Request::Latency | Request::Trace(_) = request {
             self.answer_itself(now, waiter, &request, effects);
         } else if self.raft.is_handing_over() && view.term == term {

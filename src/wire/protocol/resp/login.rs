@@ -1,6 +1,7 @@
 //! The commands that begin or end a login, and the user of the connection.
 //!
-//! While the cluster has never had a user, the node answers like a Redis without a password. Clients recognize the sentences here.
+//! While the cluster has never had a user, the node answers like a Redis without a password. Only consensus can know that, so it sees
+//! each login. Clients recognize the sentences here.
 
 use bytes::Bytes;
 use raftkv_base::api::{Credentials, Outcome, Request};
@@ -29,9 +30,8 @@ enum Sequel {
 
 impl PendingLogin {
     pub fn finish(self, resp: &mut Resp, outcome: &Outcome) -> Result<RespValue, RespValue> {
-        let Outcome::LoggedIn(identity) = outcome else { return Err(RespValue::unexpected()) };
-        match self.if_ignored {
-            Some(error) if identity.caller.is_anonymous() => Err(error),
+        match (self.if_ignored, outcome) {
+            (Some(error), Outcome::LoggedIn(identity)) if identity.caller.is_anonymous() => Err(error),
             _ => Ok(self.then.run(resp)),
         }
     }
@@ -72,13 +72,18 @@ fn log_in(resp: &mut Resp, user: Option<&Bytes>, password: &Bytes, then: Sequel)
         )),
         Some(user) => (user != DEFAULT_USER).then(RespValue::wrong_password),
     };
-    if !resp.host.standing.has_users {
-        return if_ignored.map_or_else(|| finish_now(resp, then), Err);
-    }
     // An empty name would end the login.
     let user = user.filter(|user| !user.is_empty()).map_or(DEFAULT_USER.into(), |user| String::from_utf8_lossy(user));
     let request = Request::Login(Box::new(Credentials::password(user, password)));
     resp.ask(request, Awaited::Login(Box::new(PendingLogin { if_ignored, then })))
+}
+
+/// Refuses a client that needs a login. The node may only lack the user of a certificate, so consensus decides for such a client.
+pub fn refuse_stranger(resp: &mut Resp, refusal: RespValue) -> Reaction {
+    if !resp.host.standing.has_certificate {
+        return Err(refusal);
+    }
+    resp.ask(Request::Status, Awaited::Login(Box::new(PendingLogin { if_ignored: None, then: Sequel::Say(refusal) })))
 }
 
 pub fn auth(resp: &mut Resp, arguments: &[Bytes]) -> Reaction {
@@ -113,7 +118,7 @@ pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> Reaction {
     }
     match login {
         Some((user, password)) => log_in(resp, Some(user), password, Sequel::Hello { version, name }),
-        None if resp.host.needs_login() => Err(RespValue::Error(
+        None if resp.host.needs_login() => refuse_stranger(resp, RespValue::Error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option \
              can be used to authenticate the client and select the RESP protocol version at the same time"
                 .into(),

@@ -173,7 +173,7 @@ impl Resp {
             | Handler::Subscription(..)
                 if !matches!(command.name, "quit" | "reset") && self.host.needs_login() =>
             {
-                Err(RespValue::no_login())
+                login::refuse_stranger(self, RespValue::no_login())
             }
             Handler::Control(run) => run(self, arguments),
             _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.say(&queued)),
@@ -204,7 +204,7 @@ impl Resp {
             return self.ask(request, Awaited::Sweep(sweep));
         }
         match (instruction, shape) {
-            (_, Shape::Fixed(_)) if self.host.needs_login() => Err(RespValue::no_login()),
+            (_, Shape::Fixed(_)) if self.host.needs_login() => login::refuse_stranger(self, RespValue::no_login()),
             (_, Shape::Fixed(answer)) => Ok(self.say(&answer)),
             (Instruction::Put { key, value, end: NewEnd::Never }, Shape::Plain) => {
                 self.ask(Request::Write(Operation::Put { key, value }), Awaited::Shaped(Shape::Plain))

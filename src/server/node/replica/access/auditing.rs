@@ -1,5 +1,6 @@
 //! Finds the events for the audit log. `crate::audit` lists them. A node without an audit log takes none of these steps.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use raftkv_base::{Entry, EntryKind, Envelope, Instruction, InstructionResult, Ke
 use raftkv_kv::{CommandResult, View};
 
 use super::AccessControl;
-use crate::audit::{AuditEvent, AuditScope, Detail};
+use crate::audit::{AuditEvent, AuditScope, Detail, EventTime};
 use crate::net::{Origin, Requester, ToNet, is_shared_poll};
 use crate::node::replica::requests::in_progress::Waiter;
 use crate::node::replica::{Effects, Replica};
@@ -23,8 +24,14 @@ fn of_client(event: &'static str, origin: Option<Origin>, user: Option<&str>) ->
     AuditEvent::new(event, user).with_some("address", address.map(|address| address.to_string()))
 }
 
+/// Parentheses mark the callers that are no users. A user with such a name appears in quotes, so that it can't pose as one of them.
+pub(super) fn audited_name(caller: Caller, name: &str) -> Cow<'_, str> {
+    let is_user = caller != Caller::RESCUE && caller != Caller::NODE;
+    if is_user && name.starts_with(['(', '"']) { format!("\"{name}\"").into() } else { name.into() }
+}
+
 impl AccessControl {
-    fn is_audited(&self) -> bool {
+    pub(super) fn is_audited(&self) -> bool {
         self.settings.audit != AuditScope::Nothing
     }
 
@@ -33,16 +40,26 @@ impl AccessControl {
         self.settings.audited_last.min(self.last_at_start)
     }
 
-    fn event_of_entry(&self, event: &'static str, user: Option<&str>, index: LogIndex) -> AuditEvent {
+    /// `date_ms` is 0 if the entry has no date.
+    fn event_of_entry(&self, event: &'static str, user: Option<&str>, index: LogIndex, date_ms: u64) -> AuditEvent {
         let is_late = index <= self.last_at_start;
-        AuditEvent::new(event, user).with("index", index.0).with_some("applied", is_late.then_some("after a restart"))
+        let time = match date_ms {
+            1.. => EventTime::UnixMs(date_ms),
+            0 if is_late || self.replay.as_ref().is_some_and(|replay| replay.has_missed(index)) => EventTime::Unknown,
+            0 => EventTime::Now,
+        };
+        let event = AuditEvent { time, ..AuditEvent::new(event, user) };
+        event.with("index", index.0).with_some("applied", is_late.then_some("after a restart"))
     }
 
     pub(super) fn audit_login(&mut self, waiter: Waiter, named: Option<&str>, result: &Result<Identity, Error>) {
         if self.is_audited() {
-            let user = result.as_ref().map_or(named, |identity| Some(&identity.user));
+            let user = match result {
+                Ok(identity) => Some(audited_name(identity.caller, &identity.user)),
+                Err(_) => named.map(|name| audited_name(Caller::FAILED, name)),
+            };
             let outcome = result.as_ref().map_or_else(|error| error.code.as_str(), |_| "ok");
-            self.events.push(of_client("login", waiter.origin(), user).with("result", outcome));
+            self.events.push(of_client("login", waiter.origin(), user.as_deref()).with("result", outcome));
         }
     }
 
@@ -56,7 +73,7 @@ impl AccessControl {
     pub(crate) fn audit_members(&self, index: LogIndex, members: &Members, events: &mut Vec<AuditEvent>) {
         if self.is_audited() && index > self.audited_last() {
             let members = members.all().map(|member| format!("{}={}", member.id, member.address)).collect();
-            events.push(self.event_of_entry("members", None, index).with("members", Detail::Texts(members)));
+            events.push(self.event_of_entry("members", None, index, 0).with("members", Detail::Texts(members)));
         }
     }
 
@@ -72,11 +89,13 @@ impl AccessControl {
             return None;
         }
         let (mut user, mut audited) = (None, Vec::new());
-        for command in read_envelope(&entry.data).ok()?.commands {
+        let envelope = read_envelope(&entry.data).ok()?;
+        for command in envelope.commands {
             if let Some(caller) = command.named_caller() {
-                user = view.access().rights_of(caller).map(|rights| &rights.user[..]);
+                user = view.access().rights_of(caller).map(|rights| audited_name(caller, &rights.user));
             } else {
-                audited.push(events_of(&command, &|event| self.event_of_entry(event, user, entry.index)));
+                let new = |event| self.event_of_entry(event, user.as_deref(), entry.index, envelope.date_ms);
+                audited.push(events_of(&command, &new));
             }
         }
         Some(AuditedCommands(audited))
@@ -176,7 +195,7 @@ fn event_of_change(change: &AccessChange, new: &dyn Fn(&'static str) -> AuditEve
 
 impl Replica {
     fn user_of(&self, caller: Caller) -> Option<String> {
-        self.served.access().rights_of(caller).map(|rights| rights.user.clone())
+        self.served.access().rights_of(caller).map(|rights| audited_name(caller, &rights.user).into_owned())
     }
 
     fn audit_request(&mut self, event: &'static str, waiter: Waiter, describe: impl FnOnce(AuditEvent) -> AuditEvent) {
@@ -231,6 +250,9 @@ impl Replica {
         use ErrorCode::{LoginRequired, PermissionDenied, QuotaExceeded};
         for event in events {
             let ToNet::Reply { origin, reply: Reply { result, .. }, .. } = event else { continue };
+            if self.access.open_probes.remove(origin) {
+                continue;
+            }
             let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
             for error in results.iter().filter_map(|result| result.as_ref().err()) {
                 // Each watcher of a refused shared poll asks again by itself.

@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use raftkv_auth::logins::{Attempt, JobResult, Verdict};
 use raftkv_auth::{ROOT, secrets};
-use raftkv_base::access::{AccessMode, Credentials, Identity, Secret};
+use raftkv_base::access::{AccessMode, Caller, Credentials, Identity, Secret};
 use raftkv_base::api::{Error, ErrorCode, Outcome, Reply};
 use raftkv_base::{Moment, Role};
 
 use crate::node::replica::requests::in_progress::Waiter;
 use crate::node::replica::requests::reply;
 use crate::node::replica::{Effects, Replica};
+use crate::reads::UsersState;
 
 /// Redis's clients send this name if their program gives only a password.
 const DEFAULT_USER: &str = "default";
@@ -55,6 +56,25 @@ impl Replica {
             && self.why_no_member().is_none()
     }
 
+    pub(super) fn publish_users_state(&self) {
+        let state = if self.access.is_replaying() || self.awaits_data() || self.raft.diverged().is_some() {
+            UsersState::Incomplete
+        } else if self.can_confirm_login() {
+            UsersState::Confirmable
+        } else {
+            UsersState::Unconfirmable
+        };
+        self.served.users_state.set(state);
+    }
+
+    /// The result of a login without effect. It has no caller, but names the user that the connection has by its certificate.
+    fn identity_without_login(&self, caller: Caller) -> Identity {
+        let access = self.served.access();
+        let certified = access.rights_of(caller).and_then(|rights| access.identify_certificate(&rights.user));
+        let user = certified.filter(|identity| identity.caller == caller).map(|identity| identity.user);
+        Identity { user: user.unwrap_or_default(), ..Identity::default() }
+    }
+
     /// This node's state may lack the user. The client must not conclude that it has no home.
     pub(crate) fn log_in_unconfirmed(
         &mut self,
@@ -88,7 +108,7 @@ impl Replica {
     ) {
         let Credentials { user, secret, .. } = credentials;
         if is_logout(credentials) || (self.access.mode == AccessMode::Off && !self.knows_user_of(credentials)) {
-            let result = Ok(Outcome::LoggedIn(Arc::default()));
+            let result = Ok(Outcome::LoggedIn(Arc::new(self.identity_without_login(waiter.caller()))));
             return reply::answer(waiter, Reply { result, leader: self.leader() }, &mut effects.net);
         }
         let access = self.served.access();
@@ -128,8 +148,9 @@ impl Replica {
         }
         for (login, verdict) in self.access.logins.take_answers() {
             let result = match verdict {
-                // The password may have changed during the check.
-                Verdict::Right(caller) => self.served.access().identity_of(caller).ok_or_else(wrong),
+                Verdict::Right(caller) => self.served.access().identity_of(caller).ok_or_else(|| {
+                    Error::new(ErrorCode::Busy, "the user has changed during the check of its password; try again")
+                }),
                 Verdict::Wrong => Err(wrong()),
                 Verdict::Busy => {
                     let message =
@@ -155,16 +176,18 @@ impl Replica {
         if result.is_ok() {
             self.served.access_counters.count_login();
         }
-        self.access.audit_login(login.waiter, login.user.as_deref(), &result);
         let result = match result {
-            Ok(identity) => Ok(Outcome::LoggedIn(Arc::new(identity))),
             Err(error) if error.code == ErrorCode::LoginFailed && login.rules == Rules::Unconfirmed => {
-                let message =
-                    format!("{}, or node {} lacks the latest users, because it has no leader", error.message, self.id);
+                let message = format!(
+                    "node {} can't confirm this login yet, because it may lack the latest users; try again, or ask another node",
+                    self.id
+                );
                 Err(Error::new(ErrorCode::NoLeader, message))
             }
-            Err(error) => Err(error),
+            result => result,
         };
+        self.access.audit_login(login.waiter, login.user.as_deref(), &result);
+        let result = result.map(|identity| Outcome::LoggedIn(Arc::new(identity)));
         reply::answer(login.waiter, Reply { result, leader: self.leader() }, &mut effects.net);
     }
 }

@@ -17,11 +17,18 @@ pub(crate) struct Replay {
     last_at_start: LogIndex,
     /// The commit index in the first append that has had one.
     first_commit: LogIndex,
+    /// The node has started with an empty log, as one of the first members.
+    pub(super) is_founder: bool,
 }
 
 impl Replay {
     pub fn of(recovered: &Recovered) -> Replay {
-        Replay { last_at_start: recovered.log.last_index, first_commit: LogIndex::ZERO }
+        Replay { last_at_start: recovered.log.last_index, first_commit: LogIndex::ZERO, is_founder: false }
+    }
+
+    /// Whether the entry was committed before this node heard of a leader. The founders of a cluster miss nothing.
+    pub fn has_missed(&self, index: LogIndex) -> bool {
+        !self.is_founder && index <= self.first_commit
     }
 }
 
@@ -39,6 +46,7 @@ impl Replica {
             self.access.replay = None;
             self.served.publish_level(self.level());
             self.served.publish_catching_up();
+            self.publish_users_state();
         }
     }
 

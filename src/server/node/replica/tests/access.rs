@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftkv_base::access::{AccessChange, AccessMode, Caller, NewUser};
+use raftkv_base::access::{AccessChange, AccessMode, Caller, NewUser, Secret};
 use raftkv_base::api::{Watch, WatchPoll, WriteId};
 use raftkv_base::{Command, CommandKind, Entry, Envelope, HardState, Instruction, Routine, SessionId};
 use raftkv_raft::LogTail;
@@ -121,4 +121,34 @@ fn a_leader_without_a_lease_confirms_a_refusal_and_logs_nothing() {
 
     ask_as(&mut rig, "ann", put());
     assert_eq!(codes(&rig.append(3, 3, (last.0, 2), Vec::new(), last.0)), [Some(ErrorCode::NoLeader)]);
+}
+
+#[test]
+fn two_changes_cannot_remove_the_last_logins_of_root_together_unless_it_has_a_certificate() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    let add =
+        |label: &str| AccessChange::AddToken { user: "root".into(), label: label.into(), digest: Secret::new(label) };
+    let remove = |label: &str| {
+        Request::from(Instruction::from(AccessChange::RemoveToken { user: "root".into(), label: label.into() }))
+    };
+    for step in [add_user("root", &["root"]), add("a"), add("b"), AccessChange::SetMode(AccessMode::Trial)] {
+        change(&mut rig, step);
+    }
+    assert_eq!(codes(&rig.ask(remove("a"))), []);
+    assert_eq!(codes(&rig.ask(remove("b"))), [Some(ErrorCode::Busy)]);
+    assert_eq!(codes(&commit(&mut rig)), [None]);
+    assert_eq!(codes(&rig.ask(remove("b"))), [Some(ErrorCode::BadArguments)]);
+    ask_as(&mut rig, "root", remove("b"));
+    assert_eq!(codes(&commit(&mut rig)), [None]);
+}
+
+#[test]
+fn a_follower_with_certificates_asks_its_leader_before_it_refuses_a_stranger() {
+    for (certifies_peers, at_once) in [(false, vec![Some(ErrorCode::LoginRequired)]), (true, vec![])] {
+        let mut rig = Rig::start(0);
+        rig.replica = rig.replica.guarded(AccessSettings { certifies_peers, ..AccessSettings::default() });
+        rig.follow();
+        rig.append(2, 2, (1, 1), history(), 4);
+        assert_eq!(codes(&rig.ask(put())), at_once);
+    }
 }
