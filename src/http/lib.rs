@@ -9,7 +9,7 @@
 //! | `exchange` | takes a request of either version to its answer |
 //! | `request`, `query`, `response` | the forms of HTTP |
 //! | `origin` | keeps the pages of other sites out |
-//! | `login` | finds the user of a request |
+//! | `login`, `user` | finds the user of a request; shows its rights |
 //! | `routes` | finds the handler of a request. A handler does no input or output: it returns a [`routes::HttpStep`] |
 //! | `keys`, `transaction`, `events` | keys and listings; transactions; watches |
 //! | `grpc`, `gateway` | carry the calls of `raftkv_etcd` in gRPC, and in JSON |
@@ -38,5 +38,6 @@ pub mod request;
 pub mod response;
 pub mod routes;
 mod transaction;
+mod user;
 
 pub use port::{HttpSettings, Site, open_session, serve};

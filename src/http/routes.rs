@@ -79,6 +79,7 @@ pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: 
         "/v1/slow" => ("GET, HEAD", &|_| monitoring::slow()),
         "/v1/node" => ("GET, HEAD", &|request| monitoring::node(&request, site)),
         "/v1/prefixes" => ("GET, HEAD", &|request| monitoring::prefixes(&request)),
+        "/v1/user" => ("GET, HEAD", &|request| super::user::own(&request)),
         "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),
         "/v1/history" => ("GET, HEAD", &|request| history::versions(&request)),
         WATCH_PATH => ("GET", &|request| events::watch(&request, port)),
@@ -88,7 +89,7 @@ pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: 
         _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
         _ => {
             let known = "/, /health, /ready, /metrics, /v1/status, /v1/slow, /v1/kv/KEY, /v1/keys, \
-                         /v1/history, /v1/prefixes, /v1/node, /v1/watch, /v1/txn, /version, /v3/";
+                         /v1/history, /v1/prefixes, /v1/node, /v1/user, /v1/watch, /v1/txn, /version, /v3/";
             return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
         }
     };

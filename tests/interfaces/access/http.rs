@@ -2,8 +2,11 @@
 
 use std::io::{BufReader, read_to_string};
 
-use raftkv::base::access::AccessChange;
+use raftkv::api::KeyRange;
+use raftkv::base::access::{AccessChange, Permission};
+use serde_json::json;
 
+use super::audit::{audited, lines_like};
 use super::guarded::{Guarded, PASSWORD, put, tenant, user};
 use crate::common::site::{connect, eventually};
 use crate::common::talk::Talk;
@@ -65,7 +68,7 @@ fn the_page_asks_for_a_login_and_shows_what_its_user_may_see() {
     if !has("chromedriver", "--version") {
         return skip("the_page_asks_for_a_login_and_shows_what_its_user_may_see", "chromium-driver is not installed");
     }
-    let mut cluster = Guarded::start(1);
+    let mut cluster = audited(1, &[]);
     cluster.root.add_user(tenant("jürgen"));
     cluster.root.add_user(user("watchman", &["monitor"]));
     let token = cluster.root.add_token("watchman", "page");
@@ -92,6 +95,14 @@ fn the_page_asks_for_a_login_and_shows_what_its_user_may_see() {
     browser.shows("#state", "Healthy");
     browser.shows("#note", "may not");
     assert_eq!(browser.evaluate("document.body.innerText.includes('second')"), false);
+
+    cluster.root.add_role("reader", [(Permission::Read, KeyRange::prefix("oth"))]);
+    cluster.root.add_user(user("ada", &["reader"]));
+    browser.click("#account");
+    log_in("ada", PASSWORD);
+    browser.shows("#rights", "read on the keys with the prefix");
+    browser.shows("#keys", "other");
+    assert_eq!(json!(lines_like(&cluster, 1, &json!({ "code": "permission_denied" }))), json!([]));
 }
 
 #[test]

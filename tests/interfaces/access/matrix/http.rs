@@ -20,6 +20,7 @@ const CASES: &[(&str, &str)] = &[
     ("monitor", "GET /metrics"),
     ("monitor", "GET /v1/status"),
     ("monitor", "GET /v1/slow"),
+    ("", "GET /v1/user"),
     ("read:a", "GET /v1/kv/a"),
     ("read:a", "HEAD /v1/kv/a"),
     ("read:a", "GET /v1/kv/?key=a&revision=$REVISION"),

@@ -1,0 +1,44 @@
+//! `/v1/user`: the client's own user and rights, by the rules that this node has applied. It needs no login and no leader.
+//!
+//! The page asks here first, so that it sends no request that the node would refuse.
+
+use raftkv_base::KeyRange;
+use raftkv_base::access::{AccessMode, Identity, Need, Permission, Power, Right};
+use raftkv_base::api::{Credentials, Outcome, Request};
+use raftkv_server::reads::Served;
+use serde_json::{Value, json};
+
+use super::query::Query;
+use super::request::HttpRequest;
+use super::response::HttpResponse;
+use super::routes::{Handled, ask, respond, unexpected};
+use crate::json::bytes_json;
+
+pub fn own(request: &HttpRequest) -> Handled {
+    let prefix = Query::parse(&request.query, &["prefix"])?.bytes("prefix").unwrap_or_default();
+    // The answer to an empty login names the user of the request.
+    ask(Request::Login(Box::new(Credentials::token(""))), move |answer, site| {
+        let Outcome::LoggedIn(identity) = answer? else { return unexpected() };
+        respond(HttpResponse::json(200, &describe(&identity, KeyRange::prefix(prefix), &site.served)))
+    })
+}
+
+fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, served: &Served) -> Value {
+    home.enter_range(&mut asked);
+    let access = served.access();
+    // On trial, a user sees the rights that it will have.
+    let is_open = access.mode() == AccessMode::Off || (access.mode() == AccessMode::Trial && caller.is_anonymous());
+    let has = |right| is_open || access.grants(*caller, Need { operation: "use", right });
+    let rights = access.grants_of(*caller).into_iter().map(|grant| {
+        json!({ "role": grant.role, "grants": grant.text, "readable_prefix": grant.readable_prefix.as_deref().map(bytes_json) })
+    });
+    json!({
+        "user": (!caller.is_anonymous()).then_some(user),
+        "home": (!home.is_none()).then(|| bytes_json(&home.0)),
+        "rights": rights.collect::<Value>(),
+        "authentication": access.mode().as_str(),
+        "takes_logins": !access.ignores_logins(),
+        "may_monitor": has(Right::Power(Power::Monitor)),
+        "may_read": has(Right::Range(Permission::Read, &asked)),
+    })
+}
