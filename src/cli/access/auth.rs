@@ -2,14 +2,16 @@
 
 use clap::{Args, Subcommand};
 use raftkv_auth::ROOT;
+use raftkv_base::Instruction;
 use raftkv_base::access::{AccessChange, AccessMode, AccessQuery, AccessReport, Permission, Rule};
 use raftkv_base::api::ErrorCode;
 use serde_json::json;
 
 use super::key_args::{RuleKeyArgs, permission};
-use super::{another_answer, fail, misused, name_of, query, send, show, user};
+use super::{another_answer, fail, misused, name_of, query, report_in, send, show, user};
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
+use crate::arguments::login;
 use crate::output::complain;
 
 /// Turns authentication on or off, and explains a user's rights
@@ -94,7 +96,11 @@ fn set_mode(server: &ServerArgs, mode: AccessMode) -> Exit {
 }
 
 fn status(server: &ServerArgs) -> Exit {
-    match query(server, AccessQuery::Status) {
+    // A trial would count the usual greeting of a client without a user as a refusal.
+    let (client, request) = (server.client(), Instruction::from(AccessQuery::Status).into());
+    let ask = |address: &String| client.ask_one(address, &request).and_then(report_in).ok().flatten();
+    let ungreeted = client.addresses().iter().filter(|_| login::credentials().is_none()).find_map(ask);
+    match ungreeted.map_or_else(|| query(server, AccessQuery::Status), Ok) {
         Ok(AccessReport::Status(status)) => show_mode(server, status.mode),
         Ok(_) => fail(server, &another_answer()),
         // The refusal of the greeting is the answer.

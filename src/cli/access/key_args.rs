@@ -7,6 +7,8 @@ use clap::{ArgGroup, Args};
 use raftkv_base::KeyRange;
 use raftkv_base::access::Permission;
 
+use crate::output::complain;
+
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("keys").required(true).multiple(true).args(["key", "prefix", "from", "before", "all"]))]
 pub struct RuleKeyArgs {
@@ -28,6 +30,16 @@ pub struct RuleKeyArgs {
 }
 
 impl RuleKeyArgs {
+    /// The rules of Redis have patterns, so users expect them here too.
+    pub fn warn_about_wildcard(&self) {
+        let RuleKeyArgs { key, prefix, from, before, .. } = self;
+        if [key, prefix, from, before].into_iter().flatten().any(|word| word.as_encoded_bytes().contains(&b'*')) {
+            complain(
+                "warning: * is no wildcard in a rule, and matches only itself; use --prefix without the *, or --all",
+            );
+        }
+    }
+
     /// Refuses an empty argument. It comes from an unset variable of a shell, and would grant all keys.
     pub fn range(&self) -> Result<KeyRange, String> {
         let RuleKeyArgs { key, prefix, from, before, .. } = self;

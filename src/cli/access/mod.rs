@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `user`, `role`, `quota`, `auth`, `redis` | the commands with these names |
 //! | `new_password` | reads and hashes a new password, so that it never leaves this process |
+//! | `own` | finds the command's own user |
 //! | `key_args` | the options that name the keys of a rule |
 
 pub(crate) mod auth;
 mod key_args;
 mod new_password;
+pub(crate) mod own;
 pub(crate) mod quota;
 pub(crate) mod redis;
 pub(crate) mod role;
@@ -17,7 +19,7 @@ pub(crate) mod user;
 use raftkv_base::access::{AccessChange, AccessQuery, AccessReport, check_name};
 use raftkv_base::api::{self, ErrorCode, Outcome, Request};
 use raftkv_base::{Instruction, InstructionResult};
-use raftkv_client::Error;
+use raftkv_client::{Client, Error};
 use raftkv_wire::Quotes;
 use serde_json::{Value, json};
 
@@ -27,17 +29,24 @@ use crate::output::{self, complain, emit, emit_json};
 
 /// Returns the routine's report, if it has one. A refused change or query is an error.
 fn send(server: &ServerArgs, instruction: Instruction) -> Result<Option<AccessReport>, Error> {
-    let Outcome::Routine(result) = server.client().call(&Request::from(instruction))? else {
-        return Err(another_answer());
-    };
+    match report_in(server.client().call(&Request::from(instruction))?)? {
+        Some(AccessReport::Refused(refusal)) => Err(refused(refusal.to_string())),
+        report => Ok(report),
+    }
+}
+
+fn report_in(outcome: Outcome) -> Result<Option<AccessReport>, Error> {
+    let Outcome::Routine(result) = outcome else { return Err(another_answer()) };
     match result.returned {
         InstructionResult::Done => Ok(None),
-        InstructionResult::Access(report) => match *report {
-            AccessReport::Refused(refusal) => Err(refused(refusal.to_string())),
-            report => Ok(Some(report)),
-        },
+        InstructionResult::Access(report) => Ok(Some(*report)),
         _ => Err(another_answer()),
     }
+}
+
+/// The report may be a refusal.
+fn query_by(client: &mut Client, query: AccessQuery) -> Result<AccessReport, Error> {
+    report_in(client.call(&Instruction::from(query).into())?)?.ok_or_else(another_answer)
 }
 
 fn refused(message: String) -> Error {

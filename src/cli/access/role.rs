@@ -3,11 +3,12 @@
 use clap::{Args, Subcommand};
 use raftkv_auth::{BUILT_IN_ROLES, ROOT, keys_text};
 use raftkv_base::access::{AccessChange, AccessQuery, AccessReport, Home, Permission, RoleInfo, Rule};
+use raftkv_client::{Client, Error};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};
 
 use super::key_args::{RuleKeyArgs, permission};
-use super::{another_answer, change, fail, misused, name_of, query, refused, show, word_text};
+use super::{another_answer, change, fail, misused, name_of, query, query_by, refused, show, word_text};
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
 use crate::output::table::aligned;
@@ -67,13 +68,17 @@ pub fn run(args: RoleArgs) -> Exit {
     match args.command {
         RoleCommand::Add(role) => add(role),
         RoleCommand::List(server) => match query(&server, AccessQuery::Roles) {
-            Ok(AccessReport::Roles(roles)) => show(&server, &roles_json(&roles), &table(&roles)),
+            Ok(AccessReport::Roles(roles)) => {
+                let roles = RoleList::all(roles);
+                show(&server, &json!({ "roles": roles.json() }), &roles.table())
+            }
             Ok(_) => fail(&server, &another_answer()),
             Err(error) => fail(&server, &error),
         },
         RoleCommand::Remove(role) => change(&role.server, AccessChange::RemoveRole { role: role.name }),
         RoleCommand::Grant { role, permission, keys } => match keys.range() {
             Ok(range) => {
+                keys.warn_about_wildcard();
                 change(&role.server, AccessChange::AddRule { role: role.name, rule: Rule { permission, range } })
             }
             Err(why) => misused(&why),
@@ -94,39 +99,58 @@ fn add(OneRoleArgs { name, server }: OneRoleArgs) -> Exit {
     change(&server, AccessChange::AddRole { role: name })
 }
 
-/// The built-in roles that no stored role replaces, each with its meaning.
-fn built_in(stored: &[RoleInfo]) -> impl Iterator<Item = (&'static str, &'static str)> {
-    BUILT_IN_ROLES.into_iter().filter(|(name, _)| *name == ROOT || stored.iter().all(|role| role.name != *name))
+/// Roles with their rights.
+pub(super) struct RoleList {
+    /// Each with its meaning.
+    built_in: Vec<(&'static str, &'static str)>,
+    added: Vec<RoleInfo>,
 }
 
-/// The rules of a stored role root have no effect.
-fn with_rules(stored: &[RoleInfo]) -> impl Iterator<Item = &RoleInfo> {
-    stored.iter().filter(|role| role.name != ROOT)
-}
+impl RoleList {
+    /// A stored role replaces a built-in one, except for root.
+    fn all(mut added: Vec<RoleInfo>) -> RoleList {
+        added.retain(|role| role.name != ROOT);
+        let built_in = BUILT_IN_ROLES.into_iter().filter(|(name, _)| added.iter().all(|role| role.name != *name));
+        RoleList { built_in: built_in.collect(), added }
+    }
 
-fn roles_json(stored: &[RoleInfo]) -> Value {
-    let rule_json = |Rule { permission, range }: &Rule| {
-        let before = range.end.as_deref().map(bytes_json);
-        json!({ "permission": permission.as_str(), "from": bytes_json(&range.start), "before": before })
-    };
-    let built_in = built_in(stored).map(|(name, _)| json!({ "name": name, "built_in": true, "rules": [] }));
-    let added = with_rules(stored).map(|RoleInfo { name, rules }| {
+    /// Asks for each role alone, as its holders may.
+    pub fn ask(client: &mut Client, names: &[String]) -> Result<RoleList, Error> {
+        let mut stored = Vec::new();
+        for name in names {
+            if let AccessReport::Roles(roles) = query_by(client, AccessQuery::Role(name.clone()))? {
+                stored.extend(roles);
+            }
+        }
+        let mut list = RoleList::all(stored);
+        list.built_in.retain(|(built_in, _)| names.iter().any(|name| name == built_in));
+        Ok(list)
+    }
+
+    pub fn json(&self) -> Value {
+        let rule_json = |Rule { permission, range }: &Rule| {
+            let before = range.end.as_deref().map(bytes_json);
+            json!({ "permission": permission.as_str(), "from": bytes_json(&range.start), "before": before })
+        };
+        let built_in = self.built_in.iter().map(|(name, _)| json!({ "name": name, "built_in": true, "rules": [] }));
+        let added = self.added.iter().map(|RoleInfo { name, rules }| {
         json!({ "name": name, "built_in": false, "rules": Vec::from_iter(rules.iter().map(rule_json)) })
     });
-    json!({ "roles": Vec::from_iter(built_in.chain(added)) })
-}
-
-fn table(stored: &[RoleInfo]) -> String {
-    let mut rows = vec![["ROLE", "RIGHT", "ON"].map(String::from)];
-    rows.extend(built_in(stored).map(|(name, meaning)| [name, "built in", meaning].map(String::from)));
-    for RoleInfo { name, rules } in with_rules(stored) {
-        let name = word_text(name.as_bytes());
-        if rules.is_empty() {
-            rows.push([name.as_str(), "-", "-"].map(String::from));
-        }
-        for Rule { permission, range } in rules {
-            rows.push([name.clone(), permission.as_str().to_string(), keys_text(range, &Home::default())]);
-        }
+        built_in.chain(added).collect()
     }
-    aligned(&rows)
+
+    pub fn table(&self) -> String {
+        let mut rows = vec![["ROLE", "RIGHT", "ON"].map(String::from)];
+        rows.extend(self.built_in.iter().map(|&(name, meaning)| [name, "built in", meaning].map(String::from)));
+        for RoleInfo { name, rules } in &self.added {
+            let name = word_text(name.as_bytes());
+            if rules.is_empty() {
+                rows.push([name.as_str(), "-", "-"].map(String::from));
+            }
+            for Rule { permission, range } in rules {
+                rows.push([name.clone(), permission.as_str().to_string(), keys_text(range, &Home::default())]);
+            }
+        }
+        aligned(&rows)
+    }
 }

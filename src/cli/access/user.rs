@@ -5,14 +5,18 @@ use std::ffi::OsString;
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
 use raftkv_auth::secrets::{new_token, token_digest};
-use raftkv_base::access::{AccessChange, AccessQuery, AccessReport, NewUser, UserInfo};
-use raftkv_client::Error;
+use raftkv_base::access::{AccessChange, AccessQuery, AccessRefusal, AccessReport, NewUser, UserInfo};
+use raftkv_client::{Client, Error};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};
 
 use super::key_args::bytes_of;
 use super::new_password::NewPasswordArgs;
-use super::{another_answer, change, done, fail, misused, name_of, names_text, query, random, send, show, word_text};
+use super::role::RoleList;
+use super::{
+    another_answer, change, done, fail, misused, name_of, names_text, own, query, query_by, random, refused, send,
+    show, word_text,
+};
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
 use crate::output::table::aligned;
@@ -43,8 +47,14 @@ enum UserCommand {
     Add(AddArgs),
     /// Shows all users in a table
     List(ServerArgs),
-    /// Shows one user
-    Show(OneUserArgs),
+    /// Shows one user and its rights. Each user may see itself
+    Show {
+        /// The name of the user [default: the user of this command]
+        #[arg(value_name = "USER", value_parser = name_of("user"))]
+        name: Option<String>,
+        #[command(flatten)]
+        server: ServerArgs,
+    },
     /// Removes a user. Its logins, tokens and watches end, and its keys stay
     Remove(OneUserArgs),
     /// Sets a user's password. The logins with the old one end
@@ -142,10 +152,7 @@ pub fn run(args: UserArgs) -> Exit {
             }
             Err(error) => fail(&server, &error),
         },
-        UserCommand::Show(OneUserArgs { name, server }) => match describe(&server, name) {
-            Ok(user) => show(&server, &user_json(&user), &table(&[user])),
-            Err(error) => fail(&server, &error),
-        },
+        UserCommand::Show { name, server } => show_one(&server, name).unwrap_or_else(|error| fail(&server, &error)),
         UserCommand::Remove(OneUserArgs { name, server }) => change(&server, AccessChange::RemoveUser { user: name }),
         UserCommand::Password { user, password } => match password.hash(&user.name) {
             Ok(hash) => change(&user.server, AccessChange::SetPassword { user: user.name, hash }),
@@ -154,14 +161,65 @@ pub fn run(args: UserArgs) -> Exit {
         UserCommand::Grant(UserRoleArgs { user, role }) => {
             change(&user.server, AccessChange::GrantRole { user: user.name, role })
         }
-        UserCommand::Revoke(UserRoleArgs { user, role }) => {
-            change(&user.server, AccessChange::RevokeRole { user: user.name, role })
-        }
+        UserCommand::Revoke(args) => revoke(args),
         UserCommand::Set(args) => set(args).unwrap_or_else(|why| misused(&why)),
         UserCommand::Token(TokenCommand::Add(args)) => add_token(args),
         UserCommand::Token(TokenCommand::Remove(TokenArgs { user, label })) => {
             change(&user.server, AccessChange::RemoveToken { user: user.name, label })
         }
+    }
+}
+
+fn show_one(server: &ServerArgs, name: Option<String>) -> Result<Exit, Error> {
+    let mut client = server.client();
+    let user = match name {
+        Some(name) => describe(server, name)?,
+        None => own::user(&mut client)?
+            .ok_or_else(|| refused("this command has no user; name one, or log in".to_string()))?,
+    };
+    let roles = RoleList::ask(&mut client, &user.roles)?;
+    let mut object = user_json(&user);
+    object["rights"] = roles.json();
+    Ok(show(server, &object, &format!("{}\n{}", table(&[user]), roles.table())))
+}
+
+fn revoke(UserRoleArgs { user, role }: UserRoleArgs) -> Exit {
+    let is_home_role = role == HOME_ROLE;
+    let exit = change(&user.server, AccessChange::RevokeRole { user: user.name.clone(), role });
+    if exit == Exit::Done && is_home_role {
+        review_home(&user.server, user.name);
+    }
+    exit
+}
+
+/// The change is made, so a failed question costs only the warning.
+fn review_home(server: &ServerArgs, name: String) {
+    if let Ok(user) = describe(server, name) {
+        warn_about_home_role(&user.home, &user.roles);
+    }
+}
+
+/// A home and the role home are of use only together.
+fn warn_about_home_role(home: &[u8], roles: &[String]) {
+    match (home.is_empty(), roles.iter().any(|role| role == HOME_ROLE)) {
+        (true, true) => complain(
+            "warning: the role home grants nothing to a user without a home; set one with raftkv user set USER --home PREFIX",
+        ),
+        (false, false) => complain(
+            "warning: a home grants nothing without the role home, so the user has only the keys that its other roles grant \
+             there; for all of them, run raftkv user grant USER home",
+        ),
+        _ => {}
+    }
+}
+
+/// No sentence quotes the name, because it may hold a password.
+fn warn_about_name(name: &str) {
+    if name.contains(':') {
+        complain(
+            "warning: the whole argument is the name, also after its ':'; HTTP's Basic and etcdctl --user end a name at the \
+             colon, so they can't log in as this user",
+        );
     }
 }
 
@@ -189,11 +247,8 @@ fn add(AddArgs { user, mut roles, home, rate, password }: AddArgs) -> Result<Exi
     if roles.is_empty() && !home.is_empty() {
         roles.push(HOME_ROLE.to_string());
     }
-    if home.is_empty() && roles.iter().any(|role| role == HOME_ROLE) {
-        complain(
-            "warning: the role home grants nothing to a user without a home; set one with raftkv user set USER --home PREFIX",
-        );
-    }
+    warn_about_home_role(&home, &roles);
+    warn_about_name(&user.name);
     let password = password.hash(&user.name)?;
     let new = NewUser { name: user.name, password, home, requests_per_second: rate, roles };
     Ok(change(&user.server, AccessChange::AddUser(new)))
@@ -203,9 +258,13 @@ fn add(AddArgs { user, mut roles, home, rate, password }: AddArgs) -> Result<Exi
 fn set(SetArgs { user, home, no_home, rate }: SetArgs) -> Result<Exit, String> {
     let OneUserArgs { name, server } = user;
     let home = home_of(home.as_ref())?.or(no_home.then(Bytes::new));
+    let sets_home = home.is_some();
     let home = home.map(|home| AccessChange::SetHome { user: name.clone(), home });
-    let rate = rate.map(|requests_per_second| AccessChange::SetRate { user: name, requests_per_second });
+    let rate = rate.map(|requests_per_second| AccessChange::SetRate { user: name.clone(), requests_per_second });
     let sent = home.into_iter().chain(rate).try_for_each(|change| send(&server, change.into()).map(drop));
+    if sent.is_ok() && sets_home {
+        review_home(&server, name);
+    }
     Ok(sent.map_or_else(|error| fail(&server, &error), |()| done(&server)))
 }
 
@@ -236,6 +295,15 @@ fn users(server: &ServerArgs, question: AccessQuery) -> Result<Vec<UserInfo>, Er
 
 pub(super) fn describe(server: &ServerArgs, name: String) -> Result<UserInfo, Error> {
     users(server, AccessQuery::User(name))?.pop().ok_or_else(another_answer)
+}
+
+/// `None`: no user has this name.
+pub(super) fn find(client: &mut Client, name: &str) -> Result<Option<UserInfo>, Error> {
+    match query_by(client, AccessQuery::User(name.to_string()))? {
+        AccessReport::Users(mut users) => Ok(users.pop()),
+        AccessReport::Refused(AccessRefusal::UnknownUser) => Ok(None),
+        _ => Err(another_answer()),
+    }
 }
 
 fn user_json(user: &UserInfo) -> Value {

@@ -22,6 +22,7 @@ use raftkv_wire::Quotes;
 use rustix::fs::{FileType, fstat};
 use serde_json::json;
 
+use crate::access::own;
 use crate::arguments::client::TransferArgs;
 use crate::backup::crypt::KeyArgs;
 use crate::backup::file::{BackupFile, Refusal};
@@ -268,6 +269,10 @@ impl Text<'_> {
         let is_part = !prefix.is_empty();
         let mut client = args.servers.client(interrupt);
         let waiting = Waiting::of(&client);
+        if own::lacks_right_to_images(&mut client)? {
+            drop(waiting);
+            return self.write_scan(&mut client, &prefix);
+        }
         let begun = client.image(prefix.clone());
         drop(waiting);
         let mut image = match begun {

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use raftkv_base::access::{AccessQuery, AccessReport, Home};
+use raftkv_base::access::Home;
 use raftkv_base::api::{ErrorCode, Outcome, Request};
 use raftkv_base::past::{DatedRevision, Difference, DifferencePage, PastAnswer, PastQuery};
 use raftkv_base::{Instruction, InstructionResult, KeyRange, Revision};
@@ -17,7 +17,7 @@ use raftkv_kv::Store;
 
 use super::{Failure, present_keys, recall, run, unexpected, with_way_to_backups};
 use crate::Exit;
-use crate::arguments::login;
+use crate::access::own;
 use crate::backup::crypt::KeyArgs;
 use crate::backup::file::{BackupFile, Refusal};
 use crate::output::complain;
@@ -36,22 +36,9 @@ impl KeySpace {
     pub fn of(client: &mut Client) -> Result<KeySpace, Failure> {
         let Outcome::Status(status) = client.call(&Request::Status)? else { return Err(unexpected().into()) };
         let cluster = status.cluster_name_and_id().1.unwrap_or_default().to_string();
-        Ok(KeySpace { cluster, home: home_of(client)? })
+        let home = own::user(client)?.map(|user| Home(user.home)).unwrap_or_default();
+        Ok(KeySpace { cluster, home })
     }
-}
-
-fn home_of(client: &mut Client) -> Result<Home, Failure> {
-    let Some(credentials) = login::credentials() else { return Ok(Home::default()) };
-    let Outcome::LoggedIn(identity) = client.call(&Request::Login(Box::new(credentials)))? else {
-        return Err(unexpected().into());
-    };
-    if identity.user.is_empty() {
-        return Ok(Home::default());
-    }
-    let returned = run(client, AccessQuery::User(identity.user.clone()).into())?.returned;
-    let InstructionResult::Access(report) = returned else { return Err(unexpected().into()) };
-    let AccessReport::Users(users) = *report else { return Err(unexpected().into()) };
-    Ok(Home(users.into_iter().next().ok_or_else(unexpected)?.home))
 }
 
 /// The state of a backup, in memory.

@@ -1,6 +1,7 @@
 //! Users, roles and logins on the command line.
 
 mod operating;
+mod own_rights;
 mod past;
 mod secrets;
 mod walk;

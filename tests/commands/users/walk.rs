@@ -131,7 +131,7 @@ fn each_command_refuses_a_stranger_in_the_same_words() {
 }
 
 #[test]
-fn a_home_without_a_separator_and_the_role_home_without_a_home_cause_warnings() {
+fn a_doubtful_home_name_or_rule_causes_a_warning() {
     let cluster = Processes::start(1);
     let warning = |line: &str| {
         let output = Shell::anonymous(&cluster).run(line, "");
@@ -142,4 +142,11 @@ fn a_home_without_a_separator_and_the_role_home_without_a_home_cause_warnings() 
     assert!(warning("user set a --home café").contains("no separator"));
     assert!(warning("user add b --no-password --role home").contains("without a home"));
     assert_eq!(warning("user add c --no-password --role home --home shop:"), "");
+    assert_eq!(warning("role add r") + &warning("role grant r read --prefix a/"), "");
+    for line in ["user add d --no-password --role r --home d/", "user set d --home e/", "user revoke c home"] {
+        assert!(warning(line).contains("without the role home"), "{line}");
+    }
+    assert!(warning("role grant r read a/*").contains("no wildcard"));
+    let about_colon = warning(&format!("user add e:{MARK} --no-password"));
+    assert!(about_colon.contains("colon") && !about_colon.contains(MARK));
 }

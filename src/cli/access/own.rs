@@ -1,0 +1,36 @@
+//! Asks who the command's own user is. Every client may ask this, so the cluster counts no refusal.
+
+use raftkv_auth::{BACKUP, ROOT};
+use raftkv_base::access::{AccessMode, AccessQuery, AccessReport, Credentials, UserInfo};
+use raftkv_base::api::{Outcome, Request};
+use raftkv_client::{Client, Error};
+
+use super::{another_answer, query_by, user};
+use crate::arguments::login;
+use crate::output;
+
+/// The user of the password, the token or the certificate. `None`: the client has no user.
+pub fn user(client: &mut Client) -> Result<Option<UserInfo>, Error> {
+    // The answer to an empty login names the user of the certificate.
+    let credentials = login::credentials().unwrap_or_else(|| Credentials::token(""));
+    match client.call(&Request::Login(Box::new(credentials))) {
+        Ok(Outcome::LoggedIn(identity)) if identity.user.is_empty() => Ok(None),
+        Ok(Outcome::LoggedIn(identity)) => user::find(client, &identity.user),
+        Ok(_) => Err(another_answer()),
+        Err(error) if output::is_from_older_node(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether the cluster would refuse an image to this client's user, or count it as a refusal of its trial.
+pub fn lacks_right_to_images(client: &mut Client) -> Result<bool, Error> {
+    let Some(UserInfo { roles, home, .. }) = user(client)? else { return Ok(false) };
+    if !home.is_empty() {
+        return Ok(true);
+    }
+    if roles.iter().any(|role| role == ROOT || role == BACKUP) {
+        return Ok(false);
+    }
+    let AccessReport::Status(status) = query_by(client, AccessQuery::Status)? else { return Err(another_answer()) };
+    Ok(status.mode != AccessMode::Off)
+}
