@@ -70,7 +70,8 @@ pub fn credentials() -> Option<Credentials> {
 /// because a second read could block.
 pub fn reread_credentials() -> Option<Credentials> {
     let options = OPTIONS.get()?;
-    let file = options.token_file.as_ref().or(options.password_file.as_ref())?;
+    let of_variable = || file_variable(&CREDENTIALS.get()?.user).map(|(_, file)| file);
+    let file = options.token_file.clone().or(options.password_file.clone()).or_else(of_variable)?;
     file.is_file().then(|| options.credentials())?.ok()?
 }
 
@@ -117,19 +118,22 @@ impl LoginArgs {
     }
 }
 
+/// The variable that names the file with the secret of `user`, and that file.
+fn file_variable(user: &str) -> Option<(&'static str, PathBuf)> {
+    let read = |name| Some((name, PathBuf::from(OsStr::from_bytes(secrets::from_variable(name)?.expose()))));
+    let (password, token) = (read(PASSWORD_FILE_VARIABLE), read(TOKEN_FILE_VARIABLE));
+    if user.is_empty() { token.or(password) } else { password.or(token) }
+}
+
 /// Without these variables, the terminal gives the password of `user`.
 fn from_file_variables(user: &str) -> Result<Option<Credentials>, String> {
-    let path_in = |name| secrets::from_variable(name).map(|path| PathBuf::from(OsStr::from_bytes(path.expose())));
-    match (path_in(PASSWORD_FILE_VARIABLE), path_in(TOKEN_FILE_VARIABLE)) {
-        (password, Some(file)) if password.is_none() || user.is_empty() => {
-            let token = secrets::from_file(&file, TOKEN_FILE_VARIABLE)?;
-            with_token(user, &token, &format!("the file of {TOKEN_FILE_VARIABLE}")).map(Some)
+    match file_variable(user) {
+        Some((name @ TOKEN_FILE_VARIABLE, file)) => {
+            with_token(user, &secrets::from_file(&file, name)?, &format!("the file of {name}")).map(Some)
         }
-        (Some(file), _) => {
-            with_password(user, &secrets::from_file(&file, PASSWORD_FILE_VARIABLE)?, PASSWORD_FILE_VARIABLE).map(Some)
-        }
-        (None, _) if user.is_empty() => Ok(None),
-        (None, _) => ask_for_password(user).map(Some),
+        Some((name, file)) => with_password(user, &secrets::from_file(&file, name)?, name).map(Some),
+        None if user.is_empty() => Ok(None),
+        None => ask_for_password(user).map(Some),
     }
 }
 
