@@ -34,7 +34,8 @@
 //! queue with a maximum size for each link, and a credit for received messages. So peers never wait for clients.
 //!
 //! **Not done here.** This thread repeats no request. It drops the answer to a closed connection. Without TLS, it does not
-//! authenticate: every program that reaches the port can be a client or a peer. With TLS, every client may do everything.
+//! authenticate: every program that reaches the port can be a client or a peer. With TLS, it checks certificates.
+//! It decides no rights: the rules of the cluster's users do, while authentication is on.
 //! A listing in the line protocol consists of pages, and only each page is atomic.
 
 mod certificates;
