@@ -99,4 +99,6 @@ pub enum PeerNote {
     Traced { id: u64, timeline: Box<Timeline> },
     /// An older version reads this note as `Incidents` without incidents, so `sent` must be the sender's real time.
     Snapshot { sent: Moment, phase: SnapshotPhase },
+    /// The leader answers `no_space` to a write that adds `wanted_bytes`. 0 ends the alarm. `sent` is as in `Snapshot`.
+    SpaceAlarm { sent: Moment, wanted_bytes: u64 },
 }

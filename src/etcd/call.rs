@@ -63,6 +63,8 @@ pub trait CallHost {
     fn note_revision(&self, revision: Revision);
     /// Whether the port has memory for further large answers.
     fn has_memory(&self) -> bool;
+    /// Whether writes get `no_space`.
+    fn is_full(&self) -> bool;
     /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command. Fails if the rules of that
     /// state refuse `needs`.
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;

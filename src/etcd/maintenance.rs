@@ -19,10 +19,8 @@ use crate::state::Reading;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, revision_of, wait};
 
-/// The version of etcd whose answers gRPC gives. Kubernetes turns features on by it.
-pub(crate) const GRPC_VERSION: &str = "3.6.0";
-/// The same for the gateway. Its clients choose their paths by it.
-pub const GATEWAY_VERSION: &str = "3.4.23";
+/// The version of etcd that the node reports. Kubernetes turns features on by it, and kubeadm refuses an old one.
+pub const ETCD_VERSION: &str = "3.6.0";
 /// A slice of a hash ends after this many bytes of values.
 const HASHED_BYTES_MAX: usize = 1024 * 1024;
 
@@ -42,17 +40,18 @@ pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
         ask(Request::Status, move |answer, cx| {
             let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
             let leaderless = status.leader.is_none().then(|| "etcdserver: no leader".to_string());
+            let alarm = cx.node.is_full().then(|| format!("memberID:{} alarm:NOSPACE ", status.id));
             // etcd's database is never empty, so its clients rely on these fields.
             let size = stored.data_bytes.max(1).cast_signed();
             let for_gateway = StatusResponse {
                 header: cx.header(status.revision.max(cx.node.known_revision()).max(Revision(1))),
-                version: GATEWAY_VERSION.to_string(),
+                version: ETCD_VERSION.to_string(),
                 db_size: size,
                 leader: status.leader.as_ref().map_or(0, |leader| leader.id.get().into()),
                 raft_index: status.commit.0,
                 raft_term: status.term.0,
                 raft_applied_index: status.applied.0,
-                errors: leaderless.into_iter().chain(status.problems).collect(),
+                errors: leaderless.into_iter().chain(alarm).chain(status.problems).collect(),
                 db_size_in_use: size,
                 is_learner: !cx.node.members().is_voter(status.id),
                 ..StatusResponse::default()
@@ -60,9 +59,9 @@ pub(crate) fn status(cx: &mut Context<'_>) -> Flow {
             if cx.is_gateway() {
                 return cx.finish(&for_gateway);
             }
-            let (version, storage_version) = (GRPC_VERSION.to_string(), GRPC_VERSION.to_string());
+            let storage_version = ETCD_VERSION.to_string();
             let db_size_quota = stored.data_bytes_max.cast_signed();
-            cx.finish(&StatusResponse { version, storage_version, db_size_quota, ..for_gateway })
+            cx.finish(&StatusResponse { storage_version, db_size_quota, ..for_gateway })
         })
     };
     if may_monitor { with_storage(move |stored, _| report(stored)) } else { report(StoredData::default()) }
@@ -78,12 +77,9 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
         let message = "raftkv raises and clears its alarms by itself; raftkv status shows the problems of all nodes";
         return Err(CallError::new(Code::Unimplemented, message));
     }
-    with_storage(move |stored, cx| {
-        let is_full = stored.data_bytes_max > 0 && stored.data_bytes >= stored.data_bytes_max;
-        let no_space = AlarmMember { member_id: cx.node.header().member_id, alarm: AlarmType::Nospace.into() };
-        let alarms = Vec::from_iter((is_full && asked.action == AlarmAction::Get as i32).then_some(no_space));
-        cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
-    })
+    let no_space = AlarmMember { member_id: cx.node.header().member_id, alarm: AlarmType::Nospace.into() };
+    let alarms = Vec::from_iter((cx.node.is_full() && asked.action == AlarmAction::Get as i32).then_some(no_space));
+    cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
 }
 
 pub(crate) fn defragment(cx: &mut Context<'_>) -> Flow {

@@ -5,7 +5,7 @@ use orion::hazardous::hash::sha2::sha256::Sha256;
 use raftkv_base::api::{ImageChunk, Outcome, Request};
 use raftkv_disk::ImageHead;
 
-use crate::maintenance::GRPC_VERSION;
+use crate::maintenance::ETCD_VERSION;
 use crate::messages::etcdserverpb::SnapshotResponse;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, Step, Until, ask, wait};
@@ -44,14 +44,14 @@ impl Download {
             return wait(Until::Turn, |_| ask(next, |answer, cx| self.on_chunk(answer, cx)));
         }
         let hash = Bytes::copy_from_slice(self.hasher.finalize().expect("the hash is not finished").as_ref());
-        cx.send(&SnapshotResponse { blob: hash, version: GRPC_VERSION.to_string(), ..SnapshotResponse::default() });
+        cx.send(&SnapshotResponse { blob: hash, version: ETCD_VERSION.to_string(), ..SnapshotResponse::default() });
         wait(Until::Turn, |_| ask(next, |_, _| Ok(Step::Done)))
     }
 
     fn send(&mut self, blob: Bytes, chunk: &ImageChunk, cx: &mut Context<'_>) {
         self.sent_bytes += blob.len() as u64;
         let remaining_bytes = chunk.bytes.saturating_sub(self.sent_bytes).max(1);
-        let (header, version) = (cx.header(chunk.revision), GRPC_VERSION.to_string());
+        let (header, version) = (cx.header(chunk.revision), ETCD_VERSION.to_string());
         cx.send(&SnapshotResponse { header, remaining_bytes, blob, version });
     }
 }

@@ -11,7 +11,7 @@ use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallHost, ReadNeeds, WatchedRanges};
 use raftkv_kv::View;
 use raftkv_server::net::{Tag, Visit};
-use raftkv_server::reads::RegisteredSet;
+use raftkv_server::reads::{NodeCondition, RegisteredSet};
 
 use super::port::{Site, has_memory};
 
@@ -125,6 +125,10 @@ impl CallHost for EtcdNode<'_, '_> {
         if revision > self.known_revision() {
             self.site.known_revision.fetch_max(revision.0, Relaxed);
         }
+    }
+
+    fn is_full(&self) -> bool {
+        self.visit.served().conditions.has(NodeCondition::Full)
     }
 
     fn has_memory(&self) -> bool {

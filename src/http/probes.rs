@@ -1,9 +1,13 @@
-//! `/health` and `/ready`. They need no certificate and no user, and take any `Host`.
+//! `/ready`, and in `etcd` the other probes. They need no certificate and no user, and take any `Host`.
+
+mod etcd;
 
 use std::time::{Duration, Instant};
 
+pub use etcd::{has_checks, health, run_checks};
 use raftkv_base::Role;
 use raftkv_base::api::{Action, Error, ErrorCode, Outcome, Request, Status, Transaction};
+use raftkv_server::reads::NodeCondition;
 use serde_json::json;
 
 use super::origin;
@@ -17,13 +21,8 @@ use super::routes::{Handled, Visitor, ask, respond, unexpected};
 const READY_FOR: Duration = Duration::from_secs(1);
 const PROBED_KEY: &str = "\0ready";
 
-/// The answer shows that the loop of this port and the consensus thread run.
-pub fn health() -> Handled {
-    ask(Request::Status, |outcome, _| {
-        let Outcome::Status(status) = outcome? else { return unexpected() };
-        // Probes for etcd look for the second field.
-        respond(HttpResponse::json(200, &json!({ "ok": true, "health": status.leader.is_some().to_string() })))
-    })
+fn probing_read() -> Request {
+    Request::Get { key: PROBED_KEY.into(), revision: None }
 }
 
 pub fn ready(request: &HttpRequest, caller: Visitor, site: &Site) -> Handled {
@@ -31,7 +30,7 @@ pub fn ready(request: &HttpRequest, caller: Visitor, site: &Site) -> Handled {
     let caller = if origin::has_own_host(request, site) { caller } else { Visitor::Stranger };
     let must_write = wants_write(&request.query)?;
     // The status comes after the read, because a node that has lost its data learns from the log that it does not count.
-    ask(Request::Get { key: PROBED_KEY.into(), revision: None }, move |read, _| {
+    ask(probing_read(), move |read, _| {
         ask(Request::Status, move |status, site| {
             let status = match status {
                 Ok(Outcome::Status(status)) => status,
@@ -40,6 +39,11 @@ pub fn ready(request: &HttpRequest, caller: Visitor, site: &Site) -> Handled {
             };
             match check_reads(read, &status) {
                 Err(error) => not_ready(error, &status.problems, caller),
+                Ok(()) if must_write && site.served.conditions.has(NodeCondition::Full) => {
+                    let why =
+                        "the cluster refuses writes for lack of memory or disk space; raftkv status shows the cause";
+                    not_ready(Error::new(ErrorCode::NoSpace, why).into(), &status.problems, caller)
+                }
                 Ok(()) if must_write && site.ready_at.lock().is_none_or(|at| at.elapsed() >= READY_FOR) => {
                     try_write(status.problems, caller)
                 }

@@ -19,6 +19,12 @@ pub fn decoded(text: &str) -> Result<Bytes, HttpError> {
     }
 }
 
+/// The values of a parameter that may be repeated. Other parameters and malformed values are ignored, as probes expect.
+pub fn values_of(query: &str, name: &str) -> impl Iterator<Item = Bytes> {
+    let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.filter(move |(given, _)| *given == name).filter_map(|(_, value)| decoded(value).ok())
+}
+
 /// The lifetime for the texts of `ttl` and `lease`.
 pub fn lifetime(ttl: Option<Bytes>, lease: Option<Bytes>) -> Result<Option<Lifetime>, HttpError> {
     let (parsed, advice) =

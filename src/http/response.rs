@@ -125,7 +125,7 @@ fn phrase(status: u16) -> &'static str {
 #[derive(Debug, PartialEq, Eq)]
 pub struct HttpError {
     status: u16,
-    code: &'static str,
+    pub code: &'static str,
     pub message: String,
     applied: Applied,
 }

@@ -60,7 +60,7 @@ pub fn is_watch(request: &HttpRequest) -> bool {
 }
 
 pub fn is_probe(request: &HttpRequest) -> bool {
-    request.path == "/health" || request.path == "/ready"
+    request.path == "/health" || request.path == "/ready" || probes::has_checks(request)
 }
 
 pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: &Site) -> Handled {
@@ -72,7 +72,7 @@ pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: 
     let (methods, handler): (&str, &dyn Fn(HttpRequest) -> Handled) = match path {
         "/" => ("GET, HEAD", &|_| page()),
         // HAProxy probes with OPTIONS by default.
-        "/health" => ("GET, HEAD, OPTIONS", &|_| probes::health()),
+        "/health" => ("GET, HEAD, OPTIONS", &|request| probes::health(request, site)),
         "/ready" => ("GET, HEAD, OPTIONS", &|request| probes::ready(&request, caller, site)),
         "/metrics" => ("GET, HEAD", &|_| monitoring::metrics()),
         "/v1/status" => ("GET, HEAD", &|_| monitoring::status()),
@@ -87,8 +87,9 @@ pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: 
         "/version" => ("GET, HEAD", &|_| respond(gateway::version())),
         _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, port))),
         _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
+        _ if probes::has_checks(&request) => ("GET, HEAD, OPTIONS", &|request| probes::run_checks(&request)),
         _ => {
-            let known = "/, /health, /ready, /metrics, /v1/status, /v1/slow, /v1/kv/KEY, /v1/keys, \
+            let known = "/, /health, /ready, /livez, /readyz, /metrics, /v1/status, /v1/slow, /v1/kv/KEY, /v1/keys, \
                          /v1/history, /v1/prefixes, /v1/node, /v1/user, /v1/watch, /v1/txn, /version, /v3/";
             return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
         }

@@ -1500,6 +1500,9 @@ pub struct Incidents {
     /// In place of incidents. It travels here because some versions of level 13 refuse a new kind of note.
     #[prost(message, optional, tag = "3")]
     pub snapshot: ::core::option::Option<SnapshotPhase>,
+    /// In place of incidents: the leader answers no_space to a write that adds this much. 0 ends the alarm.
+    #[prost(uint64, optional, tag = "4")]
+    pub wanted_bytes: ::core::option::Option<u64>,
 }
 /// An interval in which something took long. src/base/incident.rs describes the kinds and their figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

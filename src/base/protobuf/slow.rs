@@ -107,7 +107,11 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
     let note = match note {
         PeerNote::Incidents { sent, incidents } => {
             let incidents = incidents.iter().map(incident).collect();
-            Note::Incidents(proto::Incidents { sent_ns: sent.0, incidents, snapshot: None })
+            Note::Incidents(proto::Incidents { sent_ns: sent.0, incidents, ..Default::default() })
+        }
+        PeerNote::SpaceAlarm { sent, wanted_bytes } => {
+            let wanted_bytes = Some(*wanted_bytes);
+            Note::Incidents(proto::Incidents { sent_ns: sent.0, wanted_bytes, ..Default::default() })
         }
         PeerNote::Trace { id } => Note::Trace(*id),
         PeerNote::Snapshot { sent, phase } => {
@@ -115,7 +119,7 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
                 is_writing: *phase == SnapshotPhase::Writing,
                 waiting_after: if let SnapshotPhase::Waiting { newest } = phase { Some(newest.0) } else { None },
             });
-            Note::Incidents(proto::Incidents { sent_ns: sent.0, incidents: Vec::new(), snapshot })
+            Note::Incidents(proto::Incidents { sent_ns: sent.0, snapshot, ..Default::default() })
         }
         PeerNote::Traced { id, timeline } => {
             Note::Traced(proto::Traced { id: *id, timeline: Some(timeline_to_proto(timeline)) })
@@ -130,7 +134,10 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
         Some(Incident { kind, from: Moment(from_ns), to: Moment(to_ns), figure })
     };
     Ok(match note.note.ok_or_else(|| BadFrame::new("a note of a kind that this version does not know"))? {
-        Note::Incidents(proto::Incidents { sent_ns, incidents, snapshot: None }) => PeerNote::Incidents {
+        Note::Incidents(proto::Incidents { sent_ns, wanted_bytes: Some(wanted_bytes), .. }) => {
+            PeerNote::SpaceAlarm { sent: Moment(sent_ns), wanted_bytes }
+        }
+        Note::Incidents(proto::Incidents { sent_ns, incidents, snapshot: None, .. }) => PeerNote::Incidents {
             sent: Moment(sent_ns),
             incidents: incidents.into_iter().filter_map(incident).collect(),
         },

@@ -58,7 +58,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         to: Moment(number(random)),
         figure: number(random),
     };
-    match random.below(6) {
+    match random.below(7) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
         2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
@@ -67,6 +67,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
             phase: SnapshotPhase::Waiting { newest: LogIndex(number(random)) },
         },
         4 => PeerNote::Snapshot { sent: Moment::ZERO, phase: SnapshotPhase::Writing },
+        5 => PeerNote::SpaceAlarm { sent: Moment(number(random)), wanted_bytes: number(random) },
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

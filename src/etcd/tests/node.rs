@@ -204,6 +204,10 @@ impl CallHost for Follower {
         self.known_revision.set(self.known_revision.get().max(revision));
     }
 
+    fn is_full(&self) -> bool {
+        false
+    }
+
     fn has_memory(&self) -> bool {
         true
     }

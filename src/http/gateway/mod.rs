@@ -19,7 +19,7 @@ use answers::JsonWriter;
 use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 use raftkv_etcd::schema::SCHEMA;
-use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, GATEWAY_VERSION, Method, Progress, Shape};
+use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, ETCD_VERSION, Method, Progress, Shape};
 use raftkv_server::net::Circumstances;
 
 use super::events::{check_room, stream_head};
@@ -57,7 +57,7 @@ pub fn method_of(path: &str) -> Option<&str> {
 }
 
 pub fn version() -> HttpResponse {
-    HttpResponse::json(200, &serde_json::json!({ "etcdserver": GATEWAY_VERSION, "etcdcluster": "3.4.0" }))
+    HttpResponse::json(200, &serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION }))
 }
 
 pub fn serve(request: &HttpRequest, port: &Circumstances) -> HttpStep {

@@ -541,6 +541,9 @@ impl Replica {
             FromNet::Told { from, note: PeerNote::Snapshot { phase, .. } } => {
                 self.on_peer_phase(now, from, phase, effects)
             }
+            FromNet::Told { note: PeerNote::SpaceAlarm { wanted_bytes, .. }, .. } => {
+                self.on_alarm_note(now, wanted_bytes)
+            }
             FromNet::Told { .. } => {} // the thread's witness and tracer read the other notes
             FromNet::Unsent { to, id, reply } => self.on_unsent((to, id), reply, effects),
             FromNet::LinkDown { peer, why } => self.on_link_down(now, peer, why, effects),
@@ -565,6 +568,7 @@ impl Replica {
         self.maybe_raise_level(now, effects);
         self.tend_members(now, effects);
         self.update_budget(now);
+        self.tend_alarms(now, effects);
         self.maybe_defragment(now);
         self.tend_postponed_snapshot(now, effects);
         self.tend_turns(now, effects);

@@ -3,8 +3,10 @@
 //! both. `refusals` has the sentences for the store's errors. `samples` notes which keys clients read. `watched_sets` finds
 //! the sets of watches that a change concerns. `sharded_lock` is the lock of the state. `users` tells whether
 //! the node may lack a user.
+//! `conditions` has the flags that probes and connections follow.
 
 mod answer;
+mod conditions;
 mod permit;
 mod redis;
 mod refusals;
@@ -15,6 +17,7 @@ mod users;
 mod watched_sets;
 
 pub use answer::{answer, changes};
+pub use conditions::{NodeCondition, NodeConditions};
 pub use permit::{CallerView, Permit};
 pub use refusals::{of_refusal, of_routine, revision_error, routine_error};
 pub use samples::ReadSamples;

@@ -76,6 +76,7 @@ pub struct Served {
     pub(crate) redis: SharedRedis,
     pub read_samples: super::ReadSamples,
     pub watched_sets: super::WatchedSets,
+    pub conditions: super::NodeConditions,
 }
 
 /// Only consensus writes them.

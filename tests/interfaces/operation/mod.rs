@@ -7,6 +7,7 @@ mod http_limits;
 mod monitoring;
 mod net_threads;
 mod page;
+mod probes;
 mod resumption;
 mod revocation;
 mod slow;

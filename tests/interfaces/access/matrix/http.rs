@@ -14,6 +14,8 @@ use crate::common::talk::Talk;
 const CASES: &[(&str, &str)] = &[
     ("", "GET /"),
     ("", "GET /health"),
+    ("", "GET /livez"),
+    ("", "GET /readyz"),
     ("", "GET /ready"),
     ("", "GET /ready?write"),
     ("", "GET /version"),

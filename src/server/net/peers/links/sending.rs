@@ -94,7 +94,7 @@ impl Net {
     /// Sends a note to the peer `to`, or to all peers. A note about a forwarded request shares its queue, and so keeps its place.
     pub(in crate::net) fn on_tell(&mut self, to: Option<NodeId>, note: PeerNote) {
         let urgency = match note {
-            PeerNote::Incidents { .. } | PeerNote::Snapshot { .. } => Urgency::Control,
+            PeerNote::Incidents { .. } | PeerNote::Snapshot { .. } | PeerNote::SpaceAlarm { .. } => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } => Urgency::Data,
         };
         let frame = PeerFrame::Note(note);

@@ -19,10 +19,12 @@
 //!
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
 
+mod alarm;
 mod growth;
 
 use std::collections::BTreeMap;
 
+use alarm::SpaceAlarm;
 pub(crate) use growth::Reserved;
 use growth::{Growth, Room};
 use raftkv_base::api::{ErrorCode, Reply};
@@ -75,6 +77,7 @@ pub(crate) struct Budget {
     /// A member has no memory for any put.
     is_exhausted: bool,
     reserved: Reserved,
+    alarm: SpaceAlarm,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,8 +174,19 @@ impl Replica {
         if is_exhausted {
             self.admitted.refuse_growing(&refusal, &mut effects.net);
         } else {
-            let is_refused = |commands: &[Command]| !room.take(&Growth::of(commands, store.view()));
-            self.admitted.refuse_if(&refusal, &mut effects.net, is_refused);
+            let mut refused_bytes = None;
+            self.admitted.refuse_if(&refusal, &mut effects.net, |commands: &[Command]| {
+                let growth = Growth::of(commands, store.view());
+                let is_refused = !room.take(&growth);
+                if is_refused {
+                    refused_bytes = refused_bytes.max(growth.added_bytes());
+                }
+                is_refused
+            });
+            drop(store);
+            if let Some(bytes) = refused_bytes {
+                self.raise_alarm(now, bytes);
+            }
         }
         room.reserved - self.budget.reserved.bytes
     }
@@ -290,16 +304,16 @@ mod tests {
 
     const RECORD: u64 = 214;
 
-    fn put(key: &str, value_bytes: usize) -> Operation {
+    pub(super) fn put(key: &str, value_bytes: usize) -> Operation {
         Operation::Put { key: format!("{key:0>16}").into(), value: vec![b'v'; value_bytes].into() }
     }
 
-    fn delete(key: &str) -> Operation {
+    pub(super) fn delete(key: &str) -> Operation {
         Operation::Delete { key: format!("{key:0>16}").into() }
     }
 
     /// A leader whose budget has room for `records` records with values of 128 bytes.
-    fn leader(records: u64) -> Rig {
+    pub(super) fn leader(records: u64) -> Rig {
         let mut rig = Rig::start(0);
         rig.replica.budget.own = Some(records * RECORD);
         rig.lead();
@@ -316,11 +330,11 @@ mod tests {
         Some(error.message.clone())
     }
 
-    fn is_taken(rig: &mut Rig, operation: Operation) -> bool {
+    pub(super) fn is_taken(rig: &mut Rig, operation: Operation) -> bool {
         refusal(rig, Request::Write(operation)).is_none()
     }
 
-    fn commit(rig: &mut Rig) {
+    pub(super) fn commit(rig: &mut Rig) {
         let matched = rig.replica.view().last;
         for voter in [2, 3] {
             rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
@@ -381,7 +395,7 @@ mod tests {
         let taken = (0..100).filter(|key| is_taken(&mut rig, put(&key.to_string(), 128))).count();
         assert_eq!(taken, 10);
         commit(&mut rig);
-        assert_eq!((rig.replica.data_bytes(), rig.replica.budget.reserved.bytes), (10 * RECORD, 10 * RECORD));
+        assert_eq!((rig.replica.data_bytes(), rig.replica.budget.reserved.bytes), (10 * RECORD, 0));
         assert!(!is_taken(&mut rig, put("x", 128)) && is_taken(&mut rig, put("1", 128)));
         assert_eq!(rig.replica.budget.reserved.bytes, 0);
     }
@@ -424,7 +438,7 @@ mod tests {
         assert!(is_taken(&mut rig, put("b", 128)), "node 4 got more memory");
     }
 
-    fn report(rig: &mut Rig, peer: u32, memory: Space) {
+    pub(super) fn report(rig: &mut Rig, peer: u32, memory: Space) {
         let space = Space::Plenty;
         rig.receive(peer, 2, Body::HeartbeatReply { round: 0, digest: None, space, promise_ms: 0, memory });
         rig.tick();

@@ -53,6 +53,11 @@ pub struct Growth {
 }
 
 impl Growth {
+    /// The room that the request needs. `None`: it adds no data.
+    pub fn added_bytes(&self) -> Option<u64> {
+        (self.net > 0).then_some(self.net.cast_unsigned())
+    }
+
     /// `stored` is the state before the commands.
     pub fn of(commands: &[Command], stored: View) -> Growth {
         let mut sizes: BTreeMap<&[u8], u64> = BTreeMap::new();
