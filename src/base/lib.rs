@@ -17,6 +17,7 @@ pub mod access;
 pub mod address;
 pub mod api;
 #[doc(hidden)]
+mod capacity;
 pub mod chunked;
 #[doc(hidden)]
 pub mod close_reason;
@@ -92,6 +93,7 @@ pub mod watch;
 pub mod words;
 
 #[doc(hidden)]
+pub use capacity::CapacityLimit;
 pub use close_reason::CloseReason;
 pub use entry::{Operation, Written};
 pub use ids::{LeaseId, LogIndex, NodeId, Revision, SessionId, Term};

@@ -19,7 +19,7 @@ use raftkv_base::access::limits::SECRET_BYTES_MAX;
 use raftkv_base::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_base::api::{Error, ErrorCode, Request};
 use raftkv_base::limits::ELECTION_TAKES_MAX;
-use raftkv_base::{Members, Moment, NodeId, Revision};
+use raftkv_base::{CapacityLimit, Members, Moment, NodeId, Revision};
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
@@ -65,6 +65,7 @@ pub trait CallHost {
     fn has_memory(&self) -> bool;
     /// Whether writes get `no_space`.
     fn is_full(&self) -> bool;
+    fn count_refusal(&self, limit: CapacityLimit);
     /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command. Fails if the rules of that
     /// state refuse `needs`.
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error>;

@@ -127,7 +127,10 @@ fn check_memory(cx: &Context<'_>) -> Result<(), CallError> {
             Err(CallError::invalid("the answer has too many keys for one message; ask with a limit"))
         }
         _ if cx.node.has_memory() => Ok(()),
-        _ => Err(CallError::of(ErrorCode::Busy, "other large answers take the memory of the HTTP port; try again")),
+        _ => {
+            cx.node.count_refusal(raftkv_base::CapacityLimit::Buffers);
+            Err(CallError::of(ErrorCode::Busy, "other large answers take the memory of the HTTP port; try again"))
+        }
     }
 }
 

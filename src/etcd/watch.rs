@@ -261,6 +261,7 @@ impl WatchStream {
         }
         if self.watches.len() >= WATCH_SET_WATCHES_MAX {
             const { assert!(WATCH_SET_WATCHES_MAX == 100_000, "the message names the limit") };
+            cx.node.count_refusal(raftkv_base::CapacityLimit::Watches);
             return Err("raftkv: a stream has at most 100000 watches; open another stream");
         }
         let id = if asked.watch_id == 0 { self.free_id() } else { asked.watch_id };

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use raftkv_base::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_base::api::{Error, Request};
-use raftkv_base::{KeyRange, Members, Moment, NodeId, Revision, SetId};
+use raftkv_base::{CapacityLimit, KeyRange, Members, Moment, NodeId, Revision, SetId};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallHost, ReadNeeds, WatchedRanges};
 use raftkv_kv::View;
@@ -125,6 +125,10 @@ impl CallHost for EtcdNode<'_, '_> {
         if revision > self.known_revision() {
             self.site.known_revision.fetch_max(revision.0, Relaxed);
         }
+    }
+
+    fn count_refusal(&self, limit: CapacityLimit) {
+        self.visit.served().refusals.count(limit);
     }
 
     fn is_full(&self) -> bool {

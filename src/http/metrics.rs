@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use raftkv_base::access::AccessMode;
 use raftkv_base::api::{Cause, ErrorCode, Status, StoredData};
-use raftkv_base::{CloseReason, Members, Role};
+use raftkv_base::{CapacityLimit, CloseReason, Members, Role};
 use raftkv_server::metrics::slow::Recorder;
 use raftkv_server::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
 use raftkv_server::node::host::memory::resident;
@@ -139,6 +139,9 @@ impl Exposition {
             (label("reason", snake_case(&format!("{reason:?}"))), site.total(|counters| counters.closed(*reason)))
         });
         self.family("connections_closed_total", "Closed connections.", closed);
+        let refusals = CapacityLimit::ALL
+            .map(|limit| (label("limit", snake_case(&format!("{limit:?}"))), site.served.refusals.total(limit)));
+        self.family("limit_refusals_total", "Connections and requests that were refused at a limit.", refusals);
         self.one("buffered_bytes", "Memory of the connections' buffers.", present(|counters| &counters.buffered_bytes));
     }
 

@@ -204,6 +204,8 @@ impl CallHost for Follower {
         self.known_revision.set(self.known_revision.get().max(revision));
     }
 
+    fn count_refusal(&self, _: raftkv_base::CapacityLimit) {}
+
     fn is_full(&self) -> bool {
         false
     }

@@ -19,7 +19,7 @@
 //! | `members` | changes of the members, their connections, the feature level, and the hand-over |
 //! | `snapshots` | clients' requests for a snapshot; the state for a snapshot; the turns of the nodes |
 //! | `defragmenting` | when the node closes the holes in its memory |
-//! | `problems` | sentences about the problems of this node |
+//! | `problems`, `refusal_report` | sentences about the problems of this node; those about refusals at its limits |
 
 mod access;
 mod defragmenting;
@@ -27,6 +27,7 @@ mod members;
 mod notices;
 pub(super) mod problems;
 mod reads;
+mod refusal_report;
 mod requests;
 mod scripts;
 mod snapshots;
@@ -62,6 +63,7 @@ use raftkv_base::{
 use raftkv_disk::LoadedState;
 use raftkv_kv::{Frozen, Store};
 use raftkv_raft::{DiskEvent, Health, Input, Outputs, Raft, StateDigest};
+use refusal_report::RefusalReport;
 use requests::about_node::NodeRequests;
 use scripts::Scripts;
 use snapshots::SnapshotRequests;
@@ -204,6 +206,7 @@ pub struct Replica {
     expiring: Expiring,
     outage: Outage,
     urls: Urls,
+    refusal_report: RefusalReport,
     access: AccessControl,
     scripts: Scripts,
     /// The address of the last known leader, for the clients of Redis's Sentinel.
@@ -278,6 +281,7 @@ impl Replica {
             expiring: Expiring::default(),
             outage: Outage::at_start(),
             urls: Urls::default(),
+            refusal_report: RefusalReport::default(),
             access,
             scripts: Scripts::default(),
             master_address: None,
@@ -581,6 +585,7 @@ impl Replica {
         self.tend_held(now, effects);
         self.tend_polls(now);
         self.served.read_samples.tick(now);
+        self.refusal_report.warn(now, &self.served.refusals);
         self.tend_subscribers(now, effects);
         self.tend_transfers(now, effects);
         let expired = self.waiting.take_expired(now);

@@ -77,6 +77,7 @@ pub struct Served {
     pub read_samples: super::ReadSamples,
     pub watched_sets: super::WatchedSets,
     pub conditions: super::NodeConditions,
+    pub refusals: super::RefusalCounts,
 }
 
 /// Only consensus writes them.

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use raftkv::base::limits::{DESCRIPTORS_RESERVED, HTTP_BODY_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX};
 use rustix::process::Signal;
 
-use crate::common::site::{Site, connect};
+use crate::common::site::{Site, connect, eventually};
 use crate::common::talk::Talk;
 
 const SLOTS: u64 = 8;
@@ -28,6 +28,30 @@ fn open(site: &Site, request: &str) -> Talk<TcpStream> {
     let mut talk = Talk(BufReader::new(connect(&site.http(1))));
     assert_eq!(ask(&mut talk, request), "HTTP/1.1 200 OK");
     talk
+}
+
+#[track_caller]
+fn assert_reported(site: &Site, limit: &str, subject: &str) {
+    let sentence = format!("refused clients at its limit on {subject}");
+    site.cluster.await_log(1, &sentence, 1);
+    eventually("the status shows it", || site.shell("raftkv status").1.contains(&sentence));
+    let sample = format!("raftkv_limit_refusals_total{{limit=\"{limit}\"}} ");
+    assert!(!site.expect("curl $HTTP/metrics", 0, &sample).contains(&format!("{sample}0")));
+}
+
+#[test]
+fn a_client_that_a_full_port_refuses_or_keeps_waiting_is_reported() {
+    let site = Site::prepare(1).start(&["--connections-max", "4", "--http-connections-max", "4"]);
+    for (address, limit, subject) in [
+        (site.cluster.address(1), "connections", "connections,"),
+        (site.http(1), "http_connections", "connections of the HTTP port"),
+    ] {
+        eventually("the port is open", || TcpStream::connect(&address).is_ok());
+        let silent = [(); 6].map(|()| connect(&address));
+        site.cluster.await_log(1, &format!("limit on {subject}"), 1);
+        drop(silent);
+        assert_reported(&site, limit, subject);
+    }
 }
 
 #[test]
@@ -66,6 +90,7 @@ fn incomplete_bodies_fill_only_the_budget() {
     large.iter_mut().for_each(|stream| _ = stream.write_all(request.as_bytes()));
     site.cluster.await_log(1, "the largest", 1);
     assert!(ask(&mut small, "HEAD /health").ends_with("OK"));
+    assert_reported(&site, "buffers", "buffers");
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Accepts connections within the limit of the port. Runs on the first loop of the port.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raftkv_base::CloseReason;
+use raftkv_base::{CapacityLimit, CloseReason};
 
 use crate::net::clients::conversation::Conversation;
 use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
@@ -29,6 +30,24 @@ impl Net {
         self.clients_open() < self.limits.connections_max + reserve
     }
 
+    /// A connection waits to be accepted. At a full port, its client sees no difference from a refusal.
+    pub(in crate::net) fn on_listener_event(&mut self) {
+        self.listener.on_ready();
+        if !self.may_take_another() {
+            self.count_refusal(CloseReason::TooManyConnections);
+        }
+    }
+
+    /// Counts the end of a connection as a refusal, if a limit of the port is its reason.
+    pub(in crate::net) fn count_refusal(&self, reason: CloseReason) {
+        self.served.refusals.count(match reason {
+            CloseReason::TooManyConnections if self.sessions.is_some() => CapacityLimit::HttpConnections,
+            CloseReason::TooManyConnections => CapacityLimit::Connections,
+            CloseReason::Jam | CloseReason::TooMuchUnread => CapacityLimit::Buffers,
+            _ => return,
+        });
+    }
+
     pub(in crate::net) fn may_accept(&self) -> bool {
         self.listener.may_accept(self.now) && self.may_take_another()
     }
@@ -41,10 +60,14 @@ impl Net {
             match self.listener.accept(self.now, self.limits.accept_retry) {
                 Accepted::Connection(stream, remote) => match self.gate.admit(stream, remote) {
                     Ok(transport) => self.on_accepted(transport, remote),
+                    Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
+                        self.served.refusals.count(CapacityLimit::Address)
+                    }
                     Err(error) => log::debug!("net: {remote} was accepted and lost: {error}"),
                 },
                 Accepted::Nothing => return,
                 Accepted::OutOfDescriptors => {
+                    self.served.refusals.count(CapacityLimit::OpenFiles);
                     self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
                     return;
                 }
@@ -73,6 +96,7 @@ impl Net {
             self.take_in(connection);
         }
         if !self.may_take_another() {
+            self.listener.rearm(self.poll.registry());
             self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -1,8 +1,10 @@
 //! The budgets that all connections share: requests in progress, and memory for buffers. Pure; the net thread uses it.
 
+use raftkv_base::CapacityLimit;
 use raftkv_base::api::Request;
 
 use crate::net::limits::Memory;
+use crate::reads::RefusalCounts;
 
 /// Further places, so that an overloaded node still reports its state.
 const MONITORING_RESERVE: usize = 1024;
@@ -18,11 +20,21 @@ pub struct Admission {
     memory: Memory,
     /// The requests that are waiting polls. Each connection has one at most, so they need no place in the budget.
     pub waiting_polls: usize,
+    refusals: RefusalCounts,
 }
 
 impl Admission {
     pub fn new(requests_max: usize) -> Admission {
-        Admission { requests: 0, requests_max, own_max: requests_max, memory: Memory::Free, waiting_polls: 0 }
+        Admission::with_counts(requests_max, RefusalCounts::default())
+    }
+
+    pub fn with_counts(requests_max: usize, refusals: RefusalCounts) -> Admission {
+        Admission { requests: 0, requests_max, own_max: requests_max, memory: Memory::Free, waiting_polls: 0, refusals }
+    }
+
+    /// A read gets `busy`, because the memory is short.
+    pub fn count_refused_answer(&self) {
+        self.refusals.count(CapacityLimit::Buffers);
     }
 
     pub fn requests(&self) -> usize {
@@ -63,7 +75,11 @@ impl Admission {
     pub fn try_take(&mut self, request: &Request) -> bool {
         let reserve = if matches!(request, Request::Status | Request::Storage) { MONITORING_RESERVE } else { 0 };
         let free = self.requests < self.own_max.saturating_add(self.waiting_polls + reserve);
-        self.requests += usize::from(free);
+        if free {
+            self.requests += 1;
+        } else {
+            self.refusals.count(CapacityLimit::Requests);
+        }
         free
     }
 

@@ -326,6 +326,7 @@ impl Net {
     /// Writes `output`, then waits until the client ends the connection too. A close with unread input would reset the
     /// connection, and the client could lose the last answer.
     pub(in crate::net) fn linger(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason) {
+        self.count_refusal(reason);
         let Some(connection) = self.connections.get_mut(id) else { return };
         let is_in_reserve = connection.must_be_peer_by.take().is_some();
         let limits = &self.limits;

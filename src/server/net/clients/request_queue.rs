@@ -282,6 +282,7 @@ impl RequestQueue {
         // A write has taken effect. Answers in parts continue with small parts.
         let may_be_refused = !is_write && !is_in_parts && admission.memory() == Memory::Short;
         if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES {
+            admission.count_refused_answer();
             let message = "unread answers take up all the memory for answers; try again";
             reply = Reply::refused(ErrorCode::Busy, message, None);
             reply_bytes = reply_cost_bytes(&reply);

@@ -62,6 +62,7 @@ impl Gate {
         self.secret_warnings = Arc::clone(&first.secret_warnings);
     }
 
+    /// Fails with `QuotaExceeded` if the address has used up its share.
     pub fn admit(&mut self, stream: TcpStream, remote: SocketAddr) -> io::Result<Transport> {
         let socket = Socket::accepted(stream)?;
         let Some(tls) = self.tls.clone() else { return Ok(Transport::plain(socket)) };
@@ -82,9 +83,10 @@ impl Gate {
         // A pool or a proxy opens many connections at once, which does no harm while the port has room.
         let is_crowded = || counts.values().sum::<usize>() >= self.connections_max / 2;
         if count >= self.connections_max.div_ceil(STRANGER_SHARES) && is_crowded() && holds(Guard::StrangerShare) {
-            return Err(io::Error::other(format!(
-                "its address has {count} connections that have shown no certificate"
-            )));
+            return Err(io::Error::new(
+                io::ErrorKind::QuotaExceeded,
+                format!("its address has {count} connections that have shown no certificate"),
+            ));
         }
         counts.insert(source, count + 1);
         Ok(Stranger { source, counts: self.strangers.clone() })

@@ -47,6 +47,13 @@ impl Listener {
         self.ready = true;
     }
 
+    /// Makes the poll report anew whether a connection waits. Only `accept` could tell that otherwise.
+    pub fn rearm(&mut self, registry: &Registry) {
+        if let Some(socket) = &mut self.socket {
+            self.ready = registry.reregister(socket, super::LISTENER, Interest::READABLE).is_err();
+        }
+    }
+
     /// Ends a pause, because a descriptor became free.
     pub fn retry_now(&mut self) {
         self.paused_until = None;

@@ -233,7 +233,7 @@ impl Net {
             pushing: Pushing::new(id, Arc::clone(&config.served), now),
             memory: MemoryBudget::new(peer_credit),
             deadlines: BinaryHeap::new(),
-            admission: Admission::new(limits.requests_max),
+            admission: Admission::with_counts(limits.requests_max, config.served.refusals.clone()),
             counts: Arc::default(),
             rounds: ReadRounds::new(id.first_slot()),
             counters,
@@ -399,7 +399,7 @@ impl Net {
         for event in &events {
             self.saturation.counts.events += 1;
             match event.token() {
-                LISTENER => self.listener.on_ready(),
+                LISTENER => self.on_listener_event(),
                 WAKER => {}
                 token => self.note_event(id_of(token), event),
             }
@@ -462,6 +462,9 @@ impl Net {
         self.flights.end_unread(&mut connection);
         log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
         self.counters.count_closed(reason);
+        if !matches!(connection.role, ConnectionRole::Lingering { .. }) {
+            self.count_refusal(reason);
+        }
         self.counters.open.fetch_sub(1, Ordering::Relaxed);
         self.memory.release(&connection);
         self.note_memory();

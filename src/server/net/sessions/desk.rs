@@ -139,9 +139,9 @@ impl Desk {
         Desk {
             rounds: None,
             owner,
+            admission: Admission::with_counts(requests_max, served.refusals.clone()),
             served,
             counters,
-            admission: Admission::new(requests_max),
             tickets: Slots::new(owner, 0),
             polls: BTreeMap::new(),
             certified: BTreeMap::new(),

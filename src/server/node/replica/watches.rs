@@ -18,7 +18,7 @@ use std::time::Duration;
 use polls::PendingPoll;
 use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, WatchPoll};
 use raftkv_base::limits::{ELECTION_TAKES_MAX, POLL_WAIT_MAX, TRANSACTIONS_LEVEL};
-use raftkv_base::{KeyRange, Moment, WatchSetCall};
+use raftkv_base::{CapacityLimit, KeyRange, Moment, WatchSetCall};
 
 use super::requests::in_progress::Waiter;
 use super::requests::reply;
@@ -61,6 +61,9 @@ impl Replica {
             let store = self.served.store();
             let bytes_max = self.watch_sets_bytes_max();
             let changed = self.polls.sets.change(&origin, call, store.view(), bytes_max);
+            if changed.as_ref().is_err_and(|error| matches!(error.code, ErrorCode::Busy | ErrorCode::TooManyKeys)) {
+                self.served.refusals.count(CapacityLimit::Watches);
+            }
             let result =
                 changed.map(|()| Outcome::WatchSet { revision: store.view().revision(), page: Box::default() });
             Reply { result, leader: self.leader() }

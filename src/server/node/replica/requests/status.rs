@@ -47,6 +47,7 @@ impl Replica {
                 .chain(self.incompleteness())
                 .chain(self.admission_problem())
                 .chain(self.silences(now))
+                .chain(self.refusal_report.problems(now, &self.served.refusals))
                 .collect(),
             scrub: self.scrub,
             version: raftkv_base::VERSION.to_string(),
