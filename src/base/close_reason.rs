@@ -47,4 +47,5 @@ reasons! {
     Unauthenticated = "the other side has no valid certificate";
     /// The node has missed messages, or the user has lost its right to them.
     MessagesLost = "the subscriber would miss messages";
+    Dismissed = "this node is removed, or has no leader";
 }

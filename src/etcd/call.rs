@@ -65,6 +65,8 @@ pub trait CallHost {
     fn has_memory(&self) -> bool;
     /// Whether writes get `no_space`.
     fn is_full(&self) -> bool;
+    /// Whether the cluster has removed this node. Its state then falls behind for ever.
+    fn is_removed(&self) -> bool;
     fn count_refusal(&self, limit: CapacityLimit);
     /// Calls `read` with the node's own state, unless that is incomplete, wrong or within a long command. Fails if the rules of that
     /// state refuse `needs`.

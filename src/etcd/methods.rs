@@ -223,6 +223,9 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
 /// A store begins at revision 0, and etcd at 1. A node that has just started does not know its revision, and must ask a leader.
 fn prepare_store(&Row { needs, handler, .. }: &Row, cx: &mut Context<'_>) -> Flow {
     let has_leader = cx.node.leaderless_since().is_none();
+    if !has_leader && needs == Needs::Store && cx.node.is_removed() {
+        return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));
+    }
     if needs == Needs::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
     }

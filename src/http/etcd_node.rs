@@ -131,6 +131,10 @@ impl CallHost for EtcdNode<'_, '_> {
         self.visit.served().refusals.count(limit);
     }
 
+    fn is_removed(&self) -> bool {
+        self.visit.served().conditions.has(NodeCondition::Removed)
+    }
+
     fn is_full(&self) -> bool {
         self.visit.served().conditions.has(NodeCondition::Full)
     }

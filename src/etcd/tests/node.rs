@@ -206,6 +206,10 @@ impl CallHost for Follower {
 
     fn count_refusal(&self, _: raftkv_base::CapacityLimit) {}
 
+    fn is_removed(&self) -> bool {
+        false
+    }
+
     fn is_full(&self) -> bool {
         false
     }

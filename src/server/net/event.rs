@@ -226,6 +226,8 @@ pub enum ToNet {
     Stop,
     /// For the subscribers of Redis's channels.
     Notices(Vec<Notice>),
+    /// For each loop of both ports.
+    Dismiss(super::Dismissal),
 }
 
 /// An item in the net thread's inbox.

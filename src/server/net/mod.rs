@@ -16,6 +16,7 @@
 //! | `clients` | reading requests and writing answers. `conversation` and `request_queue` do so without a socket. `dispatch` answers reads by lease, and delivers all other requests |
 //! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
 //! | `certificates` | checks open connections after a reload; the own certificate in the status |
+//! | `dismissal` | ends the connections of a node that is removed, or has no leader |
 //! | `sessions` | the same loop for the HTTP port, on a thread of its own |
 //! | `loop_group` | several loops for one port, if the operator asks for them |
 //! | `shared_polls`, `pushing` | one poll for all watchers of the same keys; the writes of its page |
@@ -40,6 +41,7 @@
 
 mod certificates;
 mod clients;
+mod dismissal;
 pub mod event;
 mod event_loop;
 mod flights;
@@ -64,6 +66,7 @@ pub use clients::request_queue::{Asked, RequestQueue};
 pub use clients::resp_host::{HostParts, resp_host};
 /// The name of [`Conversation`] in the released versions.
 pub type Session = Conversation;
+pub use dismissal::Dismissal;
 pub use event::{
     ClusterSign, ConnectionId, Deliver, FlightId, FromNet, KnownMembers, LoopId, Mailbox, Origin, OtherCluster, Outbox,
     PeerCredit, Requester, ToNet, no_link_to_leader, result_cost_bytes,

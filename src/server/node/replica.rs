@@ -18,11 +18,13 @@
 //! | `time` | cluster time, expiry, and trims of the history |
 //! | `members` | changes of the members, their connections, the feature level, and the hand-over |
 //! | `snapshots` | clients' requests for a snapshot; the state for a snapshot; the turns of the nodes |
+//! | `dismissal` | when a node that can't serve lets its clients go |
 //! | `defragmenting` | when the node closes the holes in its memory |
 //! | `problems`, `refusal_report` | sentences about the problems of this node; those about refusals at its limits |
 
 mod access;
 mod defragmenting;
+mod dismissal;
 mod members;
 mod notices;
 pub(super) mod problems;
@@ -226,6 +228,8 @@ pub struct Replica {
     shortage: Option<Shortage>,
     /// The time of the first tick without a known leader. `None`: the last tick knew a leader.
     leaderless_since: Option<Moment>,
+    /// The time of the last [`ToNet::Dismiss`].
+    dismissed_at: Moment,
     stopping: Stopping,
     /// Clients that wait until another node leads.
     transfers: Vec<PendingTransfer>,
@@ -294,6 +298,7 @@ impl Replica {
             beyond_repair: None,
             shortage: None,
             leaderless_since: None,
+            dismissed_at: now,
             stopping: Stopping::No,
             transfers: Vec::new(),
             raft,
@@ -582,6 +587,7 @@ impl Replica {
         self.tend_access(now, effects);
         self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
         self.tend_outage(now);
+        self.tend_dismissal(now, effects);
         self.tend_held(now, effects);
         self.tend_polls(now);
         self.served.read_samples.tick(now);

@@ -8,11 +8,15 @@ pub enum NodeCondition {
     Full,
     /// The node's state differs from the majority's.
     Diverged,
+    /// The node has had no leader for some seconds.
+    Isolated,
+    /// The cluster has removed the node.
+    Removed,
 }
 
 /// One flag for each [`NodeCondition`].
 #[derive(Debug, Default)]
-pub struct NodeConditions([AtomicBool; 2]);
+pub struct NodeConditions([AtomicBool; 4]);
 
 impl NodeConditions {
     #[inline]

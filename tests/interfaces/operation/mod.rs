@@ -2,6 +2,7 @@
 
 pub mod browser;
 mod config;
+mod dismissal;
 mod http;
 mod http_limits;
 mod monitoring;

@@ -36,6 +36,7 @@ impl World {
             ToNet::ForwardReply { to, id, reply } => {
                 self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
             }
+            ToNet::Dismiss(_) => {}
             ToNet::SetMembers { members } => self.on_set_members(at, members),
             ToNet::Notices(_) | ToNet::ExchangeCounts | ToNet::Tell { .. } | ToNet::Stop => {}
             ToNet::SetClusterId { cluster } => self.on_set_cluster_id(at, cluster),

@@ -12,6 +12,7 @@ use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
 use crate::net::event_loop::listener::Accepted;
 use crate::net::event_loop::transport::Transport;
 use crate::net::event_loop::{Net, token_of};
+use crate::reads::NodeCondition;
 
 impl Net {
     /// Whether another connection may be accepted. The connections above the limit for clients are a reserve for peers,
@@ -114,7 +115,10 @@ impl Net {
             return port.open();
         }
         let number = token_of(self.connections.next_id()).0 as u64;
-        let conversation = Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone(), number);
+        let mut conversation = Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone(), number);
+        if self.served.conditions.has(NodeCondition::Removed) {
+            conversation.admit_only_operators();
+        }
         ConnectionRole::Client(Box::new(conversation))
     }
 

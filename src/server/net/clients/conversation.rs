@@ -48,6 +48,9 @@ pub struct Conversation {
     input_ended: bool,
     /// The conversation takes no more input. It closes for this reason after the last answer.
     ending: Option<CloseReason>,
+    /// The conversation ends as soon as no request is open or begun.
+    is_dismissed: bool,
+    admits_redis: bool,
     /// Every leader knows runs, so consecutive writes become one.
     joins_writes: bool,
     /// A batch of reads is open, and the output from this place on must not leave yet.
@@ -71,6 +74,8 @@ impl Conversation {
             units: 0,
             input_ended: false,
             ending: None,
+            is_dismissed: false,
+            admits_redis: true,
             joins_writes: false,
             unconfirmed_from: None,
             held: held_reads::HeldReads::default(),
@@ -157,6 +162,16 @@ impl Conversation {
     /// See [`Protocol::on_node_stopping`].
     pub fn on_node_stopping(&mut self) {
         self.protocol.on_node_stopping();
+    }
+
+    /// Ends the conversation between two requests, so that the client has nothing to repeat.
+    pub fn dismiss(&mut self) {
+        self.is_dismissed = true;
+    }
+
+    /// The node is removed. A client of Redis gets a refusal at once, because its pool would take a `PONG` for a sound node.
+    pub fn admit_only_operators(&mut self) {
+        self.admits_redis = false;
     }
 
     /// See [`Protocol::closes_at_stop`].
@@ -250,6 +265,9 @@ impl Conversation {
 
     /// The reason to close, once all answers are written and no more input counts.
     pub fn finished(&self) -> Option<CloseReason> {
+        if self.is_dismissed && self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused() {
+            return Some(CloseReason::Dismissed);
+        }
         self.ending.filter(|_| self.requests.is_drained() || (self.requests.is_cut() && !self.has_output()))
     }
 

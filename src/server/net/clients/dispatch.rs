@@ -11,7 +11,7 @@ use crate::net::event::reply_cost_bytes;
 use crate::net::event_loop::Net;
 use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
 use crate::net::flights::{Departure, UnreadAnswer, add_timeline, is_large, lease_timeline};
-use crate::net::{Confirmation, ConnectionId, FlightId, FromNet, Origin, Requester};
+use crate::net::{Confirmation, ConnectionId, FlightId, FromNet, Origin, Requester, dismissal};
 
 impl Net {
     /// Answers the oldest open reads by lease, in batches. Returns whether a slot got its reply.
@@ -93,8 +93,8 @@ impl Net {
         else {
             return self.admission.give_back(held.iter().map(|asked| asked.admitted as usize).sum());
         };
-        if matches!(confirmation, Confirmation::Failed(_)) && self.served.is_stopping() {
-            conversation.on_node_stopping();
+        if let Confirmation::Failed(Reply { result: Err(error), .. }) = confirmation {
+            dismissal::on_error(conversation, error.code, &self.served);
         }
         let caller = conversation.caller();
         conversation.answer_held(&mut held, confirmation, &self.served, &mut self.admission, |request, reply| {

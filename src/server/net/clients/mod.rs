@@ -29,7 +29,7 @@ use crate::net::clients::conversation::OtherSide;
 use crate::net::event::reply_cost_bytes;
 use crate::net::event_loop::Net;
 use crate::net::event_loop::connection::{ConnectionRole, OpenConnection};
-use crate::net::{ConnectionId, FromNet, Origin, is_confirmation};
+use crate::net::{ConnectionId, FromNet, Origin, dismissal, is_confirmation};
 
 impl Net {
     // ---- reading -------------------------------------------------------------------------------------------
@@ -197,9 +197,7 @@ impl Net {
         let Some(connection) = self.connections.get_mut(origin.connection) else { return };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
         if let Err(error) = &mut reply.result {
-            if self.served.is_stopping() {
-                conversation.on_node_stopping();
-            }
+            dismissal::on_error(conversation, error.code, &self.served);
             if error.code == ErrorCode::LoginRequired
                 && origin.requester.caller.is_anonymous()
                 && let Some(name) = connection.transport.certificate_name()

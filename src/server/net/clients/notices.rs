@@ -87,7 +87,7 @@ impl Net {
             lost.extend(missing.map(|id| (id, CloseReason::MessagesLost)));
             // A closed connection ends its subscriptions, which needs the lock.
             drop(channels);
-            lost.into_iter().for_each(|(id, reason)| self.close(id, reason));
+            lost.into_iter().for_each(|(id, reason)| self.end_subscriber(id, reason));
         }
     }
 

@@ -447,6 +447,7 @@ impl Net {
                 Letter::Event(ToNet::SetClusterId { cluster }) => self.on_set_cluster_id(cluster),
                 Letter::Event(ToNet::Notices(notices)) => self.notices.add(notices),
                 Letter::Event(ToNet::Stop) => self.on_stop(),
+                Letter::Event(ToNet::Dismiss(dismissal)) => self.on_dismissal(dismissal),
             }
         }
     }

@@ -29,7 +29,7 @@ use crate::net::event_loop::connection::ConnectionRole;
 use crate::net::event_loop::gate::Gate;
 use crate::net::flights::Departure;
 use crate::net::{
-    ConnectionId, Deliver, FromNet, LoopId, Mailbox, NetConfig, NetLimits, Origin, PeerCredit, SharedRoster,
+    ConnectionId, Deliver, Dismissal, FromNet, LoopId, Mailbox, NetConfig, NetLimits, Origin, PeerCredit, SharedRoster,
 };
 
 /// The longest time for which a port drains.
@@ -217,6 +217,21 @@ impl Net {
                 self.touch(id);
             }
         }
+    }
+
+    /// The node is removed. The session first gets the chance to end its calls with a status.
+    pub(in crate::net) fn dismiss_session(&mut self, id: ConnectionId, dismissal: Dismissal) {
+        let Some(open) = self.session_of(id) else { return };
+        let may_close = match open.session.standing() {
+            Standing::Idle { .. } => open.output.is_empty(),
+            Standing::Endless => !open.session.delays_drain(),
+            Standing::Working | Standing::Finished | Standing::Broken(_) => false,
+        };
+        if may_close && dismissal == Dismissal::StillRemoved {
+            return self.close(id, CloseReason::Dismissed);
+        }
+        open.is_due = true;
+        self.touch(id);
     }
 
     // ---- answers -----------------------------------------------------------------------------------------------

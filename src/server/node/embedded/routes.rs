@@ -123,6 +123,7 @@ impl Outbox for Router {
                 ToNet::ForwardReply { to, id, reply } => {
                     self.routes.deliver(self.id, to, FromNet::ForwardReply { from: self.id, id, reply });
                 }
+                ToNet::Dismiss(_) => {}
                 // The clients of an embedded node have no slow requests that a note could explain.
                 ToNet::Tell { .. } => {}
                 ToNet::SetMembers { .. }

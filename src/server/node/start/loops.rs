@@ -90,6 +90,11 @@ impl Mailboxes {
                         put(LoopId(place as u8), ToNet::Notices(notices.clone()));
                     }
                 }
+                ToNet::Dismiss(dismissal) => {
+                    for mailbox in ports.into_iter().flatten() {
+                        mailbox.send(Letter::Event(ToNet::Dismiss(*dismissal)));
+                    }
+                }
                 _ => put(LoopId::FIRST, event),
             }
         }

@@ -4,7 +4,7 @@
 //! reads all others. Each small write then joins a run, once the cluster knows runs. Every other request gets its own slot.
 
 use bytes::{Buf, Bytes};
-use raftkv_base::api::{Error, IfNotLeading, Request};
+use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Request};
 use raftkv_base::{CloseReason, SIMPLE_BYTES_MAX, SimpleAction, SimpleRequest};
 use raftkv_wire::Hello;
 use raftkv_wire::protocol::{Length, Next};
@@ -38,6 +38,9 @@ impl Conversation {
                 Next::Speak(protocol) => {
                     (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol);
                     self.protocol.on_standing(self.requests.user.standing());
+                    if !self.admits_redis && self.closes_at_stop() {
+                        self.refuse_as_removed();
+                    }
                 }
                 Next::Hello(hello) => return Ok(Some(hello)),
                 Next::Last { answer, reason } => {
@@ -123,6 +126,13 @@ impl Conversation {
             return Err(request);
         }
         self.requests.join(request, if_not_leading, admission)
+    }
+
+    #[cold]
+    fn refuse_as_removed(&mut self) {
+        let answer = self.refuse(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node");
+        self.push_written(answer.freeze());
+        self.end(CloseReason::Dismissed);
     }
 
     fn push_written(&mut self, answer: Bytes) {
