@@ -230,6 +230,13 @@ impl ClientSession for Http2Connection {
         }
     }
 
+    fn announce_close(&mut self, out: &mut BytesMut) {
+        // The library ends a connection only after a GOAWAY.
+        if !self.http2.is_over() {
+            self.http2.write_last_frame(out);
+        }
+    }
+
     fn on_close(&mut self, visit: &mut Visit<'_>) {
         self.end.get_or_insert(Standing::Finished);
         self.streams.close_all();

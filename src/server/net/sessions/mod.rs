@@ -361,7 +361,8 @@ impl Net {
             Standing::Finished if open.output.is_empty() && open.input_ended => self.close(id, CloseReason::Finished),
             Standing::Finished if open.output.is_empty() => {
                 self.leave_session(id);
-                self.linger(id, BytesMut::new(), CloseReason::Finished);
+                let unwritten = self.session_of(id).map(|open| std::mem::take(&mut open.output));
+                self.linger(id, unwritten.unwrap_or_default(), CloseReason::Finished);
             }
             _ if may_write_more || open.has_work() => self.make_ready(id),
             _ if has_unread_input && self.stopping.is_none() => self.read_on_if_memory(id),
@@ -371,6 +372,12 @@ impl Net {
 
     /// The connection is about to close, or to linger.
     pub(in crate::net) fn leave_session(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(id)
+            && let ConnectionRole::Session(open) = &mut connection.role
+        {
+            open.session.announce_close(&mut open.output);
+            self.spent_bytes += connection.flush(self.limits.turn_connection_bytes_max).unwrap_or(0);
+        }
         self.visit(id, |open, visit| open.session.on_close(visit));
         let was_endless = self.session_of(id).is_some_and(|open| open.is_endless);
         if let Some(port) = &mut self.sessions {

@@ -22,6 +22,8 @@ pub trait ClientSession: Send {
     fn on_answer(&mut self, tag: Tag, answer: Answer);
     /// Does a bounded amount of work. The loop calls this only when it has written all earlier output.
     fn advance(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>);
+    /// Appends the protocol's notice of a close, if it has one. A client that does not read may never get it.
+    fn announce_close(&mut self, _out: &mut BytesMut) {}
     /// The connection is closed. The answers to further requests are dropped.
     fn on_close(&mut self, visit: &mut Visit<'_>);
 

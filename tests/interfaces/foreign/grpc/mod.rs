@@ -1,6 +1,7 @@
 //! etcd's services in gRPC, on real nodes. This file has the requests that several tests use.
 
 pub mod client;
+mod connections;
 mod coordination;
 mod frames;
 mod inflater;
