@@ -318,7 +318,7 @@ pub const TLS_FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 // ---- HTTP --------------------------------------------------------------------------------------------------
 
 /// Most connections to the HTTP port, by default. Reached: the longest idle one closes, or further ones wait to be accepted.
-pub const HTTP_CONNECTIONS_MAX: usize = 1024;
+pub const HTTP_CONNECTIONS_MAX: usize = 10_000;
 /// Longest head of a request. It has room for three of the longest keys in percent-encoding. Reached: status 431.
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
 pub const HTTP_HEADERS_MAX: usize = 100;

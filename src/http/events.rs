@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_base::api::{ChangePage, ErrorCode, KeyRange, Order, Outcome, Watch, WatchCursor};
-use raftkv_base::{PageForm, Revision, api};
+use raftkv_base::{CapacityLimit, PageForm, Revision, api};
+use raftkv_etcd::Shape;
 use raftkv_server::net::Circumstances;
 
+use super::port::Site;
 use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
@@ -45,22 +47,23 @@ fn end_event(error: &HttpError) -> String {
     format!("event: end\ndata: {}\n\n", error.json())
 }
 
-pub fn check_room(port: &Circumstances) -> Result<(), api::Error> {
-    match port.is_full_of_watches {
-        true => Err(api::Error::new(
-            ErrorCode::Busy,
-            "this port has no room for a further watch; ask another node, or raise --http-connections-max and the \
-             limit on open files",
-        )),
-        false => Ok(()),
+/// Calls that may last for any time must leave connections for probes. Watches also leave some for keep-alives and locks.
+pub fn check_room(shape: Shape, port: &Circumstances, site: &Site) -> Result<(), api::Error> {
+    let (call, parts) =
+        if matches!(shape, Shape::Dialogue | Shape::Queued) { ("keep-alive or lock", 64) } else { ("watch", 8) };
+    if site.connections_max.is_none_or(|slots| port.endless_connections < slots - slots / parts) {
+        return Ok(());
     }
+    site.served.refusals.count(CapacityLimit::HttpWatches);
+    let way_out = "ask another node, or raise --http-connections-max and the limit on open files";
+    Err(api::Error::new(ErrorCode::Busy, format!("this port has no room for a further {call}; {way_out}")))
 }
 
 pub fn stream_head(content_type: &str) -> HttpResponse {
     HttpResponse::without_body(200).with("Content-Type", content_type).with("X-Accel-Buffering", "no")
 }
 
-pub fn watch(request: &HttpRequest, port: &Circumstances) -> Handled {
+pub fn watch(request: &HttpRequest, port: &Circumstances, site: &Site) -> Handled {
     let query = Query::parse(&request.query, &["prefix", "key", "start", "before", "from", "previous"])?;
     let mut range = match (query.bytes("key"), query.bytes("prefix")) {
         (Some(key), None) => api::check_key(&key).map(|()| KeyRange::key(key))?,
@@ -75,7 +78,7 @@ pub fn watch(request: &HttpRequest, port: &Circumstances) -> Handled {
     let is_event_source =
         request.header("accept").is_some_and(|types| types.to_ascii_lowercase().contains(EVENT_STREAM));
     let opening = Opening { is_event_source, last_id: last };
-    match check_room(port) {
+    match check_room(Shape::Watch, port, site) {
         Ok(()) => poll(cursor, Some(opening)),
         Err(error) => opening.refuse(error.into()),
     }

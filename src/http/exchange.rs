@@ -15,12 +15,12 @@ use std::mem::take;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raftkv_base::Moment;
 use raftkv_base::access::AccessMode;
 use raftkv_base::api::{Error, ErrorCode, Request};
 use raftkv_base::limits::{
     COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX,
 };
+use raftkv_base::{CapacityLimit, Moment};
 use raftkv_server::net::{Answer, Tag, result_cost_bytes};
 
 use super::etcd_node::EtcdNode;
@@ -220,6 +220,7 @@ impl HttpExchange {
             if now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
                 return self.wait_in(ExchangeState::AwaitingRoom(Box::new(request), then), now + PAUSE);
             }
+            site.served.refusals.count(CapacityLimit::Buffers);
             let why = "requests and unread answers take the memory of the HTTP port; try again";
             return self.take_answer(Err(Error::new(ErrorCode::Busy, why)), then);
         }

@@ -35,6 +35,8 @@ pub struct Site {
     /// The host names of this node, with or without a port.
     pub names: Vec<String>,
     pub certificates: Option<Certificates>,
+    /// `None`: the port has no limit.
+    pub connections_max: Option<usize>,
     /// Those of the first loop of the node's own port, and of this port.
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
@@ -76,6 +78,7 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let site = Arc::new(Site {
         names,
         certificates: tls.map(|tls| tls.certificates),
+        connections_max: Some(connections_max),
         counters: [counters, Arc::clone(&own_counters)],
         stages,
         roster,

@@ -82,10 +82,10 @@ pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: 
         "/v1/user" => ("GET, HEAD", &|request| super::user::own(&request)),
         "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),
         "/v1/history" => ("GET, HEAD", &|request| history::versions(&request)),
-        WATCH_PATH => ("GET", &|request| events::watch(&request, port)),
+        WATCH_PATH => ("GET", &|request| events::watch(&request, port, site)),
         "/v1/txn" => ("POST", &|request| transaction::run(&request)),
         "/version" => ("GET, HEAD", &|_| respond(gateway::version())),
-        _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, port))),
+        _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, port, site))),
         _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
         _ if probes::has_checks(&request) => ("GET, HEAD, OPTIONS", &|request| probes::run_checks(&request)),
         _ => {

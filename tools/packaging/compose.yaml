@@ -16,6 +16,7 @@ x-node: &node
     RAFTKV_NODE_JOIN: ${JOIN:-}
     RAFTKV_NODE_DATA_DIR: /var/lib/raftkv/data
   user: "5001:5001"
+  ulimits: { nofile: 65536 }
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped

@@ -11,7 +11,7 @@ use raftkv_tls::TlsMode;
 
 use super::args::{CONNECTIONS, number};
 
-/// The HTTP port takes at most this part of the open files.
+/// The HTTP port may take this part of the open files, even if the other port needs them.
 const PARTS_OF_DESCRIPTORS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
@@ -28,7 +28,7 @@ pub struct HttpArgs {
     #[arg(long, value_name = "HOST:PORT")]
     http_advertise: Option<Address>,
 
-    /// Most connections to the HTTP port. The limit on open files must be six times as high, plus 64
+    /// Most connections to the HTTP port. A low limit on open files reduces this number
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
     #[arg(default_value_t = HTTP_CONNECTIONS_MAX)]
     pub http_connections_max: usize,
@@ -65,13 +65,13 @@ impl HttpArgs {
     pub fn bind(&self, settings: &mut Settings, net_threads: usize) -> Result<Option<HttpSettings>, NodeError> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
         let descriptors = effective_connections(usize::MAX, net_threads, &mut Vec::new())?;
-        let connections_max = (descriptors / PARTS_OF_DESCRIPTORS).clamp(1, self.http_connections_max);
+        let connections_max = share_of(descriptors, settings.net.connections_max).clamp(1, self.http_connections_max);
         if connections_max < self.http_connections_max && self.http_connections_max != HTTP_CONNECTIONS_MAX {
             settings.warnings.push(format!(
                 "the limit on open files allows only {connections_max} of the {} connections in --http-connections-max; raise \
                  it by {} (ulimit -n)",
                 self.http_connections_max,
-                self.http_connections_max * PARTS_OF_DESCRIPTORS - descriptors
+                descriptors_for(self.http_connections_max, settings.net.connections_max) - descriptors
             ));
         }
         let left = descriptors.saturating_sub(connections_max);
@@ -93,6 +93,16 @@ impl HttpArgs {
     }
 }
 
+/// The descriptors that the HTTP port may take, if the other port wants `of_other_port`.
+fn share_of(descriptors: usize, of_other_port: usize) -> usize {
+    (descriptors / PARTS_OF_DESCRIPTORS).max(descriptors.saturating_sub(of_other_port))
+}
+
+/// The inverse of [`share_of`].
+fn descriptors_for(share: usize, of_other_port: usize) -> usize {
+    (share * PARTS_OF_DESCRIPTORS).min(share + of_other_port)
+}
+
 pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let failed = |source| NodeError::Io { what: "the HTTP thread can't be started".to_string(), source };
     let (bound, tls) = (settings.listener.local_addr().map_err(failed)?, node.access.tls.as_ref());
@@ -100,5 +110,21 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         log::warn!("{warning}");
     }
     log::info!("the page is at {}://{bound}/", if tls.is_some() { "https" } else { "http" });
+    log::info!("the HTTP port takes at most {} connections", settings.connections_max);
     raftkv_http::serve(settings, node)
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::limits::CONNECTIONS_MAX;
+
+    use super::*;
+
+    #[test]
+    fn the_port_gets_the_open_files_that_the_other_port_leaves_and_at_least_a_sixth() {
+        for (descriptors, share) in [(960, 160), (16_000, 6000), (20_000, HTTP_CONNECTIONS_MAX)] {
+            assert_eq!(share_of(descriptors, CONNECTIONS_MAX), share);
+            assert_eq!(descriptors_for(share, CONNECTIONS_MAX), descriptors);
+        }
+    }
 }

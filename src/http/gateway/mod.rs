@@ -25,7 +25,7 @@ use raftkv_server::net::Circumstances;
 use super::events::{check_room, stream_head};
 use super::grpc::parse_timeout;
 use super::login::is_basic;
-use super::port::{PAUSE, SWEEP_INTERVAL};
+use super::port::{PAUSE, SWEEP_INTERVAL, Site};
 use super::request::{HttpRequest, HttpVersion};
 use super::response::{HttpProgress, HttpResponse, ResponseSink};
 use super::routes::HttpStep;
@@ -60,20 +60,20 @@ pub fn version() -> HttpResponse {
     HttpResponse::json(200, &serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION }))
 }
 
-pub fn serve(request: &HttpRequest, port: &Circumstances) -> HttpStep {
-    match GatewayCall::new(request, port) {
+pub fn serve(request: &HttpRequest, port: &Circumstances, site: &Site) -> HttpStep {
+    match GatewayCall::new(request, port, site) {
         Ok(call) => HttpStep::Call(Box::new(call)),
         Err(status) => HttpStep::Respond(error::response(&status)),
     }
 }
 
 impl GatewayCall {
-    fn new(request: &HttpRequest, port: &Circumstances) -> Result<GatewayCall, CallError> {
+    fn new(request: &HttpRequest, port: &Circumstances, site: &Site) -> Result<GatewayCall, CallError> {
         let method = Method::in_gateway(method_of(&request.path).unwrap_or_default())?;
         let [asked, answered] = SCHEMA.messages_of(method.path()).expect("the schema has each method of the table");
         let shape = method.shape();
         if shape.is_endless() {
-            check_room(port)?;
+            check_room(shape, port, site)?;
         }
         let count_max = match shape {
             Shape::Watch => GATEWAY_WATCHES_MAX,

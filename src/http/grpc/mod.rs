@@ -129,7 +129,7 @@ impl GrpcStream {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
         if self.is_endless() {
-            check_room(&node.visit.port)?;
+            check_room(self.shape, &node.visit.port, node.site)?;
         }
         if let Some(timeout) = self.timeout {
             self.call.set_deadline(node.visit.port.now + timeout);

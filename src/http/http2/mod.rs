@@ -39,8 +39,8 @@ const TURN_CALLS_MAX: usize = 256;
 const TURN_BYTES_MAX: usize = 256 * 1024;
 /// The connection reads nothing while more frames wait for its client.
 const QUEUED_FRAMES_MAX: usize = 4096;
-/// Estimates of the memory of the library's session, and of a frame that waits.
-const SESSION_BYTES: usize = 32 * 1024;
+/// An estimate of the memory of a frame that waits. The library's session, about 32 KiB, does not count as a buffer: the limit on
+/// connections bounds that memory.
 const FRAME_BYTES: usize = 256;
 /// A stream that has been stuck for this many sweeps is reset.
 const STUCK_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
@@ -259,7 +259,7 @@ impl ClientSession for Http2Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        SESSION_BYTES + self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
+        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
     }
 
     fn standing(&self) -> Standing {

@@ -74,6 +74,7 @@ fn watches_leave_a_slot_for_probes() {
     assert_eq!(watches.len() as u64, SLOTS - 1);
     site.expect("curl $HTTP/v1/watch", 0, "no room for a further watch");
     site.succeed("curl -f $HTTP/health");
+    assert_reported(&site, "http_watches", "connections with watches");
 }
 
 #[test]

@@ -98,8 +98,8 @@ pub struct Circumstances {
     pub is_stranger: bool,
     /// The memory of all connections of the port.
     pub buffered_bytes: usize,
-    /// No further connection may become [`super::Standing::Endless`].
-    pub is_full_of_watches: bool,
+    /// The number of connections that are [`super::Standing::Endless`]. It is 0 for one of them, which has its place already.
+    pub endless_connections: usize,
     /// The node is about to stop. Clients should send their next requests elsewhere.
     pub is_draining: bool,
 }

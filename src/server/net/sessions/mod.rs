@@ -36,6 +36,8 @@ use crate::net::{
 const DRAIN_MAX: Duration = Duration::from_millis(500);
 /// A connection keeps a written buffer up to this size for its next answers.
 const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
+/// It keeps none while the buffers of the port hold more. Otherwise thousands of quiet connections would fill the budget.
+const KEEPING_BYTES_MAX: usize = 1024 * KEPT_OUTPUT_BYTES;
 
 /// Makes the session of a connection that was accepted at this time.
 pub type SessionOpener = Arc<dyn Fn(Moment) -> Box<dyn ClientSession> + Send + Sync>;
@@ -97,10 +99,11 @@ impl OpenSession {
         self.output.is_empty() && (self.is_due || self.session.has_work())
     }
 
-    fn on_written(&mut self, bytes: usize) {
+    fn on_written(&mut self, bytes: usize, port_bytes: usize) {
         self.written_bytes += bytes;
         if self.output.is_empty()
-            && std::mem::take(&mut self.written_bytes) + self.output.capacity() > KEPT_OUTPUT_BYTES
+            && (std::mem::take(&mut self.written_bytes) + self.output.capacity() > KEPT_OUTPUT_BYTES
+                || port_bytes > KEEPING_BYTES_MAX)
         {
             self.output = BytesMut::new();
         }
@@ -293,12 +296,11 @@ impl Net {
     fn visit(&mut self, id: ConnectionId, work: impl FnOnce(&mut OpenSession, &mut Visit<'_>)) {
         let (Some(port), Some(connection)) = (&mut self.sessions, self.connections.get_mut(id)) else { return };
         let ConnectionRole::Session(open) = &mut connection.role else { return };
-        let slots = self.limits.connections_max;
         let circumstances = Circumstances {
             now: port.now,
             is_stranger: connection.transport.is_stranger(),
             buffered_bytes: self.memory.total_bytes(),
-            is_full_of_watches: !open.is_endless && self.counts.endless.load(Ordering::Relaxed) >= slots - slots / 8,
+            endless_connections: if open.is_endless { 0 } else { self.counts.endless.load(Ordering::Relaxed) },
             is_draining: port.is_draining,
         };
         let certificate_name = || connection.transport.certificate_name();
@@ -352,7 +354,7 @@ impl Net {
         }
         let (may_write_more, has_unread_input) = (connection.may_write_more(), connection.has_wanted_input());
         let ConnectionRole::Session(open) = &mut connection.role else { return };
-        open.on_written(written);
+        open.on_written(written, self.memory.total_bytes());
         if open.output.is_empty() {
             self.stopwatch.on_written(&mut connection.unwritten);
         }
