@@ -15,6 +15,7 @@ use raftkv_base::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE
 use raftkv_base::{CloseReason, Moment};
 use raftkv_http2::PREFACE;
 use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit};
+use raftkv_server::reads::NodeCondition;
 use raftkv_wire::input::take_with;
 
 use super::etcd_node::{EtcdNode, KnownUsers};
@@ -107,6 +108,7 @@ impl HttpConnection {
         let Some(taken) = taken.transpose() else { return self.await_request(out, visit.port.now) };
         let request = taken.as_ref().ok();
         self.is_last = visit.port.is_stranger || request.is_none_or(|request| request.is_last);
+        self.is_last |= visit.served().conditions.has(NodeCondition::Removed);
         self.wants_body = request.is_none_or(|request| request.method != "HEAD");
         self.call = self.call.checked_add(1).unwrap_or(1);
         self.state = HttpState::Answering;

@@ -26,6 +26,7 @@ use raftkv_base::limits::{
 use raftkv_base::{CloseReason, Moment};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit};
+use raftkv_server::reads::NodeCondition;
 use responder::Responder;
 pub use responder::{StreamTurn, TrafficClass};
 use streams::{OpenStreams, Stream};
@@ -56,6 +57,9 @@ pub struct Http2Connection {
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
     active_at: Moment,
+    /// A removed node sends nothing before the first request. gRPC's balancers wait for the server's settings, and so choose other
+    /// nodes. An operator's curl or browser does not wait.
+    withholds_settings: bool,
     end: Option<Standing>,
 }
 
@@ -69,6 +73,7 @@ impl Http2Connection {
             resets_per_second: GRPC_RESETS_PER_SECOND,
         });
         Http2Connection {
+            withholds_settings: site.served.conditions.has(NodeCondition::Removed),
             site,
             known_users: KnownUsers::default(),
             last_user: HttpUser::default(),
@@ -183,6 +188,9 @@ impl ClientSession for Http2Connection {
             log::debug!("http: a connection of HTTP/2 is closed: {why}");
             self.end = Some(Standing::Broken(CloseReason::Broken));
         }
+        if self.withholds_settings && !self.streams.is_empty() {
+            self.withholds_settings = false;
+        }
         None
     }
 
@@ -195,13 +203,14 @@ impl ClientSession for Http2Connection {
     }
 
     fn advance(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>) {
-        if self.end.is_some() {
+        if self.end.is_some() || self.withholds_settings {
             return;
         }
         let now = visit.port.now;
         self.active_at = now;
         self.cancel_closed(visit);
-        if visit.port.is_draining && !self.streams.has_gone_away() {
+        let must_leave = visit.port.is_draining || visit.served().conditions.has(NodeCondition::Removed);
+        if must_leave && !self.streams.has_gone_away() {
             self.go_away(visit);
         }
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
@@ -232,7 +241,7 @@ impl ClientSession for Http2Connection {
 
     fn announce_close(&mut self, out: &mut BytesMut) {
         // The library ends a connection only after a GOAWAY.
-        if !self.http2.is_over() {
+        if !self.http2.is_over() && !self.withholds_settings {
             self.http2.write_last_frame(out);
         }
     }
@@ -246,7 +255,7 @@ impl ClientSession for Http2Connection {
     fn has_work(&self) -> bool {
         let has_calls = self.streams.ready_count() > 0 || !self.streams.canceled.is_empty();
         let has_frames = || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
-        self.end.is_none() && (has_calls || has_frames() || self.http2.is_over())
+        self.end.is_none() && (has_calls || has_frames() || self.http2.is_over()) && !self.withholds_settings
     }
 
     fn wakes_at(&self) -> Option<Moment> {

@@ -48,7 +48,7 @@ fn a_removed_follower_or_leader_closes_all_connections_and_serves_only_operators
     for node in [3, 2] {
         let (address, http) = (site.cluster.address(node), site.http(node));
         let watch = "POST /v3/watch HTTP/1.1\nContent-Length: 33\n\n{\"create_request\":{\"key\":\"aw==\"}}";
-        let own = [PING, "PING\n", "WATCH k\n"].map(|request| used(&address, request));
+        let own = [PING, "PING\n", "WATCH k FROM 1\n"].map(|request| used(&address, request));
         let of_http =
             ["GET /health HTTP/1.1\n\n", "GET /v1/watch HTTP/1.1\n\n", watch].map(|request| used(&http, request));
         site.succeed(&format!("raftkv member remove {node}"));

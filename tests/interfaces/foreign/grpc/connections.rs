@@ -1,9 +1,12 @@
 //! The limits on the connections of gRPC, and their ends.
 
+use std::io::{Read, Write};
+
 use raftkv::base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_CONNECTIONS_MAX};
 
 use super::client::ended;
 use super::*;
+use crate::common::site::connect;
 
 fn watcher(address: &str) -> GrpcClient {
     let mut client = GrpcClient::to(address);
@@ -39,4 +42,16 @@ fn quiet_watchers_leave_the_buffers_free_at_the_default_limit() {
     let sample = site.succeed("curl $HTTP/metrics | sed -n 's/^raftkv_buffered_bytes //p'");
     let each_bytes = sample.trim().parse::<usize>().unwrap() / WATCHERS;
     assert!(each_bytes * HTTP_CONNECTIONS_MAX < HTTP_BUFFERED_BYTES_MAX / 3, "{each_bytes}");
+}
+
+#[test]
+fn a_removed_node_sends_its_clients_away_and_completes_no_handshake_without_a_request() {
+    let site = Site::prepare(2).start(PATIENT);
+    let mut client = watcher(&site.http(1));
+    site.succeed("raftkv member remove 1");
+    client.await_goaway();
+    let mut balancer = connect(&site.http(1));
+    balancer.write_all(&frames::greeting(1 << 20)).unwrap();
+    assert_eq!(balancer.read(&mut [0]).unwrap(), 0);
+    site.succeed("curl -f --http2-prior-knowledge $HTTP/metrics");
 }
