@@ -211,8 +211,10 @@ pub(crate) fn await_set(
 
 /// Waits a little for a leader. A removed node never gets one again, so its calls end with `status`.
 fn outlast(status: CallError, then: impl Continuation<()>) -> Flow {
-    let on_answer = |answer: Answer, _: &mut Context<'_>| match answer {
-        Ok(Outcome::Status(own)) if own.role != Role::Uncounted => Ok(Step::Wait(Until::Sweep, Box::new(then))),
+    let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
+        Ok(Outcome::Status(own)) if own.role != Role::Uncounted && !cx.node.is_removed() => {
+            Ok(Step::Wait(Until::Sweep, Box::new(then)))
+        }
         _ => Err(status),
     };
     Ok(Step::Ask(Request::Status, Box::new(on_answer)))

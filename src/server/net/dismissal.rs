@@ -17,7 +17,7 @@ pub enum Dismissal {
     Isolated,
     /// The node has just learned of its removal. All connections of clients end.
     Removed,
-    /// The remaining connections of the HTTP port end. An operator's connections to the other port stay.
+    /// The idle connections of the HTTP port end. An operator's connections to the other port stay.
     StillRemoved,
 }
 

@@ -222,15 +222,11 @@ impl Net {
         }
     }
 
-    /// The node is removed. The session first gets the chance to end its calls with a status.
+    /// The node is removed. A session ends its calls itself, so that each gets a status.
     pub(in crate::net) fn dismiss_session(&mut self, id: ConnectionId, dismissal: Dismissal) {
         let Some(open) = self.session_of(id) else { return };
-        let may_close = match open.session.standing() {
-            Standing::Idle { .. } => open.output.is_empty(),
-            Standing::Endless => !open.session.delays_drain(),
-            Standing::Working | Standing::Finished | Standing::Broken(_) => false,
-        };
-        if may_close && dismissal == Dismissal::StillRemoved {
+        let is_idle = matches!(open.session.standing(), Standing::Idle { .. }) && open.output.is_empty();
+        if is_idle && dismissal == Dismissal::StillRemoved {
             return self.close(id, CloseReason::Dismissed);
         }
         open.is_due = true;

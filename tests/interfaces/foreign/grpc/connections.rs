@@ -3,10 +3,11 @@
 use std::io::{Read, Write};
 
 use raftkv::base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_CONNECTIONS_MAX};
+use raftkv_etcd::messages::v3lockpb::LockRequest;
 
 use super::client::ended;
 use super::*;
-use crate::common::site::connect;
+use crate::common::site::{connect, eventually};
 
 fn watcher(address: &str) -> GrpcClient {
     let mut client = GrpcClient::to(address);
@@ -48,7 +49,15 @@ fn quiet_watchers_leave_the_buffers_free_at_the_default_limit() {
 fn a_removed_node_sends_its_clients_away_and_completes_no_handshake_without_a_request() {
     let site = Site::prepare(2).start(PATIENT);
     let mut client = watcher(&site.http(1));
+    let [holder, waiter] = [1, 2].map(|lease| {
+        client.grant(lease);
+        LockRequest { name: bytes("l"), lease }
+    });
+    client.call::<()>("/v3lockpb.Lock/Lock", &holder);
+    let waiting = client.begin("/v3lockpb.Lock/Lock", &waiter);
+    eventually("the second call waits", || client.range(range_below("l")).count == 2);
     site.succeed("raftkv member remove 1");
+    assert!(client.try_receive::<()>(waiting).is_err());
     client.await_goaway();
     let mut balancer = connect(&site.http(1));
     balancer.write_all(&frames::greeting(1 << 20)).unwrap();
