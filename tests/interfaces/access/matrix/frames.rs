@@ -11,6 +11,7 @@ use raftkv::base::access::{AccessChange, AccessMode, AccessQuery, Permission, Qu
 use raftkv::base::decimal::Decimal;
 use raftkv::base::past::PastQuery;
 use raftkv::base::redis::{Cursor, Resume, ScriptCall};
+use raftkv::base::routine::ListPart;
 use raftkv::base::{
     Attribute, Instruction, LeaseId, LogIndex, NewEnd, Operation, Revision, RoutineCondition, RunAdmission, SessionId,
     WriteRun,
@@ -140,6 +141,7 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
         ("write:a", Delete(A)),
         ("write:p/", DeleteRange(range())),
         ("write:p/", Clear(range())),
+        ("write:a write:b", DeleteList(Box::new(ListPart { list: 1, number: 0, is_last: true, keys: vec![A, B] }))),
         ("login", Grant { id: LeaseId(lease.0 + (1 << 40)), ttl_ms: 600_000 }),
         ("lease", Lease { id: lease, with_keys: false }),
         ("lease", Lease { id: lease, with_keys: true }),
