@@ -252,3 +252,12 @@ fn a_plain_watch_counts_as_a_watch_until_its_reset() {
     assert_eq!(peer.0.waiting_polls(), 0);
     assert!(matches!(peer.0.connections[0].session.standing(), Standing::Idle { .. }));
 }
+
+#[test]
+fn the_last_goaway_covers_a_write_that_has_no_answer_yet() {
+    let mut peer = Peer::new();
+    peer.0.feed(0, &unary(5, PUT, &put_of(1)));
+    let connection = &mut peer.0.connections[0];
+    connection.session.announce_close(&mut connection.output);
+    assert_eq!(peer.payloads(GOAWAY, 0), [0, 0, 0, 5, 0, 0, 0, 0]);
+}
