@@ -46,6 +46,6 @@ pub use judge::{Judge, LeaseFacts, NoLeases};
 pub use lockout::may_lock_out;
 pub use quotas::{Growth, Quotas};
 pub use rates::Rates;
-pub use reports::Grant;
+pub use reports::RoleGrant;
 pub use rights::{BACKUP, BUILT_IN_ROLES, ROOT, Rights};
 pub use state::Access;

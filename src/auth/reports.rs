@@ -29,7 +29,7 @@ fn role_info((name, role): (&String, &Role)) -> RoleInfo {
 
 /// One rule of a user's role, or the meaning of a built-in role.
 #[derive(Debug)]
-pub struct Grant {
+pub struct RoleGrant {
     pub role: String,
     /// For people. It names whole keys, as the rule does.
     pub text: String,
@@ -48,12 +48,12 @@ impl Access {
         self.judge(caller, &NoLeases).decide(&need).is_ok()
     }
 
-    pub fn grants_of(&self, caller: Caller) -> Vec<Grant> {
+    pub fn grants_of(&self, caller: Caller) -> Vec<RoleGrant> {
         let Some(rights) = self.rights_of(caller) else { return Vec::new() };
         let mut grants = Vec::new();
         for role in &rights.roles {
             if let Some(stored) = self.roles.get(role).filter(|_| role != ROOT) {
-                grants.extend(stored.rules.iter().map(|rule| Grant {
+                grants.extend(stored.rules.iter().map(|rule| RoleGrant {
                     role: role.clone(),
                     text: format!(
                         "{} on {}",
@@ -63,7 +63,7 @@ impl Access {
                     readable_prefix: readable_prefix(rule, &rights.home),
                 }));
             } else if let Some((_, meaning)) = BUILT_IN_ROLES.iter().find(|(name, _)| name == role) {
-                grants.push(Grant { role: role.clone(), text: meaning.to_string(), readable_prefix: None });
+                grants.push(RoleGrant { role: role.clone(), text: meaning.to_string(), readable_prefix: None });
             }
         }
         grants

@@ -16,8 +16,8 @@ pub mod access;
 #[doc(hidden)]
 pub mod address;
 pub mod api;
-#[doc(hidden)]
 mod capacity;
+#[doc(hidden)]
 pub mod chunked;
 #[doc(hidden)]
 pub mod close_reason;
@@ -94,6 +94,7 @@ pub mod words;
 
 #[doc(hidden)]
 pub use capacity::CapacityLimit;
+#[doc(hidden)]
 pub use close_reason::CloseReason;
 pub use entry::{Operation, Written};
 pub use ids::{LeaseId, LogIndex, NodeId, Revision, SessionId, Term};

@@ -109,7 +109,7 @@ pub const SUBSCRIBER_COUNTS_LEVEL: u32 = 14;
 /// The oldest level that this version still speaks. A peer below it is refused in the handshake.
 pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
-/// with 100,000 writes a second, it uses this many in 115 days.
+/// with 100,000 writes a second, it uses this many in 115 days. No restored cluster begins below this revision.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;
 /// If the backup is ahead of the usual first revision, the cluster begins at this many revisions for each ms since 1970.
 pub const RESTORE_REVISIONS_PER_MS: u64 = 1000;
@@ -331,7 +331,7 @@ pub const HTTP_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The part of that memory within which a write must find room for its largest answer. Reached: the write waits, and gets
 /// `busy` after the time for a request.
 pub const HTTP_ANSWER_ROOM_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 4 * 3;
-/// Time for a whole request. Reached: the connection closes. A stuck stream of gRPC is reset after the same time.
+/// Time for a whole request. Reached: the connection closes. A stuck stream of HTTP/2 is reset after the same time.
 pub const HTTP_DEADLINE: Duration = Duration::from_secs(30);
 /// Time for reading an answer or a part of a stream, and in HTTP/1 until the next request. Reached: the connection closes.
 pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
@@ -342,7 +342,8 @@ pub const GRPC_MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const GRPC_STREAMS_MAX: u32 = 16 * 1024;
 /// What a client may send on a stream without asking.
 pub const GRPC_STREAM_WINDOW_BYTES: usize = 128 * 1024;
-/// The unsent answers of a connection, and also its incomplete large requests. Reached: further ones wait.
+/// A connection may hold this much of each: unsent bulk reads, other unsent answers, and incomplete large requests.
+/// Reached: further calls of that kind wait.
 pub const GRPC_CONNECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How many streams a client may reset in each second, after twice [`GRPC_STREAMS_MAX`]. Reached: the connection ends.
 pub const GRPC_RESETS_PER_SECOND: u64 = 10_000;

@@ -14,7 +14,7 @@
 //! | `keys`, `transaction`, `events` | keys and listings; transactions; watches |
 //! | `grpc`, `gateway` | carry the calls of `raftkv_etcd` in gRPC, and in JSON |
 //! | `etcd_node` | the node, as these calls see it |
-//! | `probes` | health and readiness, for load balancers |
+//! | `probes` | health and readiness, also in etcd's forms |
 //! | `monitoring`, `metrics`, `page.html` | the status; the text for Prometheus; the page |
 
 mod connection;

@@ -8,6 +8,8 @@
 //! - The library copies all headers that it gets, and keeps no other pointer into Rust's memory.
 //!
 //! A panic in a callback ends the process.
+//!
+//! `long_fields` truncates the header fields that would make the library end the connection.
 
 #![allow(unsafe_code)]
 

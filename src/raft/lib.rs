@@ -17,8 +17,8 @@
 //! | Follower | PreCandidate | it heard no leader for an election timeout, and may campaign |
 //! | Follower | Candidate | the leader tells it to take over |
 //! | PreCandidate | Candidate | a majority would vote for it |
-//! | PreCandidate | Follower | it hears a leader of its term, or a later term |
-//! | PreCandidate | Candidate | a late answer to its last vote request arrives |
+//! | PreCandidate | Follower | it hears a leader of its term, or a later term; or it defers to a lower id |
+//! | PreCandidate | Candidate | a late answer to its last vote request arrives; or it defers, and has campaigned in this term |
 //! | Candidate | Leader | a majority voted for it, including its own durable vote |
 //! | Candidate | PreCandidate | an election timeout passed without a majority |
 //! | Candidate | Follower | it hears the leader of its term, or a later term |

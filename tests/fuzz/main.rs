@@ -1,5 +1,5 @@
 //! Damaged input for every decoder of outside bytes, generated from seeds. `targets` states the rules that must hold.
-//! libFuzzer can run the same targets (see `tests/README.md`).
+//! libFuzzer can run the same targets (see `tests/README.md`). `http2_streams` uses their simulated port for fixed scenarios.
 //!
 //! A failure prints its seed and its input. `RAFTKV_FUZZ_SEED=S` sets the first seed, and `RAFTKV_FUZZ_INPUTS=N` the
 //! number of inputs. This command repeats a single one:

@@ -100,7 +100,7 @@ pub trait Protocol: fmt::Debug + Send {
     fn on_node_stopping(&mut self) {}
 
     /// Whether the clients repeat a request only after a closed connection. A stopping node then refuses nothing: it sends the
-    /// answers that it has, and closes.
+    /// answers that it has, and closes. A removed node, or a node that stays without a leader, also closes these connections.
     fn closes_at_stop(&self) -> bool {
         false
     }

@@ -9,6 +9,7 @@ use crate::net::{Dismissal, ToNet};
 use crate::reads::NodeCondition;
 
 /// A node without a leader waits this long, so that the connections outlast most elections on slow disks too.
+/// It then closes the new connections of Redis at the same interval.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// A removed node looks for remaining connections this often.
 const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
