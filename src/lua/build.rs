@@ -1,5 +1,8 @@
 //! Builds Lua from the source in the crate `lua-src`, with the hash of `string_hash.h`.
 //!
+//! mlua builds Lua too, but the linker meets this crate's copy first, and so takes nothing from that one. Turning it off would need
+//! the feature `external` of mlua-sys, which breaks the build of each program that uses raftkv beside its own vendored mlua.
+//!
 //! `lua-src` takes options for the compiler only from the environment. So this program runs itself again with longer `CFLAGS`.
 
 use std::env;
@@ -25,7 +28,11 @@ fn compile() {
     let artifacts = lua_src::Build::new().build(lua_src::Lua51);
     println!("cargo::rustc-link-search=native={}", artifacts.lib_dir().display());
     for library in artifacts.libs() {
+        // Both copies are in the search path, so they need different names.
+        let [built, renamed] =
+            ["", "raftkv_"].map(|prefix| artifacts.lib_dir().join(format!("lib{prefix}{library}.a")));
+        std::fs::rename(built, renamed).expect("lua-src has built this archive");
         // The linker reads this crate before mlua, and does not know yet which functions mlua needs.
-        println!("cargo::rustc-link-lib=static:+whole-archive={library}");
+        println!("cargo::rustc-link-lib=static:+whole-archive=raftkv_{library}");
     }
 }
