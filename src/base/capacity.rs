@@ -13,11 +13,32 @@ pub enum CapacityLimit {
     Requests,
     /// The watches of one set or stream, and the memory of all sets.
     Watches,
+    /// The queues of requests for the log, for a link to a peer, for the next leader, and for the worker of scripts.
+    Queues,
+    /// The queue of passwords that wait for their check.
+    Logins,
+    /// The requests of one user in a second.
+    UserRate,
 }
 
 impl CapacityLimit {
-    pub const ALL: [CapacityLimit; 8] = {
+    /// The beginning of each problem in a status that reports such refusals.
+    pub const PROBLEM: &str = "it has refused clients at its limit on";
+
+    pub const ALL: [CapacityLimit; 11] = {
         use CapacityLimit::*;
-        [Connections, HttpConnections, HttpWatches, Address, OpenFiles, Buffers, Requests, Watches]
+        [
+            Connections,
+            HttpConnections,
+            HttpWatches,
+            Address,
+            OpenFiles,
+            Buffers,
+            Requests,
+            Watches,
+            Queues,
+            Logins,
+            UserRate,
+        ]
     };
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use raftkv_base::api::{ErrorCode, Status};
-use raftkv_base::{counted, mebibytes};
+use raftkv_base::{CapacityLimit, counted, mebibytes};
 use raftkv_client::{Client, Error, Seen};
 use serde_json::json;
 
@@ -126,9 +126,10 @@ fn line(status: &Status, damaged: u64) -> String {
 }
 
 /// The problems in the status count, too. A check does not report known damage again, such as an entry without any
-/// intact copy.
+/// intact copy. Refused clients say nothing about the data.
 fn verdict(status: &Status, damaged: u64) -> Exit {
-    if damaged == 0 && status.problems.is_empty() { Exit::Done } else { Exit::Refused }
+    let is_sound = status.problems.iter().all(|problem| problem.starts_with(CapacityLimit::PROBLEM));
+    if damaged == 0 && is_sound { Exit::Done } else { Exit::Refused }
 }
 
 fn fail(json: bool, asked: &NodeScrub, failure: ScrubFailure) -> Exit {

@@ -35,6 +35,7 @@ fn assert_reported(site: &Site, limit: &str, subject: &str) {
     let sentence = format!("refused clients at its limit on {subject}");
     site.cluster.await_log(1, &sentence, 1);
     eventually("the status shows it", || site.shell("raftkv status").1.contains(&sentence));
+    eventually("a refusal is no damage", || site.shell("raftkv scrub").0 == 0);
     let sample = format!("raftkv_limit_refusals_total{{limit=\"{limit}\"}} ");
     assert!(!site.expect("curl $HTTP/metrics", 0, &sample).contains(&format!("{sample}0")));
 }

@@ -25,7 +25,7 @@ use raftkv_base::access::{AccessChange, AccessMode, Caller, Needs, Power, Secret
 use raftkv_base::address::is_loopback;
 use raftkv_base::api::{Answer, Error, ErrorCode, Handling, Outcome, Reply, Request, Status};
 use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::{CommandKind, Instruction, KeyRange, LogIndex, Moment, Routine, RunAdmission, Term};
+use raftkv_base::{CapacityLimit, CommandKind, Instruction, KeyRange, LogIndex, Moment, Routine, RunAdmission, Term};
 use raftkv_raft::{Input, Recovered};
 
 use self::replay::Replay;
@@ -183,7 +183,8 @@ impl Replica {
         let is_counted = description.wait().is_none() && !matches!(request, Request::Login(_));
         if let Some(rights) = judge.rights().filter(|_| is_counted) {
             let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
-            self.access.rates.admit(now, rights, requests)?;
+            let admitted = self.access.rates.admit(now, rights, requests);
+            admitted.inspect_err(|_| self.served.refusals.count(CapacityLimit::UserRate))?;
         }
         if self.access.mode == AccessMode::Trial
             && !judge.is_enforcing()

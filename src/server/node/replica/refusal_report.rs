@@ -45,9 +45,12 @@ fn sentence(limit: CapacityLimit, total: u64) -> String {
         CapacityLimit::Buffers => ("buffers", "find the clients that send much, or don't read their answers"),
         CapacityLimit::Requests => ("requests in progress", "send fewer at once, or use more nodes"),
         CapacityLimit::Watches => ("watches", "spread them over more connections and nodes"),
+        CapacityLimit::Queues => ("queued requests", "send fewer at once; raftkv slow names the bottleneck"),
+        CapacityLimit::Logins => ("waiting passwords", "let programs log in with tokens or certificates"),
+        CapacityLimit::UserRate => ("the rate of a user", "raftkv user list shows the rates"),
     };
     let times = counted(total, "time", "times");
-    format!("it has refused clients at its limit on {subject}, {times} since its start: {way_out}")
+    format!("{} {subject}, {times} since its start: {way_out}", CapacityLimit::PROBLEM)
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use raftkv_base::api::{Answer, ErrorCode, Outcome, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::redis::ScriptCall;
-use raftkv_base::{LogIndex, Moment, Routine, Term};
+use raftkv_base::{CapacityLimit, LogIndex, Moment, Routine, Term};
 
 use super::requests::in_progress::Waiter;
 use super::requests::reply;
@@ -216,6 +216,7 @@ impl Replica {
             }
             let script = self.scripts.queue.pop_front().expect("it has a first one");
             if is_hopeless {
+                self.served.refusals.count(CapacityLimit::Queues);
                 let why = "earlier scripts, or writes to the same keys, have kept this script from running; nothing was changed";
                 reply::answer(script.waiter, reply::busy(why, self.leader()), &mut effects.net);
             } else {

@@ -22,8 +22,8 @@ use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use raftkv_base::{
-    Command, CommandKind, Entry, EntryId, EntryKind, EntryTimes, Envelope, LogIndex, Moment, NodeId, Revision, Space,
-    Term,
+    CapacityLimit, Command, CommandKind, Entry, EntryId, EntryKind, EntryTimes, Envelope, LogIndex, Moment, NodeId,
+    Revision, Space, Term,
 };
 use raftkv_kv::{Store, View};
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, StateDigest};
@@ -85,7 +85,10 @@ impl Replica {
                         let reply = match refused {
                             ProposeRefused::NotLeader => reply::write_replaced(self.id, self.leader()),
                             ProposeRefused::NoSpace => self.no_space(now),
-                            ProposeRefused::Busy => reply::busy("too many bytes wait to be committed", self.leader()),
+                            ProposeRefused::Busy => {
+                                self.served.refusals.count(CapacityLimit::Queues);
+                                reply::busy("too many bytes wait to be committed", self.leader())
+                            }
                         };
                         reply::answer(waiter, reply, &mut effects.net);
                     }

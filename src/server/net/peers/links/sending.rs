@@ -10,7 +10,7 @@ use raftkv_base::incident::PeerNote;
 use raftkv_base::limits::{
     COUNTED_AT_ONCE_BYTES, LABELS_LEVEL, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
 };
-use raftkv_base::{CloseReason, NodeId, Term};
+use raftkv_base::{CapacityLimit, CloseReason, NodeId, Term};
 use raftkv_raft::Message;
 use raftkv_wire::protocol::CountCursor;
 use raftkv_wire::{PeerFrame, REACHED_PEERS_MAX};
@@ -37,6 +37,7 @@ impl Net {
         let refusal = match up {
             None => Some(no_link_to_leader(to)),
             Some(link) if link.queue.bytes() > self.limits.link_queue_bytes_max / 2 => {
+                self.served.refusals.count(CapacityLimit::Queues);
                 let queued = link.queue.bytes();
                 Some((ErrorCode::Busy, format!("{queued} bytes wait to be sent to node {to}, which leads; try again")))
             }
@@ -85,6 +86,7 @@ impl Net {
         if let Some((code, way_out)) =
             refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > self.limits.link_queue_bytes_max / 2)
         {
+            self.served.refusals.count(CapacityLimit::Queues);
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
             reply = Reply::refused(code, message, reply.leader);
         }

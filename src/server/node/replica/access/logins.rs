@@ -11,7 +11,7 @@ use raftkv_auth::logins::{Attempt, JobResult, Verdict};
 use raftkv_auth::{ROOT, secrets};
 use raftkv_base::access::{AccessMode, Caller, Credentials, Identity, Secret};
 use raftkv_base::api::{Error, ErrorCode, Outcome, Reply};
-use raftkv_base::{Moment, Role};
+use raftkv_base::{CapacityLimit, Moment, Role};
 
 use crate::node::replica::requests::in_progress::Waiter;
 use crate::node::replica::requests::reply;
@@ -153,6 +153,7 @@ impl Replica {
                 }),
                 Verdict::Wrong => Err(wrong()),
                 Verdict::Busy => {
+                    self.served.refusals.count(CapacityLimit::Logins);
                     let message =
                         "too many passwords wait for their check, so this one was not checked; try again in a moment";
                     Err(Error::new(ErrorCode::Busy, message))

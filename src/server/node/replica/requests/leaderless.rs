@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raftkv_base::api::{ErrorCode, Reply, Request};
 use raftkv_base::limits::LEADER_AWAITED_MAX;
-use raftkv_base::{Moment, NodeId, Role, Term};
+use raftkv_base::{CapacityLimit, Moment, NodeId, Role, Term};
 
 use self::queue::{HeldForward, HeldRequest};
 use super::in_progress::{PendingForward, Waiter};
@@ -58,6 +58,7 @@ impl Replica {
         match self.held.has_room(&request) {
             true => self.held.add_forward(HeldForward { waiter, term, request }),
             false => {
+                self.served.refusals.count(CapacityLimit::Queues);
                 let reply = reply::busy("too many requests wait for the next leader", None);
                 reply::answer(waiter, reply, &mut effects.net);
             }
