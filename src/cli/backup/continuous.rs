@@ -40,7 +40,7 @@ use std::path::Path;
 
 pub use follow::{CHANGES_BYTES_MIN, Schedule, follow};
 pub use replay::Position;
-pub(crate) use search::{Purpose, state_at};
+pub(crate) use search::{SearchPurpose, state_at};
 pub use verification::verify;
 
 /// `-` is standard input, even if a directory has this name.

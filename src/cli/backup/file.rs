@@ -6,7 +6,7 @@ use std::path::Path;
 
 use raftkv_disk::{EtcdImage, ImageError, ImageHead, ImageReader, begins_like_etcd};
 
-use super::continuous::{self, Position, Purpose};
+use super::continuous::{self, Position, SearchPurpose};
 use super::crypt::{self, KeyArgs};
 use super::etcd;
 use super::hash::{HashChecked, has_hash};
@@ -62,12 +62,12 @@ impl BackupFile {
         keys: &KeyArgs,
         temporary_folder: &Path,
     ) -> Result<BackupFile, Refusal> {
-        BackupFile::open_for(Purpose::Keys, path, when, keys, temporary_folder)
+        BackupFile::open_for(SearchPurpose::Keys, path, when, keys, temporary_folder)
     }
 
     /// Like [`BackupFile::open`], but also takes the directory of a continuous backup, and builds its state at `when`.
     pub fn open_for(
-        purpose: Purpose,
+        purpose: SearchPurpose,
         path: &Path,
         when: Option<When>,
         keys: &KeyArgs,

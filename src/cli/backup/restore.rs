@@ -14,7 +14,7 @@ use raftkv_clock::unix_ms;
 use raftkv_disk::{DataDir, NewDirectory, RestoreError, Restored, Restoring, WalSettings, Wanted};
 use serde_json::json;
 
-use super::continuous::{Position, Purpose};
+use super::continuous::{Position, SearchPurpose};
 use super::crypt::KeyArgs;
 use super::file::{BackupFile, FromEtcd, Refusal};
 use crate::Exit;
@@ -122,7 +122,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     // This comes first, because it needs no passphrase.
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     let interrupted = || refused("interrupted; nothing was restored".to_string());
-    let opened = BackupFile::open_for(Purpose::Restore, &args.file, args.to, &args.keys, &args.data_dir);
+    let opened = BackupFile::open_for(SearchPurpose::Restore, &args.file, args.to, &args.keys, &args.data_dir);
     let BackupFile { name: file, bytes, image, etcd, position } =
         opened.map_err(|refusal| if interrupt.is_set() { interrupted() } else { refusal })?;
     let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());

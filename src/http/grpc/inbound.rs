@@ -23,7 +23,7 @@ pub enum Compression {
 }
 
 /// Why input is left that the call has not got.
-pub enum Backlog {
+pub enum InputState {
     /// Only the client can bring the next message.
     Empty,
     /// The next message needs [`Inbound::reserve`].
@@ -87,7 +87,7 @@ impl Inbound {
     }
 
     /// Gives `call` the complete messages, and the end of the input. Adds the cost of decompression to `work_bytes`.
-    pub fn pass_to(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<Backlog, CallError> {
+    pub fn pass_to(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<InputState, CallError> {
         let passed = self.pass_messages(call, work_bytes);
         if passed.is_err() {
             *self = Inbound { has_failed: true, ..Inbound::default() };
@@ -95,21 +95,21 @@ impl Inbound {
         passed
     }
 
-    fn pass_messages(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<Backlog, CallError> {
+    fn pass_messages(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<InputState, CallError> {
         while let Some(bytes) = self.next_bytes() {
             check_prefix(self.input[0], bytes - PREFIX_BYTES, self.compression)?;
             if self.input.len() < bytes {
                 if bytes > SMALL_MESSAGE_BYTES_MAX && self.reserved_bytes == 0 && !self.has_ended {
-                    return Ok(Backlog::NeedsMemory);
+                    return Ok(InputState::NeedsMemory);
                 }
                 break;
             }
             if self.input[0] == 0 {
                 call.on_message(self.take_message(bytes));
             } else if call.unread_bytes().max(*work_bytes) >= DECOMPRESSED_BYTES_TARGET {
-                return Ok(Backlog::NeedsTurn);
+                return Ok(InputState::NeedsTurn);
             } else {
-                let Some(message) = self.decompress(bytes, work_bytes)? else { return Ok(Backlog::NeedsMemory) };
+                let Some(message) = self.decompress(bytes, work_bytes)? else { return Ok(InputState::NeedsMemory) };
                 call.on_message(message);
             }
             self.has_passed = true;
@@ -122,7 +122,7 @@ impl Inbound {
         if self.has_ended {
             call.on_input_end();
         }
-        Ok(Backlog::Empty)
+        Ok(InputState::Empty)
     }
 
     fn take_message(&mut self, bytes: usize) -> Bytes {

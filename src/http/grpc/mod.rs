@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 pub use headers::{GrpcHead, parse_timeout};
-use inbound::{Backlog, Inbound};
+use inbound::{Inbound, InputState};
 use raftkv_base::api::ErrorCode;
 use raftkv_etcd::{Call, CallError, Progress, Shape};
 use raftkv_http2::Header;
@@ -141,9 +141,9 @@ impl GrpcStream {
     fn pass_input(&mut self, turn: &mut StreamTurn<'_, '_>) {
         loop {
             match self.inbound.pass_to(&mut self.call, &mut turn.work_bytes) {
-                Ok(Backlog::Empty) => return,
-                Ok(Backlog::NeedsMemory) if turn.has_room => turn.http2.set_window(turn.id, self.inbound.reserve()),
-                Ok(Backlog::NeedsMemory | Backlog::NeedsTurn) => break,
+                Ok(InputState::Empty) => return,
+                Ok(InputState::NeedsMemory) if turn.has_room => turn.http2.set_window(turn.id, self.inbound.reserve()),
+                Ok(InputState::NeedsMemory | InputState::NeedsTurn) => break,
                 Err(status) => return self.call.fail(&mut turn.node, status),
             }
         }

@@ -22,7 +22,7 @@ use crate::when::{When, local_date};
 
 /// What the caller takes from a moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum SearchPurpose {
     Keys,
     /// Also the users. They change without a revision, so only a date names the end of a span.
     Restore,
@@ -34,7 +34,7 @@ pub(crate) fn state_at(
     directory: &Path,
     keys: &KeyArgs,
     when: Option<When>,
-    purpose: Purpose,
+    purpose: SearchPurpose,
 ) -> Result<(Store, Position), Refusal> {
     let catalog = Catalog::read_backup(directory)?;
     let goal = match when {
@@ -57,7 +57,7 @@ pub(crate) fn state_at(
         if goal == Goal::End && !chain.iter().any(Part::is_base) {
             complain(&without_base(chain));
         }
-        if goal != Goal::End && purpose == Purpose::Restore {
+        if goal != Goal::End && purpose == SearchPurpose::Restore {
             search.note_latest_access(chain)?;
         }
         match search.look_into(chain)? {
@@ -94,7 +94,7 @@ enum Sought {
 
 struct Search {
     goal: Goal,
-    purpose: Purpose,
+    purpose: SearchPurpose,
     keyring: Keyring,
     faults: Vec<Refusal>,
     /// The nearest moment before the goal.
@@ -144,7 +144,8 @@ impl Search {
         let Some(Part { series: newest, .. }) = catalog.parts.last() else { return };
         let earlier = catalog.chains().take_while(|chain| chain[0].series != *newest);
         let Some(earlier) = earlier.filter(|chain| chain.iter().any(Part::is_base)).last() else { return };
-        let way_out = match last_date_ms(earlier, &mut self.keyring).filter(|_| self.purpose == Purpose::Restore) {
+        let way_out = match last_date_ms(earlier, &mut self.keyring).filter(|_| self.purpose == SearchPurpose::Restore)
+        {
             Some(date_ms) => format!("--to {} restores the end of", exact_date(date_ms)),
             None => "raftkv verify shows the moments of".to_string(),
         };
@@ -228,11 +229,11 @@ impl Search {
     fn advice(&self, end: RestorePoint, catalog: &Catalog) -> String {
         let has_newest_base = catalog.chains().next_back().is_some_and(|chain| chain.iter().any(Part::is_base));
         match self.purpose {
-            Purpose::Keys => "to take it, name its revision".to_string(),
-            Purpose::Restore if has_newest_base && self.faults.is_empty() && self.later.is_empty() => {
+            SearchPurpose::Keys => "to take it, name its revision".to_string(),
+            SearchPurpose::Restore if has_newest_base && self.faults.is_empty() && self.later.is_empty() => {
                 "to take it, leave out --to".to_string()
             }
-            Purpose::Restore => format!(
+            SearchPurpose::Restore => format!(
                 "--to {} takes revision {}, but lacks all later changes, also of users and authentication",
                 exact_date(end.date_ms),
                 end.revision
@@ -247,7 +248,7 @@ impl Search {
             base.check().ok().map(|()| RestorePoint::of_base(&base))
         });
         let nearest = match (self.before, after) {
-            (Some(before), Some(after)) if self.purpose == Purpose::Restore => {
+            (Some(before), Some(after)) if self.purpose == SearchPurpose::Restore => {
                 format!("the nearest moments are {before} and {after}; {}", self.advice(before, catalog))
             }
             (Some(before), Some(after)) => format!("the nearest moments are {before} and {after}"),
