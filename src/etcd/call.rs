@@ -65,6 +65,8 @@ pub trait CallHost {
     fn has_memory(&self) -> bool;
     /// Whether writes get `no_space`.
     fn is_full(&self) -> bool;
+    /// Whether the node's state differs from the majority's.
+    fn is_diverged(&self) -> bool;
     /// Whether the cluster has removed this node. Its state then falls behind for ever.
     fn is_removed(&self) -> bool;
     fn count_refusal(&self, limit: CapacityLimit);

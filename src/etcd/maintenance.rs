@@ -77,8 +77,11 @@ pub(crate) fn alarm(cx: &mut Context<'_>) -> Flow {
         let message = "raftkv raises and clears its alarms by itself; raftkv status shows the problems of all nodes";
         return Err(CallError::new(Code::Unimplemented, message));
     }
-    let no_space = AlarmMember { member_id: cx.node.header().member_id, alarm: AlarmType::Nospace.into() };
-    let alarms = Vec::from_iter((cx.node.is_full() && asked.action == AlarmAction::Get as i32).then_some(no_space));
+    let alarms = [(cx.node.is_full(), AlarmType::Nospace), (cx.node.is_diverged(), AlarmType::Corrupt)]
+        .into_iter()
+        .filter(|(is_active, _)| *is_active && asked.action == AlarmAction::Get as i32)
+        .map(|(_, alarm)| AlarmMember { member_id: cx.node.header().member_id, alarm: alarm.into() })
+        .collect();
     cx.finish(&AlarmResponse { header: cx.header(cx.local_revision()), alarms })
 }
 

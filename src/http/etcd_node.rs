@@ -135,6 +135,10 @@ impl CallHost for EtcdNode<'_, '_> {
         self.visit.served().conditions.has(NodeCondition::Removed)
     }
 
+    fn is_diverged(&self) -> bool {
+        self.visit.served().conditions.has(NodeCondition::Diverged)
+    }
+
     fn is_full(&self) -> bool {
         self.visit.served().conditions.has(NodeCondition::Full)
     }

@@ -117,3 +117,11 @@ fn an_observer_sees_the_value_of_the_oldest_revision() {
     node.run(&mut caller);
     assert_eq!(caller.receive::<LeaderResponse>().unwrap().kv.unwrap().value, "second");
 }
+
+#[test]
+fn a_diverged_node_lists_the_alarm_of_its_probes() {
+    let mut node = node_with_lease();
+    node.is_readable = false;
+    let AlarmResponse { alarms, .. } = node.call("/etcdserverpb.Maintenance/Alarm", &AlarmRequest::default());
+    assert_eq!(Vec::from_iter(alarms.iter().map(AlarmMember::alarm)), [AlarmType::Corrupt]);
+}

@@ -210,6 +210,10 @@ impl CallHost for Follower {
         false
     }
 
+    fn is_diverged(&self) -> bool {
+        !self.is_readable
+    }
+
     fn is_full(&self) -> bool {
         false
     }
