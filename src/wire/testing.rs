@@ -1,9 +1,11 @@
 //! Random values of the messages between peers, for the tests here and in `tests/fuzz`.
 
+use raftkv_base::packing::Pack;
 pub use raftkv_base::testing::*;
 use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, LogIndex, NodeId, Random, Space, Term};
 use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
 
+use crate::protocol::CountReport;
 use crate::{Hello, HelloReply, Identity, PeerFrame};
 
 pub const FROM: NodeId = node(2);
@@ -44,9 +46,19 @@ pub fn hello_reply(random: &mut Random) -> HelloReply {
     HelloReply { from: identity(random), refusal: maybe(random, text), removed_at: LogIndex(number(random)) }
 }
 
+fn count_report(random: &mut Random) -> CountReport {
+    let topics = several(random, |random| (text(random), flag(random), text(random), random.below(1000)));
+    let mut code = Vec::new();
+    code.tag(flag(random).into()).list(&topics, |out, (base, is_pattern, name, count)| {
+        out.sized(base.as_bytes()).tag((*is_pattern).into()).sized(name.as_bytes()).number(*count)
+    });
+    CountReport::decode(&code).expect("this is the format of a report")
+}
+
 /// A frame on the link from [`FROM`] to [`TO`].
 pub fn peer_frame(random: &mut Random) -> PeerFrame {
     match random.below(10) {
+        8 => PeerFrame::Subscribers(count_report(random)),
         9 => PeerFrame::Note(raftkv_base::testing::slow::peer_note(random)),
         0 | 1 => PeerFrame::Forward {
             caller: raftkv_base::access::Caller(random.below(3)),

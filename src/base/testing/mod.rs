@@ -151,6 +151,11 @@ pub fn request(random: &mut Random) -> Request {
         27 if flag(random) => crate::Instruction::from(past_query(random)).into(),
         27 => access_instruction(random).into(),
         26 => Request::Run(Box::new(run(random))),
+        25 if random.below(4) == 0 => {
+            let keys = vec![bytes(random, 1), bytes(random, 1)];
+            let part = crate::routine::ListPart { list: random.next(), number: 0, is_last: flag(random), keys };
+            crate::Instruction::DeleteList(Box::new(part)).into()
+        }
         25 => instruction(random).into(),
         21 => Request::Lease(lease_command(random)),
         22 => Request::LeaseTimeLeft(LeaseId(number(random))),
