@@ -19,7 +19,7 @@ use crate::range::read::RangeRead;
 use crate::range::require_key;
 use crate::state::{Reading, await_change, confirm, glance};
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, Flow, Then, Until, run, wait};
+use crate::step::{Context, Continuation, Flow, Then, Until, ask, routine_result, run, wait};
 use crate::txn::end_of_lease;
 
 /// The time to live of the lease for a caller that names none, as in etcd.
@@ -108,7 +108,9 @@ impl Waiter {
         let key = self.place.key.clone();
         let put = Instruction::Put { key: key.clone(), value: self.value.clone(), end: end_of_lease(self.place.lease) };
         let may_read_queue = (!cx.caller().is_anonymous()).then(|| Instruction::RequireRead(self.keys.clone()));
-        run(Instruction::all([put].into_iter().chain(may_read_queue).collect()), |result, cx| {
+        // Nothing may wait between the result and `if_canceled`, or a deadline would leave the key behind.
+        ask(Instruction::all([put].into_iter().chain(may_read_queue).collect()).into(), |answer, cx| {
+            let result = routine_result(answer)?;
             self.put_at = result.revision;
             // A holder that asks again must keep its lock. So the call withdraws only a new key, until it has to wait.
             cx.call.if_canceled = Some(self.withdrawal(result.revision));

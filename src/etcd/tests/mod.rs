@@ -125,3 +125,14 @@ fn a_diverged_node_lists_the_alarm_of_its_probes() {
     let AlarmResponse { alarms, .. } = node.call("/etcdserverpb.Maintenance/Alarm", &AlarmRequest::default());
     assert_eq!(Vec::from_iter(alarms.iter().map(AlarmMember::alarm)), [AlarmType::Corrupt]);
 }
+
+#[test]
+fn a_follower_that_applies_nothing_acknowledges_no_write_and_keeps_no_lock() {
+    let mut node = node_with_lease();
+    node.is_stalled = true;
+    let caller = node.begin("/etcdserverpb.KV/Put", &PutRequest { key: "a".into(), ..Default::default() });
+    assert!(matches!(&caller.end, Some(Err(status)) if status.cause.contains("was applied")), "{:?}", caller.end);
+    let mut caller = node.begin(LOCK, &lock_request());
+    node.pass(Duration::from_secs(11), &mut caller);
+    assert!(matches!(caller.end, Some(Err(_))) && node.leader.view().get(b"lock/7").is_none());
+}

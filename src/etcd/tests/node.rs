@@ -28,6 +28,8 @@ pub struct Follower {
     pub now: Moment,
     pub leaderless_since: Option<Moment>,
     pub is_readable: bool,
+    /// Writes get their results, but confirmations time out.
+    pub is_stalled: bool,
     /// The poll that waits for a change.
     poll: Option<Request>,
 }
@@ -47,7 +49,17 @@ impl Follower {
         });
         let (unapplied, known_revision) = Default::default();
         let now = Moment::ZERO + Duration::from_secs(1);
-        Follower { leader, own, unapplied, known_revision, now, leaderless_since: None, is_readable: true, poll: None }
+        Follower {
+            leader,
+            own,
+            unapplied,
+            known_revision,
+            now,
+            leaderless_since: None,
+            is_readable: true,
+            is_stalled: false,
+            poll: None,
+        }
     }
 
     /// Begins a call, and runs it until it waits.
@@ -283,6 +295,9 @@ impl CallHost for Follower {
         }
         if request.is_write() {
             return Some(Ok(self.write(request)));
+        }
+        if self.is_stalled {
+            return Some(Err(Error::new(ErrorCode::Timeout, "the node applies nothing")));
         }
         self.catch_up();
         Some(Ok(Outcome::Value { revision: self.own.view().revision(), found: None }))
