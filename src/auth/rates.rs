@@ -12,6 +12,9 @@ use crate::rights::Rights;
 /// A user who has been idle may send the requests of this time at once.
 const BURST: Duration = Duration::from_secs(1);
 
+/// More than the parts of the largest delete.
+const LATER_PARTS_MAX: u64 = 64;
+
 /// For each user: the time at which its rate has paid for its requests so far.
 #[derive(Debug, Default)]
 pub struct Rates(BTreeMap<UserId, Moment>);
@@ -19,9 +22,19 @@ pub struct Rates(BTreeMap<UserId, Moment>);
 impl Rates {
     /// Admits all `requests` or none. A batch may pass the limit, and the user then waits longer.
     pub fn admit(&mut self, now: Moment, rights: &Rights, requests: u32) -> Result<(), Error> {
+        self.admit_within(BURST, now, rights, requests)
+    }
+
+    /// Admits a part of a command whose first part was admitted. With a low rate, a large delete could otherwise never finish.
+    pub fn admit_later_part(&mut self, now: Moment, rights: &Rights) -> Result<(), Error> {
+        let credit = Duration::from_secs(LATER_PARTS_MAX.div_ceil(rights.requests_per_second.max(1)));
+        self.admit_within(BURST + credit, now, rights, 1)
+    }
+
+    fn admit_within(&mut self, burst: Duration, now: Moment, rights: &Rights, requests: u32) -> Result<(), Error> {
         let Rights { user, requests_per_second: rate @ 1.., .. } = rights else { return Ok(()) };
         let paid_at = self.0.entry(rights.id).or_insert(now);
-        if paid_at.since(now) >= BURST {
+        if paid_at.since(now) >= burst {
             let message = format!(
                 "the user {user:?} may send {rate} requests a second to each node; nothing was done; try again in a moment"
             );

@@ -33,3 +33,11 @@ fn a_batch_above_the_rate_passes_and_is_paid_afterwards() {
     assert_eq!(admitted(rates, &user(1, 10), 0..4000, 50), 1);
     assert_eq!(admitted(rates, &user(1, 10), 4000..4002, 50), 1);
 }
+
+#[test]
+fn the_later_parts_of_a_command_get_a_bounded_credit() {
+    let (mut rates, user) = (Rates::default(), user(1, 1));
+    assert_eq!(admitted(&mut rates, &user, 0..1, 1), 1);
+    assert_eq!((0..1000).filter(|_| rates.admit_later_part(Moment::ZERO, &user).is_ok()).count(), 64);
+    assert_eq!(admitted(&mut rates, &user, 0..64_000, 1), 0);
+}

@@ -183,7 +183,11 @@ impl Replica {
         let is_counted = description.wait().is_none() && !matches!(request, Request::Login(_));
         if let Some(rights) = judge.rights().filter(|_| is_counted) {
             let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
-            let admitted = self.access.rates.admit(now, rights, requests);
+            let admitted = if is_later_part(request) {
+                self.access.rates.admit_later_part(now, rights)
+            } else {
+                self.access.rates.admit(now, rights, requests)
+            };
             admitted.inspect_err(|_| self.served.refusals.count(CapacityLimit::UserRate))?;
         }
         if self.access.mode == AccessMode::Trial
@@ -342,4 +346,9 @@ impl Replica {
             self.access.key_proposed = (proposed.term, proposed.index);
         }
     }
+}
+
+fn is_later_part(request: &Request) -> bool {
+    let Request::Routine(routine) = request else { return false };
+    matches!(routine.root(), Instruction::DeleteList(part) if part.number > 0)
 }
