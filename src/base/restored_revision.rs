@@ -21,6 +21,8 @@ pub const SHORT_REVISION_MAX: Revision = Revision(99_999_999_999_999);
 pub const SHORT_REVISIONS_PER_MS: u64 = 150;
 /// The clock that has dated the source may be this far ahead of a right clock.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
+/// The same for a source that has room below the short scale. A gap would put the cluster months ahead of later restores.
+const SHORT_SCALE_SKEW_MS_MAX: u64 = 24 * 3_600_000;
 const YEAR_2020_MS: u64 = 1_577_836_800_000;
 const YEAR_2026_MS: u64 = 1_767_225_600_000;
 
@@ -52,7 +54,7 @@ impl RevisionFloor {
         // The old cluster went on after its backup, so it needs room below the scale. It gets at least half the rate: with the
         // whole rate, a backup right after a restore and a quick import would never return to the short scale.
         let has_short_room = source < short.midpoint(short_scale(taken_ms.min(self.now_ms)));
-        if is_clock_plausible && self.now_ms >= YEAR_2026_MS && has_short_room {
+        if self.now_ms >= taken_ms.saturating_sub(SHORT_SCALE_SKEW_MS_MAX).max(YEAR_2026_MS) && has_short_room {
             Some(short)
         } else if is_clock_plausible && !has_short_room && long > source.saturating_add(by_age) {
             Some(long)
@@ -130,6 +132,7 @@ mod tests {
         let first = restore(7, 0, 1);
         assert_eq!(restore(first + 1_000_000, 1, 2), restore(7, 0, 2));
         assert_eq!(restore(first, 3, 2), restore(7, 0, 2));
+        assert_eq!(restore(first, 600, 2), restore(7, 0, 2));
         assert_eq!(restore(7, 100, 1), first);
         assert_eq!(restore(first, 100, 0), first + RESTORE_REVISION_GAP);
     }

@@ -8,7 +8,7 @@ use clap::Args;
 use raftkv_args::addresses::{Address, parse_id};
 use raftkv_base::access::AccessMode;
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
-use raftkv_base::restored_revision::{RevisionFloor, SHORT_REVISION_MAX};
+use raftkv_base::restored_revision::{RevisionFloor, SHORT_REVISION_MAX, is_restored_after};
 use raftkv_base::{NodeId, Revision, counted};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{DataDir, NewDirectory, RestoreError, Restored, Restoring, WalSettings, Wanted};
@@ -165,6 +165,12 @@ pub fn finish(
                 complain(
                     "authentication is on in the new cluster, with the users and passwords of the old one; start its nodes \
                      with --certs unless they listen on loopback. For a lost password, see raftkv manual users",
+                );
+            }
+            if is_restored_after(restored.revision, raftkv_clock::unix_ms(SystemTime::now())) {
+                complain(
+                    "the new revisions are ahead of this machine's clock; a later restore of an earlier backup needs \
+                     --revision-above",
                 );
             }
             if restored.revision > SHORT_REVISION_MAX {

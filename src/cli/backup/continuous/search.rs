@@ -143,17 +143,39 @@ impl Search {
     fn warn_about_newer_cluster(&mut self, catalog: &Catalog) {
         let Some(Part { series: newest, .. }) = catalog.parts.last() else { return };
         let earlier = catalog.chains().take_while(|chain| chain[0].series != *newest);
-        let Some(earlier) = earlier.filter(|chain| chain.iter().any(Part::is_base)).last() else { return };
+        let earlier = Vec::from_iter(earlier.filter(|chain| chain.iter().any(Part::is_base)));
+        let last_chains = earlier.chunk_by(|one, next| one[0].series == next[0].series).filter_map(<[_]>::last);
+        let ways_out = Vec::from_iter(last_chains.filter_map(|chain| self.way_to_end_of(chain)));
+        if !ways_out.is_empty() {
+            complain(&format!(
+                "warning: the latest moment belongs to a newer cluster ({newest}) than the rest of the directory, and may \
+                 lack the earlier keys and users; {}",
+                ways_out.join("; ")
+            ));
+        }
+    }
+
+    /// `None`: the cluster has never had a key, so it is no better choice.
+    fn way_to_end_of(&mut self, earlier: &[Part]) -> Option<String> {
+        if self.has_stayed_empty(earlier) {
+            return None;
+        }
         let way_out = match last_date_ms(earlier, &mut self.keyring).filter(|_| self.purpose == SearchPurpose::Restore)
         {
             Some(date_ms) => format!("--to {} restores the end of", exact_date(date_ms)),
             None => "raftkv verify shows the moments of".to_string(),
         };
-        complain(&format!(
-            "warning: the latest moment belongs to a newer cluster ({newest}) than the rest of the directory, and may lack \
-             the earlier keys and users; {way_out} the cluster {}",
-            earlier[0].series
-        ));
+        Some(format!("{way_out} the cluster {}", earlier[0].series))
+    }
+
+    /// Replays the chain only up to its first write. A cluster with users is not empty.
+    fn has_stayed_empty(&mut self, chain: &[Part]) -> bool {
+        let base =
+            chain.iter().rfind(|part| part.is_base()).and_then(|part| OpenBase::open(part, &mut self.keyring).ok());
+        let empty_base = base.filter(|base| RestorePoint::of_base(base).revision == Revision::ZERO);
+        let Some(mut replay) = empty_base.and_then(|base| ChainReplay::begin(base, chain).ok()) else { return false };
+        let stop = replay.run(Goal::Revision(Revision(1)), &mut self.keyring);
+        matches!(stop, Ok(Stop::Short)) && replay.damage.is_empty() && replay.store.view().access().changes() == 0
     }
 
     fn look_into(&mut self, chain: &[Part]) -> Result<Sought, Refusal> {
@@ -228,8 +250,12 @@ impl Search {
     /// Says how to get `end`, the last moment before the goal.
     fn advice(&self, end: RestorePoint, catalog: &Catalog) -> String {
         let has_newest_base = catalog.chains().next_back().is_some_and(|chain| chain.iter().any(Part::is_base));
+        let has_one_cluster = catalog.parts.iter().all(|part| part.series == catalog.parts[0].series);
         match self.purpose {
             SearchPurpose::Keys => "to take it, name its revision".to_string(),
+            SearchPurpose::Restore if !has_one_cluster && self.later.is_empty() => {
+                "choose the cluster first: raftkv verify shows the moments of each".to_string()
+            }
             SearchPurpose::Restore if has_newest_base && self.faults.is_empty() && self.later.is_empty() => {
                 "to take it, leave out --to".to_string()
             }
