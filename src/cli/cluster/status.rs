@@ -214,6 +214,10 @@ pub fn verdict(census: &Census, leading: Option<&Leading>) -> Exit {
             );
             return Exit::Refused;
         }
+        if census.nodes.iter().any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::NoLeader))) {
+            complain("no leader; without one, the nodes that answer can't tell whether this login is right");
+            return Exit::Refused;
+        }
         let refuses = |seen: &Seen| matches!(seen.status, Err(Error::Refused(_)));
         complain(match census.nodes.iter().any(refuses) {
             true => "no node has room for this client; try again, or raise --connections-max",

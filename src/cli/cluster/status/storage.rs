@@ -13,6 +13,9 @@ use crate::output::complain;
 use crate::output::table::{aligned, brief_span};
 use crate::output::utc::Utc;
 
+/// A sound service lags less, even after the loss of its node.
+const BACKUP_LAG_WARNING: Duration = Duration::from_secs(10);
+
 const GIB: u64 = 1024 * 1024 * 1024;
 
 /// The nodes of a census, and their storage.
@@ -91,6 +94,9 @@ impl Stored<'_> {
             None => "none that these nodes know of".to_string(),
         };
         let continuous = match self.continuous_backup() {
+            Some((_, backup)) if backup.is_running() && backup.lag >= BACKUP_LAG_WARNING => {
+                format!("running, lag {}; it is behind or has lost its files, so read its log", brief_span(backup.lag))
+            }
             Some((_, backup)) if backup.is_running() => format!("running, lag {}", brief_span(backup.lag)),
             Some((_, ContinuousBackup { since_poll, lag, .. })) => {
                 format!("not running, last seen {} ago, lag {}", brief_span(since_poll), brief_span(lag))
