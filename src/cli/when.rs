@@ -93,17 +93,24 @@ fn date_of_words(text: &str, now: &Zoned) -> Result<Timestamp, String> {
     let upper = text.to_uppercase().replace(',', " ").replace(" AM", "AM").replace(" PM", "PM");
     let mut words: Vec<&str> = upper.split_whitespace().collect();
     let offset = take_word(&mut words, offset_of);
-    let zone_name = take_word(&mut words, |word| is_zone_name(word).then_some(()));
+    let zone_name = take_word(&mut words, |word| is_zone_name(word).then(|| word.to_string()));
     let time = take_word(&mut words, time_of_day);
     let day = if words.is_empty() { time.map(|_| now.date()) } else { day_of(words, now.date()) };
     let date = day.ok_or(SPELLINGS)?.to_datetime(time.unwrap_or(Time::midnight()));
     match (offset, zone_name) {
         (Some(offset), _) => offset.to_timestamp(date).map_err(|_| SPELLINGS.to_string()),
-        (None, Some(())) => {
-            Err(format!("a zone is UTC or an offset such as +01:00, because its name is ambiguous; {SPELLINGS}"))
-        }
+        (None, Some(name)) => in_named_zone(date, &name, now.time_zone()).ok_or_else(|| {
+            format!("a zone is UTC, this machine's or an offset such as +01:00, because other names are ambiguous; {SPELLINGS}")
+        }),
         (None, None) => in_zone(date, now.time_zone()),
     }
+}
+
+/// `None`: the `local` zone has another name at that date.
+fn in_named_zone(date: DateTime, name: &str, local: &TimeZone) -> Option<Timestamp> {
+    let ambiguous = local.to_ambiguous_timestamp(date);
+    let mut candidates = [ambiguous.earlier(), ambiguous.later()].into_iter().flatten();
+    candidates.find(|moment| local.to_offset_info(*moment).abbreviation() == name)
 }
 
 /// Removes the first word that `read` accepts.
@@ -198,6 +205,8 @@ mod tests {
         for text in spellings.split('|') {
             assert_eq!(parse(text), date("2026-12-24T16:00:00Z"), "{text:?}");
         }
+        assert_eq!(parse("Sun Oct 25 02:30:00 AM CEST 2026"), date("2026-10-25T00:30:00Z"));
+        assert_eq!(parse("Sun Oct 25 02:30:00 CET 2026"), date("2026-10-25T01:30:00Z"));
         assert_eq!(parse("Yesterday"), date("2026-12-22T23:00:00Z"));
         assert_eq!(parse("2026-07-01"), date("2026-06-30T22:00:00Z"));
         assert_eq!(parse("2d"), date("2026-12-22T17:30:00Z"));
@@ -214,8 +223,8 @@ mod tests {
             ("Fri Dec 24 16:00:00 UTC 2026", "write a revision"),
             ("12/01/2026 10:00 UTC", "write a revision"),
             ("2026-02-30", "write a revision"),
-            ("2026-12-24 17:00 CET", "an offset such as +01:00"),
-            ("Thu Dec 24 17:00:00 CET 2026", "an offset such as +01:00"),
+            ("2026-12-24 17:00 CEST", "an offset such as +01:00"),
+            ("Thu Dec 24 17:00:00 IST 2026", "an offset such as +01:00"),
             ("2026-12-24T17:00[Asia/Tokyo]", "write a revision"),
             ("99999999999999999999", "too large"),
             ("19:00", "in the future"),
