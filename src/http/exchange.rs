@@ -31,6 +31,9 @@ use super::request::HttpRequest;
 use super::response::{HttpError, HttpProgress, ResponseSink};
 use super::routes::{Continuation, Handled, HttpStep, Visitor, is_probe, is_watch, route};
 
+/// A watch holds its prefix in both ends of its range, and in the node's index of polls.
+const KEY_COPIES: usize = 3;
+
 /// A large answer waits this long for memory. Then the loop may close the connections that hold it.
 const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
 
@@ -48,6 +51,8 @@ pub struct HttpExchange {
     promised_bytes: usize,
     /// The body of the request. Its continuation may hold it.
     request_bytes: usize,
+    /// The copies of the keys and the credentials in the head. In HTTP/2, one connection can keep thousands of them.
+    head_bytes: usize,
     user: HttpUser,
     is_from_page: bool,
 }
@@ -91,7 +96,7 @@ impl HttpExchange {
 
     pub fn held_bytes(&self) -> usize {
         let of_call = if let ExchangeState::Calling(call) = &self.state { call.held_bytes() } else { 0 };
-        self.request_bytes + self.promised_bytes + of_call
+        self.head_bytes + self.request_bytes + self.promised_bytes + of_call
     }
 
     /// Routes a request, and takes its first step.
@@ -105,6 +110,8 @@ impl HttpExchange {
         let caller = if visit.port.is_stranger { Visitor::Stranger } else { Visitor::Trusted };
         let handled = request.and_then(|request| {
             self.request_bytes = request.body.len();
+            self.head_bytes = KEY_COPIES * (request.path.len() + request.query.len())
+                + request.header("authorization").map_or(0, str::len);
             self.has_watch = is_watch(&request);
             self.is_from_page = request.header("x-raftkv") == Some("page");
             let credentials = self.user.begin(&request, visit);
@@ -169,6 +176,7 @@ impl HttpExchange {
     }
 
     fn forget_request(&mut self) {
+        self.head_bytes = 0;
         self.request_bytes = 0;
         self.has_watch = false;
     }

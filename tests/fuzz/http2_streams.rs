@@ -261,3 +261,12 @@ fn the_last_goaway_covers_a_write_that_has_no_answer_yet() {
     connection.session.announce_close(&mut connection.output);
     assert_eq!(peer.payloads(GOAWAY, 0), [0, 0, 0, 5, 0, 0, 0, 0]);
 }
+
+#[test]
+fn the_ranges_of_plain_watches_count_in_the_memory_of_the_port() {
+    let mut peer = Peer::new();
+    let path = format!("/v1/watch?prefix={}", "x".repeat(4000));
+    (0..100).for_each(|number| peer.send(&get(1 + 2 * number, &path)));
+    assert_eq!(peer.0.waiting_polls(), 100);
+    assert!(peer.0.connections[0].session.held_bytes() >= 100 * 2 * 4000);
+}
