@@ -6,7 +6,7 @@
 //! | a backup fails | the log says why; the next attempt follows within a minute, and nothing is removed |
 //! | the newest backup or the directory is lost | the log says so; a backup begins as soon as the directory exists |
 //! | a login fails | the service reads its secret again, and ends if the next login fails too |
-//! | the service starts again | the next backup begins when the last one is as old as the interval |
+//! | the service starts again | the next backup begins when the last one is as old as the interval, or at once if that is damaged |
 //! | SIGTERM, SIGINT or SIGHUP | the half-written backup is removed, and the process ends with status 0 |
 
 use std::fs::File;
@@ -16,11 +16,12 @@ use std::time::{Duration, Instant};
 
 use log::LevelFilter;
 use raftkv_client::{Client, Patience};
+use raftkv_disk::ImageReader;
 
 use super::super::Exit;
 use super::super::output::emit_json;
 use super::copy::{Begun, Failure, Tally, begin_again};
-use super::crypt::Encryption;
+use super::crypt::{Encryption, Keyring, open_with};
 use super::directory::{DirectoryState, LockedDirectory};
 use super::inventory::{CHECK_INTERVAL, Fingerprint, Inventory};
 use super::relogin::Relogin;
@@ -132,6 +133,7 @@ impl Service {
         let series = names::series(&begun);
         if occasion == Occasion::Start
             && let Some((age, path)) = self.last_backup(&series).filter(|(age, _)| *age < self.every)
+            && self.is_intact(&path)
         {
             self.newest = Some(path);
             let left = self.every - age;
@@ -161,6 +163,16 @@ impl Service {
         Ok(self.every)
     }
 
+    /// Reads a backup of an earlier run with the service's own key. Damage while no service ran even renews the file's age.
+    fn is_intact(&mut self, path: &Path) -> bool {
+        let mut keyring = Keyring::of(std::mem::replace(&mut self.encryption, Encryption::None));
+        let checked = read_whole(path, &mut keyring, &self.interrupt);
+        self.encryption = keyring.into_secret();
+        checked
+            .inspect_err(|why| log::warn!("{} can't be verified, so a new backup follows: {why}", path.display()))
+            .is_ok()
+    }
+
     fn names(&self) -> io::Result<Vec<String>> {
         let names = self.directory.path().read_dir()?.map(|entry| Ok(entry?.file_name().into_string().ok()));
         Ok(names.collect::<io::Result<Vec<_>>>()?.into_iter().flatten().collect())
@@ -187,6 +199,13 @@ impl Service {
             }
         }
     }
+}
+
+fn read_whole(path: &Path, keyring: &mut Keyring, interrupt: &Interrupt) -> Result<(), String> {
+    let file = File::open(path).map_err(|error| error.to_string())?;
+    let mut image = ImageReader::open(open_with(file, "the file", keyring)?).map_err(|error| error.to_string())?;
+    while !interrupt.is_set() && image.next(|_| ()).map_err(|error| error.to_string())? {}
+    Ok(())
 }
 
 /// Compares the file on the disk with what was written. Removes it if it differs, because it would take the place of an

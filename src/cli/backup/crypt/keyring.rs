@@ -36,7 +36,16 @@ impl Keyring {
         keyring
     }
 
-    /// The reverse of [`Keyring::of`]. A passphrase keeps the salt of the files that were read, so that a reader of the whole
+    /// The reverse of [`Keyring::of`].
+    pub fn into_secret(self) -> Encryption {
+        [self.file_key, self.passphrase]
+            .into_iter()
+            .flatten()
+            .find_map(Result::ok)
+            .map_or(Encryption::None, Encryption::With)
+    }
+
+    /// Like [`Keyring::into_secret`], but a passphrase keeps the salt of the files that were read, so that a reader of the whole
     /// directory derives only one key.
     pub fn into_encryption(mut self) -> io::Result<Encryption> {
         let key = match (self.file_key, self.passphrase, self.derived.pop()) {

@@ -107,3 +107,19 @@ fn a_service_reads_its_secret_again_and_ends_if_that_fails_too() {
         assert_eq!(service.child.wait().unwrap().code(), Some(1));
     }
 }
+
+#[test]
+fn a_regular_service_trusts_its_last_backup_only_if_that_is_intact() {
+    let site = site(1);
+    site.succeed("echo a long passphrase > secret");
+    let run_until = |line: &str| {
+        let service = Service::spawn(&site, "", "--every 1d --directory backup --passphrase-file secret");
+        service.await_log(line, 1);
+        service.stop();
+    };
+    run_until("backup after");
+    run_until("the next one follows");
+    site.succeed("truncate --size 0 backup/*; raftkv put k v");
+    run_until("backup after");
+    site.expect("raftkv verify $(find backup -type f -size +0)", 1, "passphrase");
+}
