@@ -82,7 +82,7 @@ fn a_mistake_gets_its_cause_and_shows_no_secret() {
     root.fail("role grant r read --prefix=", 2, "--all");
     root.fail("role grant r read", 2, "required");
     root.fail("role grant r all k", 2, "readwrite");
-    root.fail("quota set p --bytes 10MB", 2, "MiB");
+    root.fail("quota set p --bytes 10M", 2, "100MB or 1.5GiB");
     stranger.fail(&format!("get a --user root --password={MARK}"), 2, "no argument takes a password");
     stranger.fail(&format!("get a --user root:{MARK}"), 2, "only the name");
     stranger.fail(&format!("get a --user root --password-file {MARK}"), 2, "can't be read");

@@ -38,6 +38,8 @@ fn converse(bytes: &[u8], piece_bytes: usize) -> (BytesMut, u64) {
 fn run(request: Request, store: &mut Store) -> Reply {
     let commands = match request {
         Request::Script(call) => return Reply { result: run_script(&call, store), leader: None },
+        // A cluster without users ignores each login.
+        Request::Login(_) => return Reply { result: Ok(Outcome::LoggedIn(Default::default())), leader: None },
         Request::Write(operation) => vec![operation.into()],
         Request::Routine(routine) if routine.demands().writes => vec![CommandKind::Routine(routine).into()],
         Request::Status | Request::Members => Vec::new(),

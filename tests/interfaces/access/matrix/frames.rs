@@ -141,7 +141,6 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
         ("write:a", Delete(A)),
         ("write:p/", DeleteRange(range())),
         ("write:p/", Clear(range())),
-        ("write:a write:b", DeleteList(Box::new(ListPart { list: 1, number: 0, is_last: true, keys: vec![A, B] }))),
         ("login", Grant { id: LeaseId(lease.0 + (1 << 40)), ttl_ms: 600_000 }),
         ("lease", Lease { id: lease, with_keys: false }),
         ("lease", Lease { id: lease, with_keys: true }),
@@ -173,7 +172,8 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
     let both = |(needs, instruction): (_, Instruction)| {
         [(needs, hidden(instruction.clone()).into()), (needs, instruction.into())]
     };
-    nestable.into_iter().flat_map(both).collect()
+    let unnested = DeleteList(Box::new(ListPart { list: 1, number: 0, is_last: true, keys: vec![A, B] }));
+    nestable.into_iter().flat_map(both).chain([("write:a write:b", unnested.into())]).collect()
 }
 
 /// The changes name what does not exist, or repeat what holds.
