@@ -5,6 +5,7 @@
 //! | `streams` | the open streams, as HTTP/2 sees them |
 //! | `head`, `responder` | the headers of a new stream; the protocol that they choose |
 //! | `plain` | a stream with a request for any path of HTTP/1 |
+//! | `table` | finds a stream by its id |
 //! | `turns` | the order in which the streams send |
 //!
 //! **Memory.** A client may send a small message at once. For a large one, it gets window only when the port has memory. A call
@@ -15,6 +16,7 @@ mod head;
 mod plain;
 mod responder;
 mod streams;
+mod table;
 mod turns;
 
 use std::sync::Arc;

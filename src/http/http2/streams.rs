@@ -1,6 +1,6 @@
 //! The open streams of a connection. HTTP/2 calls this code, which only notes events: the calls run later.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use raftkv_base::limits::GRPC_CONNECTION_BYTES_MAX;
@@ -8,6 +8,7 @@ use raftkv_http2::{Connection, Header, StreamId, Streams};
 
 use super::head::RequestHead;
 use super::responder::{Responder, TrafficClass};
+use super::table::StreamTable;
 use super::turns::{Quantum, Round};
 
 /// An estimate of the memory of a stream in the library, and in the table here.
@@ -17,7 +18,7 @@ const PLAIN_UNSENT_BYTES_MAX: usize = GRPC_CONNECTION_BYTES_MAX / 4;
 
 #[derive(Default)]
 pub struct OpenStreams {
-    all: BTreeMap<StreamId, Box<Stream>>,
+    all: StreamTable<Box<Stream>>,
     /// The headers of the next stream.
     head: RequestHead,
     ready: VecDeque<StreamId>,
@@ -114,7 +115,7 @@ impl OpenStreams {
 
     /// A plain request turns out to be a watch only when it is routed.
     pub fn mark_endless(&mut self, id: StreamId) {
-        if self.all.get_mut(&id).is_some_and(|stream| !std::mem::replace(&mut stream.is_endless, true)) {
+        if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_endless, true)) {
             self.endless += 1;
         }
     }
@@ -135,7 +136,7 @@ impl OpenStreams {
 
     pub fn begin_round(&mut self, http2: &mut Connection) {
         for id in self.round.end() {
-            if let Some(stream) = self.all.get_mut(&id) {
+            if let Some(stream) = self.all.get_mut(id) {
                 stream.quantum = Quantum::default();
                 http2.resume(id);
             }
@@ -151,20 +152,20 @@ impl OpenStreams {
     }
 
     pub fn make_ready(&mut self, id: StreamId) {
-        if self.all.get_mut(&id).is_some_and(|stream| !std::mem::replace(&mut stream.is_ready, true)) {
+        if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_ready, true)) {
             self.ready.push_back(id);
         }
     }
 
     pub fn next_ready(&mut self) -> Option<StreamId> {
         let id = self.ready.pop_front()?;
-        self.all.get_mut(&id)?.is_ready = false;
+        self.all.get_mut(id)?.is_ready = false;
         Some(id)
     }
 
     /// Changes a stream, if it is open. It becomes ready if its call can go on.
     pub fn change<T>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> T) -> Option<T> {
-        let stream = self.all.get_mut(&id)?;
+        let stream = self.all.get_mut(id)?;
         let result = change(stream);
         if stream.after_change(&mut self.totals) {
             self.ready.push_back(id);
@@ -173,7 +174,7 @@ impl OpenStreams {
     }
 
     pub fn change_all(&mut self, mut change: impl FnMut(StreamId, &mut Stream)) {
-        for (&id, stream) in &mut self.all {
+        for (id, stream) in self.all.iter_mut() {
             change(id, stream);
             if stream.after_change(&mut self.totals) {
                 self.ready.push_back(id);
@@ -182,13 +183,13 @@ impl OpenStreams {
     }
 
     pub fn close_all(&mut self) {
-        while let Some((&id, _)) = self.all.first_key_value() {
+        while let Some(id) = self.all.first_id() {
             self.on_close(id);
         }
     }
 
     fn on_input(&mut self, id: StreamId, note: impl FnOnce(&mut Responder)) {
-        let Some(stream) = self.all.get_mut(&id) else { return };
+        let Some(stream) = self.all.get_mut(id) else { return };
         note(&mut stream.responder);
         stream.recount(&mut self.totals);
         if !std::mem::replace(&mut stream.is_ready, true) {
@@ -232,7 +233,7 @@ impl Streams for OpenStreams {
     }
 
     fn on_close(&mut self, id: StreamId) {
-        let Some(mut stream) = self.all.remove(&id) else { return };
+        let Some(mut stream) = self.all.remove(id) else { return };
         self.totals[stream.class as usize].replace(stream.counted, Held::default());
         self.endless -= usize::from(stream.is_endless);
         if stream.responder.is_running() {
@@ -247,7 +248,7 @@ impl Streams for OpenStreams {
         take: &mut dyn FnMut(&mut BytesMut),
         end: &mut dyn FnMut(&[Header<'_>]),
     ) -> bool {
-        let Some(stream) = self.all.get_mut(&id) else { return false };
+        let Some(stream) = self.all.get_mut(id) else { return false };
         stream.stuck_sweeps = 0;
         if !self.round.admit(id, &mut stream.quantum) {
             return true;

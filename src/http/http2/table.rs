@@ -1,0 +1,88 @@
+//! The streams of a connection, sorted by their ids.
+//!
+//! A call looks its stream up about ten times. Clients open streams with consecutive odd ids, and most streams end in the same
+//! order. So the distance from the newest id usually gives the place without a search.
+
+use std::collections::VecDeque;
+
+use raftkv_http2::StreamId;
+
+/// A smaller table keeps its memory.
+const KEPT_PLACES: usize = 256;
+
+pub struct StreamTable<T>(VecDeque<(StreamId, T)>);
+
+impl<T> Default for StreamTable<T> {
+    fn default() -> Self {
+        StreamTable(VecDeque::new())
+    }
+}
+
+impl<T> StreamTable<T> {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn first_id(&self) -> Option<StreamId> {
+        self.0.front().map(|(id, _)| *id)
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (StreamId, &mut T)> {
+        self.0.iter_mut().map(|(id, stream)| (*id, stream))
+    }
+
+    pub fn get_mut(&mut self, id: StreamId) -> Option<&mut T> {
+        let place = self.find(id).ok()?;
+        Some(&mut self.0[place].1)
+    }
+
+    pub fn insert(&mut self, id: StreamId, stream: T) {
+        match self.find(id) {
+            Ok(place) => self.0[place].1 = stream,
+            Err(place) => self.0.insert(place, (id, stream)),
+        }
+    }
+
+    pub fn remove(&mut self, id: StreamId) -> Option<T> {
+        let (_, stream) = self.0.remove(self.find(id).ok()?)?;
+        if self.0.capacity() > KEPT_PLACES.max(4 * self.len()) {
+            self.0.shrink_to(KEPT_PLACES.max(2 * self.len()));
+        }
+        Some(stream)
+    }
+
+    /// The place of `id`, or else the place at which it belongs.
+    fn find(&self, id: StreamId) -> Result<usize, usize> {
+        let Some((newest, _)) = self.0.back().filter(|(newest, _)| *newest >= id) else { return Err(self.len()) };
+        let likely = (self.len() - 1).saturating_sub(newest.abs_diff(id) as usize / 2);
+        if self.0[likely].0 == id { Ok(likely) } else { self.0.binary_search_by_key(&id, |(id, _)| *id) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn a_table_with_gaps_in_its_ids_behaves_like_a_map() {
+        let (mut table, mut map) = (StreamTable::default(), BTreeMap::new());
+        let mut random = raftkv_base::Random::new(1);
+        for step in 0..5000 {
+            let id = 1 + 2 * random.below(40) as StreamId;
+            assert_eq!(table.get_mut(id), map.get_mut(&id));
+            if random.below(3) == 0 {
+                assert_eq!(table.remove(id), map.remove(&id));
+            } else {
+                table.insert(id, step);
+                map.insert(id, step);
+            }
+            assert!(table.iter_mut().map(|(id, _)| id).eq(map.keys().copied()));
+        }
+    }
+}
