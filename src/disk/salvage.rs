@@ -181,9 +181,9 @@ fn record_at(payload: &Bytes, at: usize, header: &RecordHeader) -> Option<LogRec
 mod tests {
     use raftkv_base::{EntryKind, Term};
 
-    use super::super::record::{BatchEncoder, BatchHeader, sectors_of};
-    use super::super::sector::{Sector, SectorPlace, Stamp, inspect};
     use super::*;
+    use crate::record::{BatchEncoder, BatchHeader, sectors_of};
+    use crate::sector::{Sector, SectorPlace, Stamp, inspect};
 
     const PLACE: SectorPlace = SectorPlace { segment: 1, offset: 4096 };
     const STAMP: Stamp = Stamp { incarnation: 1, batch: 1 };

@@ -12,12 +12,12 @@ use raftkv_client::{Client, Error, Image};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{ChunkContent, ImageError, ImageHead, ImageKind, ImageReader, records_of_chunk};
 
-use super::super::Exit;
-use super::super::output::{error_json, is_from_older_node, local_error_json, sentence};
 use super::crypt::Encryption;
+use crate::Exit;
 use crate::exit::is_denial;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::{Progress, Waiting};
+use crate::output::{error_json, is_from_older_node, local_error_json, sentence};
 
 /// How often a copy begins again after a node has failed in the middle.
 const BEGIN_AGAIN_MAX: usize = 5;

@@ -18,15 +18,15 @@ use log::LevelFilter;
 use raftkv_client::{Client, Patience};
 use raftkv_disk::ImageReader;
 
-use super::super::Exit;
-use super::super::output::emit_json;
 use super::copy::{Begun, Failure, Tally, begin_again};
 use super::crypt::{Encryption, Keyring, open_with};
 use super::directory::{DirectoryState, LockedDirectory};
 use super::inventory::{CHECK_INTERVAL, Fingerprint, Inventory};
 use super::relogin::Relogin;
 use super::{Backup, names};
+use crate::Exit;
 use crate::input::interrupt::Interrupt;
+use crate::output::emit_json;
 use crate::output::new_file::{IfExists, NewFile, remove_abandoned};
 use crate::output::progress::Progress;
 

@@ -154,8 +154,8 @@ fn fail(json: bool, asked: &NodeScrub, failure: ScrubFailure) -> Exit {
 
 #[cfg(test)]
 mod tests {
-    use super::super::status::tests::status;
     use super::*;
+    use crate::cluster::status::tests::status;
 
     #[test]
     fn a_pass_that_finds_nothing_new_on_a_node_with_problems_is_no_success() {

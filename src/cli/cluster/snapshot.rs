@@ -120,8 +120,8 @@ fn why(name: &str, error: &Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::status::tests::status;
     use super::*;
+    use crate::cluster::status::tests::status;
 
     #[test]
     fn a_snapshot_includes_what_any_node_of_the_same_cluster_has_applied() {

@@ -335,8 +335,8 @@ mod tests {
     use raftkv_base::api::ErrorCode;
     use raftkv_base::{NodeId, Role, api};
 
-    use super::super::status::tests::{node, silent};
     use super::*;
+    use crate::cluster::status::tests::{node, silent};
 
     fn refused<T>() -> Result<T, Error> {
         Err(Error::Refused(api::Error::new(ErrorCode::BadFrame, "no operation that this version knows")))

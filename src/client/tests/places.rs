@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use socket2::{Domain, Socket, Type};
 
-use super::super::race::Race;
 use super::*;
+use crate::race::Race;
 
 /// A socket whose queue of connections is full. The system drops every further attempt to connect, so this address
 /// behaves like one without a route.

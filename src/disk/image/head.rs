@@ -12,8 +12,8 @@
 
 use raftkv_base::limits::CLUSTER_NAME_BYTES_MAX;
 
-use super::super::sector::{BLOCK_BYTES, be_u32, be_u64};
 use super::read::ImageError;
+use crate::sector::{BLOCK_BYTES, be_u32, be_u64};
 
 const MAGIC: &[u8; 8] = b"raftkvBK";
 const WHOLE_MAGIC: &[u8; 8] = b"raftkvBS";

@@ -16,15 +16,15 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::super::data_dir::{UNFINISHED_RESTORE, create_directory, is_harmless};
-use super::super::disk::{Disk, file_error};
-use super::super::error::OpenError;
-use super::super::identity::IDENTITY_FILE;
-use super::super::lock::{LOCK_FILE, lock};
-use super::super::real::{RealDisk, sync_directory};
-use super::super::segment::WAL_DIR;
-use super::super::slots::TERM_FILE;
-use super::super::snapshot::SNAPSHOT_DIR;
+use crate::data_dir::{UNFINISHED_RESTORE, create_directory, is_harmless};
+use crate::disk::{Disk, file_error};
+use crate::error::OpenError;
+use crate::identity::IDENTITY_FILE;
+use crate::lock::{LOCK_FILE, lock};
+use crate::real::{RealDisk, sync_directory};
+use crate::segment::WAL_DIR;
+use crate::slots::TERM_FILE;
+use crate::snapshot::SNAPSHOT_DIR;
 
 /// The parts of a data directory, in the order in which they are moved.
 const PARTS: [&str; 4] = [SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];

@@ -8,12 +8,12 @@ use raftkv_base::RecordParts;
 use raftkv_base::access::AccessMode;
 use raftkv_kv::{BadRecord, Digest, Store, StoreBuilder};
 
-use super::super::sector::BLOCK_BYTES;
-use super::super::snapshot::{
+use super::head::{ImageHead, ImageKind};
+use crate::sector::BLOCK_BYTES;
+use crate::snapshot::{
     CHUNK_HEADER_BYTES, ChunkContent, ChunkSequence, SnapshotAbout, Unreadable, WRONG_DIGEST, chunk_extent,
     payload_bytes, read_chunk,
 };
-use super::head::{ImageHead, ImageKind};
 
 /// Why an image can't be read.
 #[derive(Debug, thiserror::Error)]

@@ -20,20 +20,20 @@ use std::sync::Arc;
 
 use raftkv_base::ClusterId;
 
-use super::super::data_dir::{RECOVERED, UNFINISHED_RECOVERY, create_directory, is_half_recovered};
-use super::super::disk::{Disk, file_error};
-use super::super::error::OpenError;
-use super::super::identity::{IDENTITY_FILE, Identity};
-use super::super::inspect::StoppedDir;
-use super::super::last_backup::BACKUP_FILE;
-use super::super::lock::{LOCK_FILE, lock};
-use super::super::mark::SUSPECT_FILE;
-use super::super::read_only::ReadOnlyDisk;
-use super::super::real::sync_directory;
-use super::super::segment::WAL_DIR;
-use super::super::slots::TERM_FILE;
-use super::super::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
 use super::new_directory::remove;
+use crate::data_dir::{RECOVERED, UNFINISHED_RECOVERY, create_directory, is_half_recovered};
+use crate::disk::{Disk, file_error};
+use crate::error::OpenError;
+use crate::identity::{IDENTITY_FILE, Identity};
+use crate::inspect::StoppedDir;
+use crate::last_backup::BACKUP_FILE;
+use crate::lock::{LOCK_FILE, lock};
+use crate::mark::SUSPECT_FILE;
+use crate::read_only::ReadOnlyDisk;
+use crate::real::sync_directory;
+use crate::segment::WAL_DIR;
+use crate::slots::TERM_FILE;
+use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
 
 /// The parts of a data directory, in the order in which they are moved.
 const PARTS: [&str; 6] = [BACKUP_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];

@@ -31,11 +31,11 @@ use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
 use raftkv_kv::Digest;
 use raftkv_raft::{Install, Persist, SnapshotPart};
 
-use super::super::data_dir::{DataDir, random_u128};
-use super::super::error::OpenError;
-use super::super::snapshot::{Incoming, IncomingStep, SnapshotAbout};
-use super::super::wal::{OpenedLog, WalSettings};
 use super::read::{ImageError, ImageReader};
+use crate::data_dir::{DataDir, random_u128};
+use crate::error::OpenError;
+use crate::snapshot::{Incoming, IncomingStep, SnapshotAbout};
+use crate::wal::{OpenedLog, WalSettings};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {

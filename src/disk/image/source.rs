@@ -4,8 +4,8 @@ use std::io::{self, Read};
 
 use raftkv_kv::Frozen;
 
-use super::super::snapshot::{ChunkMaker, SnapshotAbout};
 use super::head::ImageHead;
+use crate::snapshot::{ChunkMaker, SnapshotAbout};
 
 /// Reads like the file that `raftkv backup` would write of the same state.
 pub struct ImageSource {

@@ -5,12 +5,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::super::data_dir::{has_node_files, is_harmless};
-use super::super::disk::{Disk, file_error};
-use super::super::error::OpenError;
-use super::super::identity::IDENTITY_FILE;
-use super::super::lock::LockState;
-use super::super::read_only::ReadOnlyDisk;
+use crate::data_dir::{has_node_files, is_harmless};
+use crate::disk::{Disk, file_error};
+use crate::error::OpenError;
+use crate::identity::IDENTITY_FILE;
+use crate::lock::LockState;
+use crate::read_only::ReadOnlyDisk;
 
 /// The first bytes of a backup, and of an encrypted one.
 const BACKUPS: [&[u8]; 2] = [b"raftkvBK", b"raftkvEN"];

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_base::{Entry, EntryId, EntryKind, LogIndex};
 
-use super::super::disk::Disk;
-use super::super::error::{Damage, OpenError};
-use super::super::map::{DamagedBatch, LogMap, LogOrigin};
-use super::super::record::RecordKind;
-use super::super::repair;
-use super::super::salvage::Salvaged;
-use super::super::scan::{read_head, rest_is_zero};
-use super::super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
-use super::super::snapshot::{FoundSnapshots, segments_on_disk};
-use super::super::walk::{LogEnd, Walk, WalkStep, WalkedBatch};
-use super::super::window::Window;
+use crate::disk::Disk;
+use crate::error::{Damage, OpenError};
+use crate::map::{DamagedBatch, LogMap, LogOrigin};
+use crate::record::RecordKind;
+use crate::repair;
+use crate::salvage::Salvaged;
+use crate::scan::{read_head, rest_is_zero};
+use crate::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
+use crate::snapshot::{FoundSnapshots, segments_on_disk};
+use crate::walk::{LogEnd, Walk, WalkStep, WalkedBatch};
+use crate::window::Window;
 
 /// A segment file.
 #[derive(Clone, Debug, Default)]

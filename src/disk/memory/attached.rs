@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::super::disk::{Disk, DiskFile, SYNC, SYNC_DIR, file_error};
 use super::{DiskOperation, DiskState, FileState, Shared};
+use crate::disk::{Disk, DiskFile, SYNC, SYNC_DIR, file_error};
 
 pub(super) struct Attached {
     pub shared: Arc<Shared>,

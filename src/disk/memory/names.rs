@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
-use super::super::disk::folder_of;
+use crate::disk::folder_of;
 
 /// Maps names to the numbers of files. The owner of the table chooses the numbers.
 #[derive(Clone, Debug, Default)]

@@ -8,18 +8,18 @@ use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::{ClusterId, Term, mebibytes};
 use raftkv_raft::Recovered;
 
-use super::super::disk::{Disk, is_full};
-use super::super::error::{Damage, OpenError};
-use super::super::map::{LogMap, LogOrigin};
-use super::super::mark::Mark;
-use super::super::prepare::prepare_at_once;
-use super::super::sector::Stamp;
-use super::super::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, WAL_DIR};
-use super::super::slots::{SlotsFound, TermSlots};
-use super::super::snapshot::FoundSnapshots;
-use super::super::wal::WalSettings;
 use super::names::Names;
 use super::{Recovery, RecoveryReport};
+use crate::disk::{Disk, is_full};
+use crate::error::{Damage, OpenError};
+use crate::map::{LogMap, LogOrigin};
+use crate::mark::Mark;
+use crate::prepare::prepare_at_once;
+use crate::sector::Stamp;
+use crate::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, WAL_DIR};
+use crate::slots::{SlotsFound, TermSlots};
+use crate::snapshot::FoundSnapshots;
+use crate::wal::WalSettings;
 
 /// Returns an error if this node had a log before. A missing log is then damage, not a first start. SAFETY: a node that
 /// starts again from an emptied directory could vote twice in one term.
@@ -83,9 +83,9 @@ fn too_small(error: &io::Error, settings: &WalSettings) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::{MemoryDisk, Wal};
-    use super::super::tests::{refusal, settings};
     use super::*;
+    use crate::recovery::tests::{refusal, settings};
+    use crate::{MemoryDisk, Wal};
 
     #[test]
     fn a_new_log_on_a_disk_that_is_too_small_says_how_much_it_needs() {

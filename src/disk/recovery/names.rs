@@ -3,12 +3,12 @@
 use std::io;
 use std::ops::RangeInclusive;
 
-use super::super::disk::Disk;
-use super::super::error::{Damage, OpenError, WITHOUT_SNAPSHOT};
-use super::super::scan::MisplacedBatches;
-use super::super::sector::{BLOCK_BYTES, SectorPlace};
-use super::super::segment::{FIRST_SEQUENCE, Segment, WAL_DIR, segment_name, sequence_of};
-use super::super::window::Window;
+use crate::disk::Disk;
+use crate::error::{Damage, OpenError, WITHOUT_SNAPSHOT};
+use crate::scan::MisplacedBatches;
+use crate::sector::{BLOCK_BYTES, SectorPlace};
+use crate::segment::{FIRST_SEQUENCE, Segment, WAL_DIR, segment_name, sequence_of};
+use crate::window::Window;
 
 /// The names in the log's folder.
 pub(in super::super) struct Names {
@@ -85,9 +85,9 @@ impl Names {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::{MemoryDisk, Wal};
-    use super::super::tests::{refusal, settings};
     use super::*;
+    use crate::recovery::tests::{refusal, settings};
+    use crate::{MemoryDisk, Wal};
 
     #[test]
     fn a_stray_file_beside_the_log_is_to_be_removed_and_no_damage() {

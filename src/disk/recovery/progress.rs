@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use raftkv_base::LogIndex;
 
-use super::super::sector::SectorPlace;
-use super::super::walk::WalkedBatch;
+use crate::sector::SectorPlace;
+use crate::walk::WalkedBatch;
 
 /// What a start has read so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -27,22 +27,22 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Members};
 use raftkv_raft::{LogTail, Recovered};
 
-use super::super::disk::{Disk, is_full};
-use super::super::error::{Damage, OpenError};
-use super::super::map::{DamagedBatch, LogMap};
-use super::super::mark::{Mark, MarkedPlace};
-use super::super::prepare::prepare_at_once;
-use super::super::record::extent_max;
-use super::super::repair;
-use super::super::replay::Replay;
-use super::super::scan::Corruption;
-use super::super::sector::Stamp;
-use super::super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name, write_zeros};
-use super::super::slots::SlotsFound;
-use super::super::snapshot::{FoundSnapshots, LoadedState, SnapshotAbout};
-use super::super::wal::WalSettings;
 use super::names::Names;
 use super::{Cut, Judged, Recovery, RecoveryReport};
+use crate::disk::{Disk, is_full};
+use crate::error::{Damage, OpenError};
+use crate::map::{DamagedBatch, LogMap};
+use crate::mark::{Mark, MarkedPlace};
+use crate::prepare::prepare_at_once;
+use crate::record::extent_max;
+use crate::repair;
+use crate::replay::Replay;
+use crate::scan::Corruption;
+use crate::sector::Stamp;
+use crate::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name, write_zeros};
+use crate::slots::SlotsFound;
+use crate::snapshot::{FoundSnapshots, LoadedState, SnapshotAbout};
+use crate::wal::WalSettings;
 
 /// The index of a Members entry, and its content.
 type MembersEntry = (LogIndex, Arc<Members>);

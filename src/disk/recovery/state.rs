@@ -13,12 +13,12 @@
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryId, LogIndex};
 
-use super::super::error::{Damage, OpenError, WITHOUT_SNAPSHOT, WITHOUT_SNAPSHOT_ALONE};
-use super::super::map::LogOrigin;
-use super::super::scan::Corruption;
-use super::super::segment::WAL_DIR;
-use super::super::snapshot::{FoundSnapshots, SNAPSHOT_DIR};
 use super::Judged;
+use crate::error::{Damage, OpenError, WITHOUT_SNAPSHOT, WITHOUT_SNAPSHOT_ALONE};
+use crate::map::LogOrigin;
+use crate::scan::Corruption;
+use crate::segment::WAL_DIR;
+use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR};
 
 impl Judged {
     /// Loads the state, and lets the log begin where the oldest snapshot ends. `None`: there is no snapshot, or no sound

@@ -6,12 +6,12 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 use raftkv_base::{ClusterId, EntryId, LogIndex};
 
-use super::super::disk::Disk;
-use super::super::error::{Damage, OpenError};
-use super::super::reader::LogReader;
-use super::super::snapshot::{LoadedState, SNAPSHOT_DIR};
-use super::super::wal::WalSettings;
 use super::{Found, ReadSoFar, check_never_used, missing_term};
+use crate::disk::Disk;
+use crate::error::{Damage, OpenError};
+use crate::reader::LogReader;
+use crate::snapshot::{LoadedState, SNAPSHOT_DIR};
+use crate::wal::WalSettings;
 
 /// What a stopped node has stored.
 pub struct StoredLog {

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 use raftkv_kv::{AnnexCursor, Frozen};
 
-use super::super::sector::BLOCK_BYTES;
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, put_item, put_record, record_bytes, seal_chunk,
 };
+use crate::sector::BLOCK_BYTES;
 
 /// A state of which the next chunks are still to be made. Each chunk frees its records.
 #[derive(Debug)]
@@ -108,8 +108,8 @@ mod tests {
     use raftkv_kv::Store;
     use smallvec::smallvec;
 
-    use super::super::format::{ChunkContent, ChunkSequence};
     use super::*;
+    use crate::snapshot::format::{ChunkContent, ChunkSequence};
 
     /// The keys in the chunks of a state, and the number of chunks.
     fn keys(store: &Store, prefix: &'static str) -> (Vec<String>, usize) {

@@ -3,12 +3,12 @@
 
 use raftkv_base::EntryId;
 
-use super::super::disk::Disk;
-use super::super::error::{Damage, OpenError};
 use super::SNAPSHOT_DIR;
 use super::format::{HEAD_OFFSETS, SnapshotAbout};
 use super::names::NamedSnapshot;
 use super::read::{Check, ChunkReader, WRONG_DIGEST, read_head_copy};
+use crate::disk::Disk;
+use crate::error::{Damage, OpenError};
 
 /// The content of a snapshot file.
 #[derive(Clone, Debug)]

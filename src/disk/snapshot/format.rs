@@ -44,9 +44,9 @@ use raftkv_base::limits::{KEY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, VALUE_BYTES_M
 use raftkv_base::{EntryId, LogIndex, Members, RecordParts, Revision, Term};
 use raftkv_kv::{BadRecord, Frozen};
 
-use super::super::map::LogOrigin;
-use super::super::record::BatchSummary;
-use super::super::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
+use crate::map::LogOrigin;
+use crate::record::BatchSummary;
+use crate::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
 
 /// The places of the two copies of the head.
 pub(super) const HEAD_OFFSETS: [u64; 2] = [0, BLOCK_BYTES];

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{ClusterId, EntryId, LogIndex, Members};
 
-use super::super::disk::Disk;
-use super::super::error::{Damage, FOREIGN_SNAPSHOT, OpenError, WITHOUT_SNAPSHOT};
-use super::super::map::LogOrigin;
-use super::super::segment::{FIRST_SEQUENCE, WAL_DIR};
 use super::SNAPSHOT_DIR;
 use super::format::{HEAD_OFFSETS, Head, SnapshotAbout};
 use super::load::Loading;
 use super::names::{NamedSnapshot, snapshot_name};
 use super::read::{ChunkReader, read_about, read_head};
 use super::remake::{remake_head, segments_on_disk};
+use crate::disk::Disk;
+use crate::error::{Damage, FOREIGN_SNAPSHOT, OpenError, WITHOUT_SNAPSHOT};
+use crate::map::LogOrigin;
+use crate::segment::{FIRST_SEQUENCE, WAL_DIR};
 
 #[derive(Default)]
 pub(in super::super) struct FoundSnapshots {

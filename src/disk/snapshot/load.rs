@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 use raftkv_base::{EntryId, Revision};
 use raftkv_kv::{RecordBatch, StoreBuilder};
 
-use super::super::disk::Disk;
-use super::super::error::{Damage, OpenError};
 use super::LoadedState;
 use super::format::{ChunkContent, SnapshotAbout, Unreadable, check_count, read_chunk};
 use super::read::{ChunkReader, WRONG_DIGEST, read_about, refusal};
+use crate::disk::Disk;
+use crate::error::{Damage, OpenError};
 
 /// A file gets a thread for each part of this size. A smaller file needs less time than an election.
 const THREAD_BYTES_MIN: u64 = 16 * 1024 * 1024;
@@ -214,10 +214,10 @@ mod tests {
     use raftkv_kv::Store;
     use smallvec::smallvec;
 
-    use super::super::ChunkMaker;
-    use super::super::format::HEAD_BYTES;
     use super::*;
     use crate::MemoryDisk;
+    use crate::snapshot::ChunkMaker;
+    use crate::snapshot::format::HEAD_BYTES;
 
     /// A state with a history, and a file of more than 20 chunks with it.
     fn state_and_file() -> (Store, Vec<u8>) {

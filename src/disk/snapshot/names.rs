@@ -60,8 +60,8 @@ impl NamedSnapshot {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::map::LogOrigin;
     use super::*;
+    use crate::map::LogOrigin;
 
     #[test]
     fn a_name_says_where_the_snapshot_ends_and_which_batches_count() {

@@ -7,15 +7,15 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryId, RecordParts};
 use raftkv_kv::Digest;
 
-use super::super::disk::{Disk, DiskFile};
-use super::super::error::{Damage, OpenError};
-use super::super::sector::BLOCK_BYTES;
-use super::super::window::unreadable;
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkContent, ChunkSequence, HEAD_BYTES, HEAD_OFFSETS, Head, SnapshotAbout, Unreadable,
     chunk_extent, payload_bytes,
 };
 use super::names::{NamedSnapshot, snapshot_name};
+use crate::disk::{Disk, DiskFile};
+use crate::error::{Damage, OpenError};
+use crate::sector::BLOCK_BYTES;
+use crate::window::unreadable;
 
 /// The damage of a file whose chunks are sound, but not its content.
 pub(in super::super) const WRONG_DIGEST: &str = "its records have another digest than the state had";

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use raftkv_base::{EntryId, LogIndex};
 use raftkv_raft::SnapshotPart;
 
-use super::super::disk::{Disk, DiskFile};
-use super::super::error::OpenError;
-use super::super::sector::AlignedBuffer;
-use super::super::segment::overwrite;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
 use super::read::{Check, ChunkReader, WRONG_DIGEST, read_about};
 use super::{SNAPSHOT_DIR, Snapshot, create_folder, snapshot_name, write_head};
+use crate::disk::{Disk, DiskFile};
+use crate::error::OpenError;
+use crate::sector::AlignedBuffer;
+use crate::segment::overwrite;
 
 fn received_name(last: LogIndex) -> String {
     format!("{SNAPSHOT_DIR}/{:016x}.received.new", last.0)

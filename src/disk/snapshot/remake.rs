@@ -13,14 +13,14 @@ use std::io;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryId, LogIndex};
 
-use super::super::disk::Disk;
-use super::super::error::OpenError;
-use super::super::map::LogOrigin;
-use super::super::scan;
-use super::super::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, Segment, WAL_DIR, sequence_of};
-use super::super::window::Window;
 use super::format::Head;
 use super::names::NamedSnapshot;
+use crate::disk::Disk;
+use crate::error::OpenError;
+use crate::map::LogOrigin;
+use crate::scan;
+use crate::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, Segment, WAL_DIR, sequence_of};
+use crate::window::Window;
 
 /// `before` is the head of the snapshot before this one, if there is one. `None`: the head can't be made again.
 pub(super) fn remake_head(

@@ -12,12 +12,12 @@ use std::io;
 
 use raftkv_base::EntryId;
 
-use super::super::disk::is_full;
-use super::super::error::{Damage, OpenError};
-use super::super::scrub::ScrubStep;
 use super::format::HEAD_OFFSETS;
 use super::read::{Check, ChunkReader, WRONG_DIGEST, read_head_copy};
 use super::{Snapshot, Snapshots, sync_names};
+use crate::disk::is_full;
+use crate::error::{Damage, OpenError};
+use crate::scrub::ScrubStep;
 
 /// One pass over all snapshots that the node has when the pass begins.
 pub struct SnapshotScrub {

@@ -19,13 +19,13 @@ use raftkv_base::api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_kv::Frozen;
 
-use super::super::disk::{Disk, DiskFile};
-use super::super::map::LogMap;
-use super::super::sector::AlignedBuffer;
 use super::chunks::ChunkMaker;
 use super::format::{HEAD_BYTES, Head, SnapshotAbout};
 use super::read::{Check, ChunkReader};
 use super::{SNAPSHOT_DIR, Snapshot, create_folder, sync_names, write_head};
+use crate::disk::{Disk, DiskFile};
+use crate::map::LogMap;
+use crate::sector::AlignedBuffer;
 
 /// The result of a step.
 #[derive(Debug, PartialEq, Eq)]

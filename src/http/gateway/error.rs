@@ -3,7 +3,7 @@
 use raftkv_etcd::{CallError, Code};
 use serde_json::{Value, json};
 
-use super::super::response::HttpResponse;
+use crate::response::HttpResponse;
 
 fn http_status(code: Code) -> u16 {
     match code {

@@ -11,7 +11,7 @@ use raftkv_etcd::CallError;
 use raftkv_etcd::schema::{FieldDescriptor, FieldType, MessageDescriptor};
 use serde_json::{Deserializer, Map, Value};
 
-use super::super::transaction::has_too_many_values;
+use crate::transaction::has_too_many_values;
 
 /// The messages of a call, which follow each other in the body.
 pub fn encode_all(body: &[u8], message: &MessageDescriptor, count_max: usize) -> Result<Vec<Bytes>, CallError> {

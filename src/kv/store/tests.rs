@@ -6,8 +6,8 @@ use bytes::Bytes;
 use raftkv_base::views::OperationView;
 use raftkv_base::{Random, Scan};
 
-use super::super::view::KEY_OVERHEAD_BYTES;
 use super::*;
+use crate::view::KEY_OVERHEAD_BYTES;
 use crate::{Page, RevisionError, StoreBuilder};
 
 fn bytes(text: &str) -> Bytes {

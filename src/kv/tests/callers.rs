@@ -10,8 +10,8 @@ use raftkv_base::{
     Envelope, Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseId, LeaseResult, Lifetime, NewEnd, Routine,
 };
 
-use super::super::{Barred, PendingEffects, ScriptDraft, ScriptEffects};
 use super::*;
+use crate::{Barred, PendingEffects, ScriptDraft, ScriptEffects};
 
 pub fn routine(root: impl Into<Instruction>) -> Command {
     CommandKind::Routine(Routine::new(root.into()).into()).into()

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use raftkv_base::limits::FRAME_BYTES_MAX;
 use raftkv_base::{Change, Found, Instruction, KeyRange, Random, Routine, Watch, WatchPoll};
 
-use super::super::RevisionError;
 use super::*;
+use crate::RevisionError;
 
 fn watched(store: &Store, watch: Watch) -> Result<Vec<Change>, RevisionError> {
     let (mut poll, mut changes) = (

@@ -5,8 +5,8 @@ use std::time::Duration;
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX};
 use raftkv_base::{LeaseCommand, LeaseId, LeaseResult, Lifetime};
 
-use super::super::TransactionError;
 use super::*;
+use crate::TransactionError;
 
 fn run(store: &mut Store, command: LeaseCommand) -> Result<LeaseResult, TransactionError> {
     match store.apply(&CommandKind::Lease { command, after: SessionId(0) }.into()) {

@@ -2,11 +2,11 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::super::fields::{Fields, Measured, Message, Reader};
-use super::super::generated::raft_message::Type;
-use super::super::watches::page_to_proto;
 use super::{encode_frame, transactions};
 use crate::api::{ActionResult, Found, Leader, Outcome, Reply};
+use crate::protobuf::fields::{Fields, Measured, Message, Reader};
+use crate::protobuf::generated::raft_message::Type;
+use crate::protobuf::watches::page_to_proto;
 use crate::{ChangePage, NodeId, PageForm, RecordParts, Revision};
 
 struct ReplyMessage<R> {

@@ -4,12 +4,12 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::super::fields::{Fields, Measured, Message, Reader, write_over};
-use super::super::frame::FRAME_HEADER_BYTES;
-use super::super::routines::{SimpleRoutine, decode_simple};
 use super::answers::{GetDone, encode_done};
 use super::transactions::{self, ConditionOn};
 use super::{client_request, if_not_leading};
+use crate::protobuf::fields::{Fields, Measured, Message, Reader, write_over};
+use crate::protobuf::frame::FRAME_HEADER_BYTES;
+use crate::protobuf::routines::{SimpleRoutine, decode_simple};
 use crate::{NodeId, Record, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite};
 
 /// The request in the first frame of `input`, if the frame is complete and the request is simple.

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::super::fields::{Fields, Message, Reader};
 use super::answers::{DeleteDone, PutDone};
 use super::operation;
 use crate::Revision;
 use crate::api::{Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult};
+use crate::protobuf::fields::{Fields, Message, Reader};
 
 /// Whether this file can write the transaction.
 pub fn is_frequent(transaction: &Transaction) -> bool {

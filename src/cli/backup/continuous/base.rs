@@ -10,13 +10,13 @@ use std::thread::{self, JoinHandle};
 
 use raftkv_disk::{ImageError, ImageKind, ImageReader};
 
-use super::super::Backup;
-use super::super::copy::{Begun, Failure};
-use super::super::crypt::{self, Encryption, Keyring};
-use super::super::file::Refusal;
-use super::super::inventory::Fingerprint;
-use super::super::service::read_back;
 use super::catalog::{Catalog, Part, PartKind};
+use crate::backup::copy::{Begun, Failure};
+use crate::backup::crypt::{Encryption, Keyring};
+use crate::backup::file::Refusal;
+use crate::backup::inventory::Fingerprint;
+use crate::backup::service::read_back;
+use crate::backup::{Backup, crypt};
 use crate::input::interrupt::Interrupt;
 use crate::output::new_file::{IfExists, NewFile};
 

@@ -15,8 +15,8 @@ use std::time::{Duration, SystemTime};
 use raftkv_base::LogIndex;
 use raftkv_clock::unix_ms;
 
-use super::super::file::Refusal;
-use super::super::names;
+use crate::backup::file::Refusal;
+use crate::backup::names;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartKind {

@@ -38,9 +38,9 @@ use raftkv_base::packing::{Pack, Unpacker};
 use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex, Revision, Term};
 use raftkv_disk::sync_directory;
 
-use super::super::crypt::stream::{self, Head};
-use super::super::crypt::{Encryption, Keyring, wrong_key};
-use super::super::inventory::Fingerprint;
+use crate::backup::crypt::stream::Head;
+use crate::backup::crypt::{Encryption, Keyring, stream, wrong_key};
+use crate::backup::inventory::Fingerprint;
 
 const MAGIC: &[u8; 8] = b"raftkvCH";
 const VERSION: u32 = 1;
@@ -335,8 +335,8 @@ fn number_at(bytes: &[u8], at: usize) -> u32 {
 mod tests {
     use orion::aead::SecretKey;
 
-    use super::super::super::crypt::Key;
     use super::*;
+    use crate::backup::crypt::Key;
 
     const START: FileStart = FileStart {
         cluster: ClusterId(7),

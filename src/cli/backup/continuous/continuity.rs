@@ -1,9 +1,9 @@
 //! Reads how far the files of a chain reach, without building a state.
 
-use super::super::crypt::Keyring;
 use super::base::OpenBase;
 use super::catalog::{Part, without_base};
 use super::changes::ChangesReader;
+use crate::backup::crypt::Keyring;
 
 /// Checks that the last base of `chain` is sound, and that the changes lead from it to the last file.
 pub fn check_since_last_base(chain: &[Part], keyring: &mut Keyring) -> Result<(), String> {

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use raftkv_base::api::LogPage;
 use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex};
 
-use super::super::crypt::{Encryption, Keyring};
-use super::super::inventory::Inventory;
 use super::catalog::{Catalog, Namer, Part, PartKind};
 use super::changes::{ChangesError, ChangesReader, ChangesWriter, Checkpoint, FileStart, StoredPage};
+use crate::backup::crypt::{Encryption, Keyring};
+use crate::backup::inventory::Inventory;
 
 pub struct ChangesJournal {
     pub namer: Namer,

@@ -4,9 +4,8 @@
 //! early enough.
 
 use std::collections::VecDeque;
-use std::fmt;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use raftkv_base::protobuf::LoggedCommand;
 use raftkv_base::{ClusterId, CommandKind, Entry, EntryId, EntryKind, LogIndex, Members, Revision};
@@ -15,11 +14,11 @@ use raftkv_kv::Store;
 use raftkv_server::node::replica::{Results, apply};
 use serde_json::{Value, json};
 
-use super::super::crypt::Keyring;
-use super::super::file::Refusal;
 use super::base::OpenBase;
 use super::catalog::Part;
 use super::changes::{ChangesError, ChangesReader, StoredPage};
+use crate::backup::crypt::Keyring;
+use crate::backup::file::Refusal;
 use crate::input::interrupt;
 use crate::output::progress::Progress;
 use crate::when::local_date;

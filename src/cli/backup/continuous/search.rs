@@ -8,14 +8,14 @@ use std::path::Path;
 use raftkv_base::Revision;
 use raftkv_kv::Store;
 
-use super::super::crypt::{KeyArgs, Keyring};
-use super::super::file::Refusal;
 use super::base::OpenBase;
 use super::catalog::{Catalog, Part, without_base};
 use super::changes::ChangesReader;
 use super::continuity::last_date_ms;
 use super::lost_access::AccessSummary;
 use super::replay::{ChainReplay, Goal, Position, RestorePoint, Stop};
+use crate::backup::crypt::{KeyArgs, Keyring};
+use crate::backup::file::Refusal;
 use crate::input::interrupt;
 use crate::output::complain;
 use crate::when::{When, local_date};

@@ -5,12 +5,12 @@ use std::path::Path;
 use raftkv_base::{ClusterId, counted};
 use serde_json::{Value, json};
 
-use super::super::crypt::{KeyArgs, Keyring};
-use super::super::file::Refusal;
 use super::base::OpenBase;
 use super::catalog::{Catalog, Part, without_base};
 use super::replay::{ChainReplay, Goal, RestorePoint, Stop};
 use crate::Exit;
+use crate::backup::crypt::{KeyArgs, Keyring};
+use crate::backup::file::Refusal;
 use crate::output::{emit, emit_json};
 
 /// Every moment from `from` to `to` can be restored.

@@ -127,8 +127,8 @@ pub fn special_role(list: &MemberList, id: NodeId) -> Option<&'static str> {
 mod tests {
     use raftkv_base::LogIndex;
 
-    use super::super::super::status::tests::status;
     use super::*;
+    use crate::cluster::status::tests::status;
 
     fn member(id: u32, role: MemberRole, matched: u64) -> MemberStatus {
         let id = NodeId::new(id).unwrap();

@@ -21,8 +21,8 @@
 use std::io::{Read, Seek, SeekFrom};
 use std::ops::RangeInclusive;
 
-use super::super::read::ImageError;
 use super::damaged;
+use crate::image::read::ImageError;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;

@@ -37,9 +37,9 @@ use schema::{ChangeKind, KeyValue, Lease};
 use sort::{Put, Run, SORT_BYTES_MAX, Sorter};
 use users::ConvertedUsers;
 
-use super::super::snapshot::{ChunkSink, SnapshotAbout};
 use super::head::ImageHead;
 use super::read::ImageError;
+use crate::snapshot::{ChunkSink, SnapshotAbout};
 
 /// Most bytes of a key that a message shows.
 const SHOWN_KEY_BYTES_MAX: usize = 200;

@@ -18,10 +18,10 @@ use prost::Message;
 use raftkv_base::limits::LEASES_MAX;
 use raftkv_base::{LeaseId, RecordParts, Revision};
 
-use super::super::super::sector::be_u64;
-use super::super::read::ImageError;
 use super::bolt::{Bucket, Database, Extent};
 use super::damaged;
+use crate::image::read::ImageError;
+use crate::sector::be_u64;
 
 const REVISION_BYTES: usize = 17;
 /// etcd's clients read revisions as signed numbers, so the new cluster needs room above the snapshot.

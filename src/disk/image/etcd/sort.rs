@@ -14,9 +14,9 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use raftkv_base::LeaseId;
 use raftkv_base::limits::KEY_BYTES_MAX;
 
-use super::super::super::sector::be_u64;
 use super::Workspace;
 use super::bolt::Extent;
+use crate::sector::be_u64;
 
 /// The memory for changes that are in no run yet. Reached: they become a run.
 pub(super) const SORT_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -9,10 +9,10 @@ use raftkv_auth::{Access, ROOT};
 use raftkv_base::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule, Secret};
 use raftkv_base::{KeyRange, counted};
 
-use super::super::read::ImageError;
 use super::bolt::Database;
 use super::schema::{self, KeyPermission, Role, User};
 use super::shown;
+use crate::image::read::ImageError;
 
 const IS_ON: &str = "authentication stays on: the nodes need certificates unless all are on loopback, and a user that compacts, \
                      such as that of kube-apiserver, needs the role compact (raftkv manual users)";

@@ -82,8 +82,8 @@ mod tests {
     use raftkv_kv::Store;
     use raftkv_raft::Persist;
 
-    use super::super::snapshotting::FrozenState;
     use super::*;
+    use crate::node::background::snapshotting::FrozenState;
     use crate::node::replica::testing::{Nowhere, members, noop};
 
     #[test]

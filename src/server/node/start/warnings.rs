@@ -101,8 +101,8 @@ fn about_a_new_cluster(settings: &Settings) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::bootstrap;
     use super::*;
+    use crate::node::start::bootstrap;
 
     fn settings(peers: &[(u32, &str)]) -> Settings {
         let id = |id| NodeId::new(id).unwrap();

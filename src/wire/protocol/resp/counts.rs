@@ -242,8 +242,8 @@ impl PeerCounts {
 
 #[cfg(test)]
 mod tests {
-    use super::super::channels::{Channels, Place};
     use super::*;
+    use crate::protocol::resp::channels::{Channels, Place};
     use crate::testing::FROM;
 
     #[derive(Default)]

@@ -8,11 +8,11 @@ use raftkv_base::limits::{KEY_BYTES_MAX, LEASES_MAX, VALUE_BYTES_MAX};
 use raftkv_kv::{Store, StoreBuilder};
 use writer::{BoltFile, Etcd, PAGE_BYTES, branch, bucket, leaf, revision_key, seal_meta};
 
-use super::super::super::sector::BLOCK_BYTES;
-use super::super::super::snapshot::{CHUNK_HEADER_BYTES, ChunkContent, chunk_extent};
-use super::super::{ImageReader, records_of_chunk};
 use super::bolt::DEPTH_MAX;
 use super::*;
+use crate::image::{ImageReader, records_of_chunk};
+use crate::sector::BLOCK_BYTES;
+use crate::snapshot::{CHUNK_HEADER_BYTES, ChunkContent, chunk_extent};
 
 #[derive(Default)]
 struct InMemory {

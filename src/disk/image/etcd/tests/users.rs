@@ -3,8 +3,8 @@
 use prost::Message;
 use raftkv_base::access::{AccessMode, Need, Permission, Power, Right};
 
-use super::super::schema::{KeyPermission, Role, User};
 use super::*;
+use crate::image::etcd::schema::{KeyPermission, Role, User};
 
 fn hash(cost: u32) -> String {
     format!("$2a${cost}${}", "a".repeat(53))

@@ -6,12 +6,12 @@ use raftkv_base::api::{ErrorCode, ImageChunk, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Term};
 use raftkv_raft::{Body, DiskEvent};
 
-use super::super::testing::{Rig, link_up, node, noop};
 use super::snapshot_requests::following;
 use super::snapshots::without_state;
 use super::{code, read_index_token, replies};
 use crate::net::{FromNet, ToNet};
 use crate::node::background::NodeRequest;
+use crate::node::replica::testing::{Rig, link_up, node, noop};
 use crate::node::replica::{Effects, MemoryUse};
 
 fn ask(rig: &mut Rig) -> Effects {

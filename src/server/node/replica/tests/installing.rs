@@ -4,9 +4,9 @@ use bytes::Bytes;
 use raftkv_base::{LogIndex, Term};
 use raftkv_raft::{Body, EntryId, SnapshotPart};
 
-use super::super::testing::{Rig, link_up};
 use super::problems::{no_leader, status};
 use super::snapshots::{asked, without_state};
+use crate::node::replica::testing::{Rig, link_up};
 
 fn first_half() -> Body {
     let last = EntryId { index: LogIndex(9), term: Term(2) };

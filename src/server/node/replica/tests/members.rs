@@ -7,9 +7,9 @@ use raftkv_base::api::{MemberChange, Request};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_raft::Body;
 
-use super::super::testing::{Rig, instance, link_up_with, node};
 use crate::net::FromNet;
 use crate::node::replica::Effects;
+use crate::node::replica::testing::{Rig, instance, link_up_with, node};
 
 /// A leader that has just appended node 6 as a learner, and the effects of that turn. The entry is not committed.
 fn with_learner() -> (Rig, Effects) {

@@ -7,9 +7,9 @@ use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::{ClusterId, EntryKind, HardState, LogIndex, Operation, Shortage, Space, Term};
 use raftkv_raft::{Absence, Body, DiskEvent, EntryId, LogDamage, LogTail, Message, MissingEntry, Recovered};
 
-use super::super::testing::{Rig, config, entry, get, instance, link_up, members, node, noop, put};
 use super::{code, replies};
 use crate::net::{FromNet, ToNet};
+use crate::node::replica::testing::{Rig, config, entry, get, instance, link_up, members, node, noop, put};
 use crate::node::replica::{Effects, Replica, ReplicaConfig};
 
 /// The error for a write that was refused, or `None`.

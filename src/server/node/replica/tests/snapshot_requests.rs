@@ -9,7 +9,6 @@ use raftkv_base::{EntryKind, LogIndex, Moment, Revision};
 use raftkv_disk::Pace;
 use raftkv_raft::DiskEvent;
 
-use super::super::testing::{Rig, entry, link_up, noop};
 use super::snapshots::two_snapshots;
 use super::{code, replies};
 use crate::net::ToNet;
@@ -18,6 +17,7 @@ use crate::node::background::snapshotting::{EndedSnapshot, Snapshotting};
 use crate::node::consensus::ConsensusEvent;
 use crate::node::exits::Exits;
 use crate::node::replica::Effects;
+use crate::node::replica::testing::{Rig, entry, link_up, noop};
 use crate::node::wal::WalEvent;
 
 /// Node 2 leads term 2, the members can read snapshots, and entries 2 to 4 are applied.

@@ -14,10 +14,10 @@ use raftkv_raft::{
     SnapshotPart, StateDigest,
 };
 
-use super::super::testing::{Rig, entry, get, members, node, noop, put};
 use super::{read_here, read_index_token, replies};
 use crate::net::ToNet;
 use crate::node::replica::Effects;
+use crate::node::replica::testing::{Rig, entry, get, members, node, noop, put};
 
 fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: LogIndex(index), term: Term(term) }

@@ -95,9 +95,9 @@ impl Replica {
 mod tests {
     use raftkv_raft::Body;
 
-    use super::super::tests::{commit, delete, is_taken, leader, put, report};
     use super::*;
     use crate::node::replica::testing::Rig;
+    use crate::node::replica::writes::budget::tests::{commit, delete, is_taken, leader, put, report};
 
     fn is_raised(rig: &mut Rig) -> bool {
         rig.tick();

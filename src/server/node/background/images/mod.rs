@@ -18,8 +18,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::OperationProgress;
-use raftkv_base::api::{Error, ErrorCode, ImageChunk, Outcome};
+use raftkv_base::api::{Error, ErrorCode, ImageChunk, OperationProgress, Outcome};
 use raftkv_base::limits::IMAGES_MAX;
 use raftkv_base::{LogIndex, Moment, Revision};
 use raftkv_client::Image;

@@ -11,8 +11,8 @@ use yaml_rust2::{Yaml, YamlLoader};
 use crate::common::secluded;
 use crate::common::site::{Site, eventually};
 
-const COMPOSE: &str = include_str!("../../tools/packaging/compose.yaml");
-const KUBERNETES: &str = include_str!("../../tools/packaging/kubernetes.yaml");
+const COMPOSE: &str = include_str!("../../../tools/packaging/compose.yaml");
+const KUBERNETES: &str = include_str!("../../../tools/packaging/kubernetes.yaml");
 const NAMESPACE: &str = "shop";
 
 /// The text of a string or a number.

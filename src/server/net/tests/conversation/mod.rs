@@ -10,9 +10,9 @@ use raftkv_base::api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::limits::{LINE_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::{CloseReason, Operation, Random, Revision};
 
-use super::super::limits::Memory;
-use super::super::{Admission, Asked, Conversation, NetLimits, OtherSide};
 use super::{Store, node_id, put_done, value};
+use crate::net::limits::Memory;
+use crate::net::{Admission, Asked, Conversation, NetLimits, OtherSide};
 
 struct Talk {
     conversation: Conversation,

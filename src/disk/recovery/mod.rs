@@ -342,9 +342,9 @@ mod tests {
     use raftkv_base::{Entry, EntryId, EntryKind, HardState, PersistSeq};
     use raftkv_raft::Persist;
 
-    use super::super::segment::FIRST_SEQUENCE;
-    use super::super::{MemoryDisk, Wal};
     use super::*;
+    use crate::segment::FIRST_SEQUENCE;
+    use crate::{MemoryDisk, Wal};
 
     pub(super) fn settings() -> WalSettings {
         WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() }

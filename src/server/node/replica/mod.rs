@@ -67,6 +67,11 @@ use raftkv_kv::{Frozen, Store};
 use raftkv_raft::{DiskEvent, Health, Input, Outputs, Raft, StateDigest};
 use refusal_report::RefusalReport;
 use requests::about_node::NodeRequests;
+use requests::admit::Admitted;
+use requests::in_progress::{Expired, PendingReads, Waiting};
+pub(crate) use requests::in_progress::{Waiter, Whereabouts};
+use requests::leaderless::queue::LeaderlessQueue;
+use requests::reply;
 use scripts::Scripts;
 use snapshots::SnapshotRequests;
 pub use snapshots::catching_up::LogGrowth;
@@ -77,7 +82,9 @@ use time::cluster_clock::ClusterClock;
 use time::expiry::Expiring;
 use time::outage::Outage;
 use time::trimming::Trimming;
+use watches::polls::Polls;
 use watches::watched_entries::WatchedEntries;
+pub use writes::apply::{ApplyError, Results, apply};
 use writes::budget::Budget;
 pub use writes::budget::MemoryUse;
 use writes::copies::UnappliedCopies;
@@ -89,13 +96,6 @@ use super::scripts::ScriptJob;
 use crate::audit::AuditEvent;
 use crate::net::{FromNet, KnownMembers, ToNet};
 use crate::reads::Served;
-use requests::admit::Admitted;
-use requests::in_progress::{Expired, PendingReads, Waiting};
-pub(crate) use requests::in_progress::{Waiter, Whereabouts};
-use requests::leaderless::queue::LeaderlessQueue;
-use requests::reply;
-use watches::polls::Polls;
-pub use writes::apply::{ApplyError, Results, apply};
 
 #[derive(Debug)]
 pub struct ReplicaConfig {

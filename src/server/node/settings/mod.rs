@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::scripts::NewInterpreter;
-use crate::audit::{AuditScope, AuditSink};
 use raftkv_base::access::Secret;
 use raftkv_base::{InstanceId, Members, NodeId, limits as bounds};
 use raftkv_tls::{TlsFiles, TlsMode};
 
+use super::scripts::NewInterpreter;
+use crate::audit::{AuditScope, AuditSink};
 use crate::net::NetLimits;
 
 /// All settings of a node. Both the command line and programs that embed a node create this struct.
