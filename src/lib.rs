@@ -196,22 +196,24 @@
 
 /// Ids, revisions and limits.
 pub mod base {
-    #[doc(hidden)]
-    pub use raftkv_base::*;
     #[doc(inline)]
-    pub use raftkv_base::{
-        LeaseId, LogIndex, NodeId, Operation, Revision, Role, SessionId, Stage, Term, Value, Written, limits,
-    };
+    pub use raftkv_api::{Operation, Value, Written};
+    #[doc(inline)]
+    pub use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, Role, SessionId, Stage, Term, limits};
+    #[doc(hidden)]
+    pub use {raftkv_api as api, raftkv_api::*, raftkv_base::*};
 }
 
-#[doc(hidden)]
-pub use raftkv_base::guard;
+#[doc(inline)]
+pub use raftkv_api as api;
 /// A client needs only the frames.
 #[cfg(not(feature = "node"))]
 #[doc(hidden)]
-pub use raftkv_base::protobuf as wire;
+pub use raftkv_api::protobuf as wire;
 #[doc(inline)]
-pub use raftkv_base::{VERSION, api};
+pub use raftkv_base::VERSION;
+#[doc(hidden)]
+pub use raftkv_base::guard;
 #[doc(inline)]
 pub use raftkv_client as client;
 #[doc(inline)]
@@ -228,7 +230,8 @@ pub use {raftkv_cli as cli, raftkv_http as http};
 #[cfg(feature = "node")]
 #[doc(hidden)]
 pub use {
-    raftkv_disk as disk, raftkv_kv as kv, raftkv_raft as raft,
-    raftkv_server::{metrics, net, reads, threads},
-    raftkv_wire as wire,
+    raftkv_disk as disk, raftkv_kv as kv, raftkv_metrics as metrics, raftkv_net as net, raftkv_raft as raft,
+    raftkv_redis as redis, raftkv_replica as replica,
+    raftkv_shared::{events, reads},
+    raftkv_threads as threads, raftkv_wire as wire,
 };

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_base::access::AccessRefusal::{self, *};
-use raftkv_base::access::limits::*;
-use raftkv_base::access::{AccessChange, AccessMode, Caller, Home, NewUser, Power, Quota, Rule, Secret, UserId};
+use raftkv_api::access::AccessRefusal::*;
+use raftkv_api::access::limits::*;
+use raftkv_api::access::{
+    AccessChange, AccessMode, AccessRefusal, Caller, Home, NewUser, Power, Quota, Rule, Secret, UserId,
+};
 
 use crate::items::{self, ItemKey};
 use crate::rights::{BUILT_IN_ROLES, ROOT, RoleKeys, SCRIPTS};

@@ -1,9 +1,8 @@
 //! The sentences of refusals. Each names the user, the operation and the missing right. It shows only keys that the client has
 //! named, and shows them as the client has.
 
-use raftkv_base::KeyRange;
-use raftkv_base::access::{Caller, Home, Need, Permission, Power, Right, UserId};
-use raftkv_base::api::{Error, ErrorCode};
+use raftkv_api::access::{Caller, Home, Need, Permission, Power, Right, UserId};
+use raftkv_api::{Error, ErrorCode, KeyRange};
 
 use crate::judge::LeaseFacts;
 use crate::rights::Rights;

@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_base::access::limits::{ACCESS_BYTES_MAX, ROLE_RULES_MAX, USER_ROLES_MAX, USER_TOKENS_MAX};
-use raftkv_base::access::{
+use raftkv_api::access::limits::{ACCESS_BYTES_MAX, ROLE_RULES_MAX, USER_ROLES_MAX, USER_TOKENS_MAX};
+use raftkv_api::access::{
     AccessMode, AccessRefusal, Caller, Home, PackAccess, Quota, Rule, Secret, UnpackAccess, UserId,
 };
-use raftkv_base::packing::{Pack, Unpacker};
+use raftkv_api::packing::{Pack, Unpacker};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::rights::RoleKeys;

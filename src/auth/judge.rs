@@ -1,9 +1,9 @@
 //! The one check of permissions.
 
-use raftkv_base::access::{AccessMode, Caller, LeaseUse, Need, Needs, Permission, Power, Right, UserId};
-use raftkv_base::api::Error;
+use raftkv_api::access::{AccessMode, Caller, LeaseUse, Need, Needs, Permission, Power, Right, UserId};
+use raftkv_api::{Error, KeyRange};
+use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{KeyRange, LeaseId};
 
 use crate::denial;
 use crate::rights::{KeyUse, Rights};

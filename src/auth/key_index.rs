@@ -4,7 +4,7 @@
 //! Each key and each bound counts as its *mark*: 64 bits of its head, after the bits that all bounds share. A lesser mark means a
 //! lesser key.
 
-use raftkv_base::KeyRange;
+use raftkv_api::KeyRange;
 
 const HEAD_BYTES: usize = size_of::<u128>();
 

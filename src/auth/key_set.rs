@@ -1,6 +1,6 @@
 //! The keys on which a role has one permission.
 
-use raftkv_base::KeyRange;
+use raftkv_api::KeyRange;
 
 use crate::key_index::KeyIndex;
 

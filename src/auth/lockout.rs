@@ -1,7 +1,7 @@
 //! Finds the changes after which nobody could log in with the role root. Only a leader asks, before the log. `apply` accepts these
 //! changes, as it always has.
 
-use raftkv_base::access::{AccessChange, AccessMode, Caller};
+use raftkv_api::access::{AccessChange, AccessMode, Caller};
 
 use crate::rights::ROOT;
 use crate::state::Access;

@@ -25,9 +25,9 @@ use core::net::{IpAddr, Ipv6Addr};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
+use raftkv_api::access::{Caller, Secret};
 use raftkv_base::Moment;
-use raftkv_base::access::limits::PASSWORD_BYTES_MAX;
-use raftkv_base::access::{Caller, Secret};
 
 use crate::rights::ROOT;
 use crate::secrets::{self, DECOY_HASH};

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_base::access::limits::QUOTAS_MAX;
-use raftkv_base::access::{AccessRefusal, Quota, QuotaInfo};
+use raftkv_api::access::limits::QUOTAS_MAX;
+use raftkv_api::access::{AccessRefusal, Quota, QuotaInfo};
 
 #[derive(Debug, Default)]
 pub struct Quotas(BTreeMap<Bytes, Account>);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_api::access::UserId;
+use raftkv_api::{Error, ErrorCode};
 use raftkv_base::Moment;
-use raftkv_base::access::UserId;
-use raftkv_base::api::{Error, ErrorCode};
 
 use crate::rights::Rights;
 

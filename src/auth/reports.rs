@@ -1,8 +1,8 @@
 //! Answers the questions about users, roles and quotas. No answer holds a hash or a token.
 
 use bytes::Bytes;
-use raftkv_base::KeyRange;
-use raftkv_base::access::{
+use raftkv_api::KeyRange;
+use raftkv_api::access::{
     AccessQuery, AccessRefusal, AccessReport, AccessStatus, Caller, Home, Need, Permission, Right, RoleInfo, Rule,
     UserInfo,
 };

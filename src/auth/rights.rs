@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use raftkv_base::KeyRange;
-use raftkv_base::access::{Home, Permission, Power, Rule, UserId};
+use raftkv_api::KeyRange;
+use raftkv_api::access::{Home, Permission, Power, Rule, UserId};
 
 use crate::key_index::Head;
 use crate::key_set::KeySet;

@@ -11,7 +11,7 @@ use std::fmt::Write;
 
 use orion::hazardous::hash::blake2::blake2b::Hasher;
 use orion::hazardous::mac::blake2b::{Blake2b, SecretKey};
-use raftkv_base::access::{Caller, Secret, TOKEN_PREFIX};
+use raftkv_api::access::{Caller, Secret, TOKEN_PREFIX};
 
 /// The cost of new hashes, as in etcd. One hash takes about 50 ms.
 pub const COST: u32 = 10;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use raftkv_base::access::{AccessMode, Caller, Home, Identity, Power, Rule, Secret, UserId};
+use raftkv_api::access::{AccessMode, Caller, Home, Identity, Power, Rule, Secret, UserId};
 use raftkv_base::guard::{Guard, holds};
 
 use crate::items::Items;

@@ -34,3 +34,8 @@ impl Sub<Duration> for Moment {
         Moment(self.0.saturating_sub(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
+
+/// Rounds up, so that nothing ends early.
+pub fn whole_ms(time: Duration) -> u64 {
+    time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
+}

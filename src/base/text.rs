@@ -15,8 +15,6 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::api::{Error, ErrorCode};
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Encoding {
     /// The first bytes may still become a mark.
@@ -47,6 +45,13 @@ const MARKS: [(&[u8], usize, Endian); 4] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("its encoding is unknown; save it as UTF-8")]
 pub struct UnknownEncoding;
+
+/// Text in UTF-16 or UTF-32 has bytes that are no character.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct InvalidCharacter {
+    pub message: String,
+}
 
 /// The text of a file, without byte-order marks at the start of its lines, and with LF at their ends.
 pub fn decode_file(content: &[u8]) -> Result<String, UnknownEncoding> {
@@ -79,7 +84,7 @@ impl Decoder {
 
     /// Appends the decoded `bytes` to `out`. After an error, `out` has all text before the fault, and decoding must
     /// stop.
-    pub fn decode(&mut self, bytes: &[u8], out: &mut BytesMut) -> Result<(), Error> {
+    pub fn decode(&mut self, bytes: &[u8], out: &mut BytesMut) -> Result<(), InvalidCharacter> {
         if self.encoding == Encoding::Bytes {
             out.put_slice(bytes);
             return Ok(());
@@ -92,7 +97,7 @@ impl Decoder {
     }
 
     /// Call this at the end of the input. An error means that the input ends within a character.
-    pub fn finish(&mut self, out: &mut BytesMut) -> Result<(), Error> {
+    pub fn finish(&mut self, out: &mut BytesMut) -> Result<(), InvalidCharacter> {
         self.decode_begun(out)?;
         match self.begun.is_empty() && self.high.is_none() {
             true => Ok(()),
@@ -100,7 +105,7 @@ impl Decoder {
         }
     }
 
-    fn decode_begun(&mut self, out: &mut BytesMut) -> Result<(), Error> {
+    fn decode_begun(&mut self, out: &mut BytesMut) -> Result<(), InvalidCharacter> {
         if self.encoding == Encoding::Unknown {
             let found = MARKS.iter().find(|(mark, ..)| self.begun.starts_with(mark));
             let wide = |&(mark, unit_bytes, endian): &(&[u8], usize, Endian)| {
@@ -128,7 +133,7 @@ impl Decoder {
         Ok(())
     }
 
-    fn take_unit(&mut self, unit: u32, unit_bytes: usize, out: &mut BytesMut) -> Result<(), Error> {
+    fn take_unit(&mut self, unit: u32, unit_bytes: usize, out: &mut BytesMut) -> Result<(), InvalidCharacter> {
         let character = match (self.high, unit) {
             (None, 0xd800..0xdc00) if unit_bytes == 2 => {
                 self.high = Some(unit as u16);
@@ -146,14 +151,14 @@ impl Decoder {
         Ok(())
     }
 
-    fn fault(&self) -> Error {
+    fn fault(&self) -> InvalidCharacter {
         let name = if matches!(self.encoding, Encoding::Wide { unit_bytes: 4, .. }) { "UTF-32" } else { "UTF-16" };
         let at = self.offset - if self.high.is_some() { 2 } else { 0 };
         let message = format!(
             "the input is {name}, and there is no valid character at byte {at}; this line and the lines after it were \
              not run; save the file as UTF-8"
         );
-        Error::new(ErrorCode::BadArguments, message)
+        InvalidCharacter { message }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use raftkv_base::api::ErrorCode;
+use raftkv_api::ErrorCode;
 
 /// A command with several results exits with the highest of their statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

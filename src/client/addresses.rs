@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use raftkv_api::{Leader, ReadBy, Status};
 use raftkv_base::NodeId;
-use raftkv_base::api::{Leader, ReadBy, Status};
 
 /// After a leader was unreachable or full, the client does not try it for this time. Meanwhile, other nodes forward the
 /// requests.

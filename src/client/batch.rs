@@ -10,8 +10,7 @@
 use std::ops::ControlFlow;
 use std::time::Instant;
 
-use raftkv_base::Operation;
-use raftkv_base::api::{Outcome, Request, Written};
+use raftkv_api::{Operation, Outcome, Request, Written};
 
 use super::{Client, Error, Patience};
 
@@ -24,7 +23,7 @@ impl Client {
     ///
     /// [`WRITES_MAX`]: raftkv_base::limits::WRITES_MAX
     /// [`WRITES_BYTES_MAX`]: raftkv_base::limits::WRITES_BYTES_MAX
-    /// [`ErrorCode::BadFrame`]: raftkv_base::api::ErrorCode::BadFrame
+    /// [`ErrorCode::BadFrame`]: raftkv_api::ErrorCode::BadFrame
     pub fn write_all(&mut self, operations: &[Operation]) -> Result<Vec<Outcome>, Error> {
         let request = Request::Writes(operations.to_vec());
         match self.call(&request)? {

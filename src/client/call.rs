@@ -7,9 +7,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{Applied, ErrorCode, Found, IntoBytes, Leader, Outcome, ReadBy, Reply, Request, Status};
+use raftkv_api::{Applied, ErrorCode, Found, IntoBytes, Leader, Operation, Outcome, ReadBy, Reply, Request, Status};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Operation, Random, Revision};
+use raftkv_base::{Random, Revision};
 
 use super::addresses::Addresses;
 use super::connecting::CurrentNode;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use bytes::Bytes;
-use raftkv_base::api::{ErrorCode, Leader, Request, Status};
+use raftkv_api::{ErrorCode, Leader, Request, Status};
 use raftkv_base::{NodeId, Role, is_same_address};
 
 use super::retry::{Failure, Pacing, retry};

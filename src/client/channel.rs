@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::io;
 use std::time::Duration;
 
-use raftkv_base::api::{IfNotLeading, Reply, Request};
+use raftkv_api::{IfNotLeading, Reply, Request};
 
 use super::Patience;
 

@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
+use raftkv_api::{ErrorCode, IfNotLeading, Leader, Outcome, ReadBy, Reply, Request, Status};
 use raftkv_base::NodeId;
-use raftkv_base::api::{ErrorCode, IfNotLeading, Leader, Outcome, ReadBy, Reply, Request, Status};
 
 use super::call::{another_answer, unreachable_at};
 use super::login::OwnLogin;

@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut};
-use raftkv_base::api::{IfNotLeading, Reply, Request};
+use raftkv_api::{IfNotLeading, Reply, Request};
 use rustix::net::RecvFlags;
 
 use super::race::Race;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{Change, Condition, ErrorCode, IntoBytes, Watch};
+use raftkv_api::{Change, Condition, ErrorCode, IntoBytes, Watch};
 use raftkv_base::{LeaseId, Revision};
 
 use super::call::TIMEOUT_MAX;

@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_base::api::{Reply, Request};
+use raftkv_api::{Reply, Request};
 use raftkv_tls::{Certificates, TlsSession, Trust};
 
 use super::call::TIMEOUT_MAX;

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use raftkv_base::api;
-use raftkv_base::api::Applied;
+use raftkv_api as api;
+use raftkv_api::Applied;
 
 use super::login::is_login_refusal;
 

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{ErrorCode, IfNotLeading, LogPage, LogPoll, Outcome, Request};
+use raftkv_api::{ErrorCode, IfNotLeading, LogPage, LogPoll, Outcome, Request};
 use raftkv_base::{ClusterId, NodeId};
 
 use super::call::another_answer;

@@ -14,10 +14,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::api::{ErrorCode, LeaseCommand, ReadBy, Request};
+use raftkv_api as api;
+use raftkv_api::{ErrorCode, LeaseCommand, ReadBy, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
-use raftkv_base::{LeaseId, Moment, api, time_text};
+use raftkv_base::{LeaseId, Moment, time_text};
 
 use super::retry::Failure;
 use super::{Client, ClientSettings, Error};

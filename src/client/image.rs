@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{ErrorCode, IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request, Status};
+use raftkv_api::{ErrorCode, IfNotLeading, ImageChunk, IntoBytes, Outcome, Reply, Request, Status};
 use raftkv_base::{LogIndex, Revision};
 
 use super::call::{another_answer, unreachable_at};

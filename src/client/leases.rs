@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::api::{
-    Action, IntoBytes, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, TimeLeft, Transaction,
-};
+use raftkv_api::{Action, IntoBytes, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, TimeLeft, Transaction};
 use raftkv_base::{LeaseId, Revision};
 
 use super::{Client, Error};

@@ -11,7 +11,7 @@
 //! the leader. There are two exceptions:
 //!
 //! - If the client can't reach the leader, it stays with its node.
-//! - If any node may answer its reads ([`raftkv_base::api::ReadBy`]), it stays with its node, too. So the reads of many
+//! - If any node may answer its reads ([`raftkv_api::ReadBy`]), it stays with its node, too. So the reads of many
 //!   clients are spread over all nodes.
 //!
 //! After a failure, the client sends a request again only if the request can't take effect twice:
@@ -86,7 +86,7 @@ pub use lock::{Candidate, Lock};
 pub use pages::{Page, Pages};
 pub use patience::Patience;
 pub use pipeline::Pipeline;
-pub use raftkv_base::api::Credentials;
+pub use raftkv_api::Credentials;
 #[doc(hidden)]
 pub use script_writer::ScriptWriter;
 pub use snapshot::TakenSnapshot;

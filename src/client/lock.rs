@@ -12,10 +12,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{Comparison, Condition, ErrorCode, Expected, Found, IntoBytes, KeyRange, Lifetime, Scan, Watch};
+use raftkv_api as api;
+use raftkv_api::{Comparison, Condition, ErrorCode, Expected, Found, IntoBytes, KeyRange, Lifetime, Scan, Watch};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LOCK_NAME_BYTES_MAX;
-use raftkv_base::{LeaseId, Revision, api};
+use raftkv_base::{LeaseId, Revision};
 
 use super::call::TIMEOUT_MAX;
 use super::held_lease::too_short;

@@ -12,7 +12,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{self, Credentials, ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_api as api;
+use raftkv_api::{Credentials, ErrorCode, IfNotLeading, Outcome, Reply, Request};
 
 use super::call::{another_answer, unreachable_at};
 use super::rate::ask;

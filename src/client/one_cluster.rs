@@ -8,7 +8,8 @@
 
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{self, ErrorCode, Outcome, PeerStatus, Request, Status};
+use raftkv_api as api;
+use raftkv_api::{ErrorCode, Outcome, PeerStatus, Request, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Role, is_same_address};
 

@@ -2,12 +2,12 @@
 //!
 //! A node of an older version refuses the calls that it does not know with [`ErrorCode::BadFrame`].
 
-use raftkv_base::NodeId;
 #[cfg(doc)]
-use raftkv_base::api::ErrorCode;
-use raftkv_base::api::{
+use raftkv_api::ErrorCode;
+use raftkv_api::{
     Latency, MemberChange, MemberList, Outcome, Report, Request, SlowCommand, SlowList, Status, StoredData,
 };
+use raftkv_base::NodeId;
 
 use super::call::another_answer;
 use super::{Client, Error};

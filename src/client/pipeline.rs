@@ -7,8 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use raftkv_base::api::{Applied, IfNotLeading, Leader, Reply, Request};
-use raftkv_base::protobuf;
+use raftkv_api::{Applied, IfNotLeading, Leader, Reply, Request, protobuf};
 
 /// The unanswered requests of one connection, and the bytes in both directions.
 #[derive(Debug, Default)]

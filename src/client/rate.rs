@@ -6,8 +6,8 @@
 use std::io;
 use std::time::Instant;
 
+use raftkv_api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::Random;
-use raftkv_base::api::{ErrorCode, IfNotLeading, Reply, Request};
 
 use super::retry::{BACKOFF_MAX, BACKOFF_MIN};
 use super::{Channel, Client, Patience};

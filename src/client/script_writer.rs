@@ -3,9 +3,8 @@
 //! The writes travel as one run (`base::run`), and each has its own number in the client's session. The leader accepts all
 //! writes of the run or none. So the client can repeat the run like a single write, after a refusal and after a lost answer.
 
-use raftkv_base::api::{ErrorCode, Outcome, Request};
+use raftkv_api::{ErrorCode, Outcome, RUN_WRITES_MAX, Request, RunAdmission, WriteRun};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
-use raftkv_base::{RUN_WRITES_MAX, RunAdmission, WriteRun};
 
 use super::session::OwnSession;
 use super::{Client, Error};

@@ -12,8 +12,9 @@
 
 use std::time::{Duration, Instant};
 
+use raftkv_api as api;
+use raftkv_api::{ErrorCode, Outcome, Request, WriteId};
 use raftkv_base::SessionId;
-use raftkv_base::api::{self, ErrorCode, Outcome, Request, WriteId};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
 

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
+use raftkv_api::{ErrorCode, IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Revision};
 
 use super::call::{TIMEOUT_MAX, another_answer, unreachable_at};

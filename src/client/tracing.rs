@@ -1,6 +1,6 @@
 //! Traces of a client's calls. The client brackets each attempt with two requests, so the attempt itself stays as it is.
 
-use raftkv_base::api::{Answer, IfNotLeading, Outcome, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
+use raftkv_api::{Answer, IfNotLeading, Outcome, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
 
 use super::retry::Failure;
 use super::{Client, Error, Patience};
@@ -16,7 +16,7 @@ impl Client {
     }
 
     /// Returns a timeline for each request since [`Client::begin_trace`], at most [`TRACE_TIMELINES_MAX`]. A node of an older
-    /// version runs the requests too, but the error is then [`ErrorCode::BadFrame`](raftkv_base::api::ErrorCode::BadFrame).
+    /// version runs the requests too, but the error is then [`ErrorCode::BadFrame`](raftkv_api::ErrorCode::BadFrame).
     pub fn end_trace(&mut self) -> Result<Vec<Timeline>, Error> {
         self.trace.take().unwrap_or(Ok(Vec::new()))
     }

@@ -1,10 +1,10 @@
 //! The client's calls for transactions, counters, ranges and past revisions.
 
-use raftkv_base::Revision;
-use raftkv_base::api::{
+use raftkv_api::{
     Action, ActionResult, Found, IntoBytes, KeyRange, Outcome, PagedScan, Request, Scan, ScanPage, Transaction,
     TransactionResult,
 };
+use raftkv_base::Revision;
 
 use super::{Client, Error};
 

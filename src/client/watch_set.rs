@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{self, Change, ErrorCode, Outcome, Request, Watch};
+use raftkv_api as api;
+use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchSetCall, WatchSetPage};
+use raftkv_base::Revision;
 use raftkv_base::limits::WATCH_SET_CALL_WATCHES_MAX;
-use raftkv_base::{Revision, WatchSetCall, WatchSetPage};
 
 use super::call::TIMEOUT_MAX;
 use super::watcher::POLL_WAIT;

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor};
-use raftkv_base::{Revision, api};
+use raftkv_api as api;
+use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor};
+use raftkv_base::Revision;
 
 use super::call::TIMEOUT_MAX;
 use super::retry::Failure;

@@ -12,7 +12,7 @@
 
 use std::io;
 
-use raftkv_base::api::TakenBackup;
+use raftkv_api::TakenBackup;
 use raftkv_base::{LogIndex, Revision};
 
 use super::disk::{Disk, read_small, replace_small};

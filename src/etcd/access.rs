@@ -1,8 +1,8 @@
 //! Finds the user of a call, and names the rights that its reads need.
 
-use raftkv_base::access::{Need, Needs, Permission, Power, Right, TOKEN_STEM};
-use raftkv_base::api::{ErrorCode, KeyRange, Request};
-use raftkv_base::{Instruction, Revision};
+use raftkv_api::access::{Need, Needs, Permission, Power, Right, TOKEN_STEM};
+use raftkv_api::{ErrorCode, Instruction, KeyRange, Request};
+use raftkv_base::Revision;
 
 use crate::call::CallHost;
 use crate::state::confirmation;

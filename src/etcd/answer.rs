@@ -12,8 +12,9 @@ use std::collections::VecDeque;
 use bytes::{BufMut, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
-use raftkv_base::access::Home;
-use raftkv_base::{LeaseId, Record, RecordParts};
+use raftkv_api::access::Home;
+use raftkv_api::{Record, RecordParts};
+use raftkv_base::LeaseId;
 
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::mvccpb::KeyValue;

@@ -3,12 +3,12 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use raftkv_base::access::{
+use raftkv_api::access::{
     AccessChange, AccessMode, AccessQuery, AccessRefusal, AccessReport, Caller, Credentials, NewUser, Permission, Rule,
     Secret, check_name,
 };
-use raftkv_base::api::{ErrorCode, KeyRange, Outcome, Request};
-use raftkv_base::{Instruction, InstructionResult, Moment};
+use raftkv_api::{ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, Request};
+use raftkv_base::Moment;
 
 use crate::messages::authpb;
 use crate::messages::etcdserverpb::*;

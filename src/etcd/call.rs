@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::access::limits::SECRET_BYTES_MAX;
-use raftkv_base::access::{AccessMode, Caller, Identity, Secret};
-use raftkv_base::api::{Error, ErrorCode, Request};
+use raftkv_api::access::limits::SECRET_BYTES_MAX;
+use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
+use raftkv_api::{CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::limits::ELECTION_TAKES_MAX;
-use raftkv_base::{CapacityLimit, Members, Moment, NodeId, Revision};
+use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
@@ -37,10 +37,10 @@ const RUN_STEPS_MAX: usize = 8;
 
 /// The ranges of one stream's watches, as the node knows them. So a change of other keys does not wake the stream.
 pub trait WatchedRanges: Send {
-    fn id(&self) -> raftkv_base::SetId;
-    fn add(&mut self, range: &raftkv_base::KeyRange);
+    fn id(&self) -> raftkv_api::SetId;
+    fn add(&mut self, range: &raftkv_api::KeyRange);
     /// Undoes one `add`. The stream removes all its ranges before its end.
-    fn remove(&mut self, range: &raftkv_base::KeyRange);
+    fn remove(&mut self, range: &raftkv_api::KeyRange);
 }
 
 /// The node, as one call sees it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_base::api::{ErrorCode, MemberChange, MemberRole, Outcome, Request};
+use raftkv_api::{ErrorCode, MemberChange, MemberRole, Outcome, Request};
 use raftkv_base::{NodeId, Revision};
 
 use crate::access::{ReadNeeds, require_root};

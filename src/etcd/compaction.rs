@@ -3,8 +3,8 @@
 //! In etcd, a watch can begin at the compacted revision. Here, a watch needs the revision before its first one. So a compaction
 //! keeps that revision too, and only hides it from etcd's clients.
 
-use raftkv_base::api::ErrorCode;
-use raftkv_base::{Instruction, Revision, RoutineResult};
+use raftkv_api::{ErrorCode, Instruction, RoutineResult};
+use raftkv_base::Revision;
 use raftkv_kv::RevisionError;
 
 use crate::messages::etcdserverpb::{CompactionRequest, CompactionResponse};

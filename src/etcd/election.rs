@@ -1,8 +1,8 @@
 //! The service Election. `queue` has the keys and the wait.
 
-use raftkv_base::api::{KeyRange, Order};
+use raftkv_api::{Instruction, KeyRange, Order, RecordMaker};
+use raftkv_base::Revision;
 use raftkv_base::limits::POLL_WAIT_MAX;
-use raftkv_base::{Instruction, RecordMaker, Revision};
 use raftkv_kv::View;
 
 use crate::access::{ReadNeeds, ask_verdict, needs_verdict};

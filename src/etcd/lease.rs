@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use raftkv_base::api::{ErrorCode, LeaseCommand, LeaseResult, Outcome, Request};
+use raftkv_api::{
+    ErrorCode, Instruction, InstructionResult, LeaseCommand, LeaseResult, Outcome, RUN_WRITES_MAX, Request,
+};
 use raftkv_base::limits::TTL_MAX;
-use raftkv_base::{Instruction, InstructionResult, LeaseId, RUN_WRITES_MAX, Revision, whole_ms};
+use raftkv_base::{LeaseId, Revision, whole_ms};
 
 use crate::messages::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,

@@ -1,9 +1,9 @@
 //! The short methods of the service Maintenance, and gRPC's probe. As in etcd, they need no leader.
 
 use bytes::Bytes;
+use raftkv_api::access::Power;
+use raftkv_api::{KeyRange, Order, Outcome, Request, StoredData};
 use raftkv_base::Revision;
-use raftkv_base::access::Power;
-use raftkv_base::api::{KeyRange, Order, Outcome, Request, StoredData};
 use raftkv_kv::{Version, View, Walk};
 
 use crate::access::{ReadNeeds, require_root};

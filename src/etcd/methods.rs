@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_base::api::{Action, Condition, ErrorCode, Outcome, Transaction};
+use raftkv_api::{Action, Condition, ErrorCode, Instruction, Outcome, Transaction};
+use raftkv_base::Revision;
 use raftkv_base::limits::VALUE_BYTES_MAX;
-use raftkv_base::{Instruction, Revision};
 
 use crate::access::{identify, require_login};
 use crate::status::{CallError, Code};

@@ -6,9 +6,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::api::{Comparison, KeyRange, Order, Request};
+use raftkv_api::{
+    Attribute, Comparison, Instruction, InstructionResult, KeyRange, Order, Record, Request, RoutineCondition,
+    RoutineResult,
+};
+use raftkv_base::Revision;
 use raftkv_base::limits::POLL_WAIT_MAX;
-use raftkv_base::{Attribute, Instruction, InstructionResult, Record, Revision, RoutineCondition, RoutineResult};
 
 use crate::access::ReadNeeds;
 use crate::answer::Pair;

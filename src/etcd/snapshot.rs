@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use orion::hazardous::hash::sha2::sha256::Sha256;
-use raftkv_base::api::{ImageChunk, Outcome, Request};
+use raftkv_api::{ImageChunk, Outcome, Request};
 use raftkv_disk::ImageHead;
 
 use crate::maintenance::ETCD_VERSION;

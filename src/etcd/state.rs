@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_base::access::Power;
-use raftkv_base::api::{ErrorCode, KeyRange, Outcome, Request, WatchPoll};
-use raftkv_base::{Moment, Revision, Role, SetId};
+use raftkv_api::access::Power;
+use raftkv_api::{ErrorCode, KeyRange, Outcome, Request, SetId, WatchPoll};
+use raftkv_base::{Moment, Revision, Role};
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
@@ -128,7 +128,7 @@ fn check_memory(cx: &Context<'_>) -> Result<(), CallError> {
         }
         _ if cx.node.has_memory() => Ok(()),
         _ => {
-            cx.node.count_refusal(raftkv_base::CapacityLimit::Buffers);
+            cx.node.count_refusal(raftkv_api::CapacityLimit::Buffers);
             Err(CallError::of(ErrorCode::Busy, "other large answers take the memory of the HTTP port; try again"))
         }
     }

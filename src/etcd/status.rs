@@ -1,6 +1,6 @@
 //! The end of a failed call. etcd's clients compare the code and the exact sentence, so raftkv's own sentence is a further part.
 
-use raftkv_base::api::{Error, ErrorCode};
+use raftkv_api::{Error, ErrorCode};
 use raftkv_kv::RevisionError;
 
 /// The status codes of gRPC.
@@ -89,7 +89,7 @@ const COMPACTED: &str = "mvcc: required revision has been compacted";
 
 impl From<Error> for CallError {
     fn from(Error { code, message }: Error) -> CallError {
-        use raftkv_base::views::ErrorCodeView::*;
+        use raftkv_api::views::ErrorCodeView::*;
         let (grpc_code, sentence) = match code.view() {
             RevisionCompacted => (Code::OutOfRange, COMPACTED),
             RevisionFuture => (Code::OutOfRange, "mvcc: required revision is a future revision"),

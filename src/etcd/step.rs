@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use raftkv_base::access::{Caller, Home, Identity, Secret};
-pub use raftkv_base::api::Answer;
-use raftkv_base::api::{Outcome, Request};
-use raftkv_base::{Instruction, Revision, RoutineResult};
+pub use raftkv_api::Answer;
+use raftkv_api::access::{Caller, Home, Identity, Secret};
+use raftkv_api::{Instruction, Outcome, Request, RoutineResult};
+use raftkv_base::Revision;
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;

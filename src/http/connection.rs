@@ -11,11 +11,12 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use raftkv_api::CloseReason;
+use raftkv_base::Moment;
 use raftkv_base::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
-use raftkv_base::{CloseReason, Moment};
 use raftkv_http2::PREFACE;
-use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit};
-use raftkv_server::reads::NodeCondition;
+use raftkv_net::{Answer, ClientSession, Standing, Tag, Visit};
+use raftkv_shared::reads::NodeCondition;
 use raftkv_wire::input::take_with;
 
 use super::etcd_node::{EtcdNode, KnownUsers};

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
-use raftkv_base::access::{AccessMode, Caller, Identity, Secret};
-use raftkv_base::api::{Error, Request};
-use raftkv_base::{CapacityLimit, KeyRange, Members, Moment, NodeId, Revision, SetId};
+use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
+use raftkv_api::{CapacityLimit, Error, KeyRange, Request, SetId};
+use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallHost, ReadNeeds, WatchedRanges};
 use raftkv_kv::View;
-use raftkv_server::net::{Tag, Visit};
-use raftkv_server::reads::{NodeCondition, RegisteredSet};
+use raftkv_net::{Tag, Visit};
+use raftkv_shared::reads::{NodeCondition, RegisteredSet};
 
 use super::port::{Site, has_memory};
 
@@ -195,7 +195,7 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
-        raftkv_server::reads::check_users_confirmed(self.visit.served(), answer)
+        raftkv_shared::reads::check_users_confirmed(self.visit.served(), answer)
     }
 
     fn doubt_about_certificate(&self) -> Option<Error> {

@@ -9,10 +9,11 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_base::api::{ChangePage, ErrorCode, KeyRange, Order, Outcome, Watch, WatchCursor};
-use raftkv_base::{CapacityLimit, PageForm, Revision, api};
+use raftkv_api as api;
+use raftkv_api::{CapacityLimit, ChangePage, ErrorCode, KeyRange, Order, Outcome, PageForm, Watch, WatchCursor};
+use raftkv_base::Revision;
 use raftkv_etcd::Shape;
-use raftkv_server::net::Circumstances;
+use raftkv_net::Circumstances;
 
 use super::port::Site;
 use super::query::{self, Query};

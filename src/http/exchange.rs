@@ -15,13 +15,14 @@ use std::mem::take;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raftkv_base::access::AccessMode;
-use raftkv_base::api::{Error, ErrorCode, Request};
+use raftkv_api::access::AccessMode;
+use raftkv_api::{CapacityLimit, Error, ErrorCode, Request};
+use raftkv_base::Moment;
 use raftkv_base::limits::{
     COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX,
 };
-use raftkv_base::{CapacityLimit, Moment};
-use raftkv_server::net::{Answer, Tag, result_cost_bytes};
+use raftkv_net::{Answer, Tag};
+use raftkv_shared::events::result_cost_bytes;
 
 use super::etcd_node::EtcdNode;
 use super::gateway::GatewayCall;

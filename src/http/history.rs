@@ -1,9 +1,9 @@
 //! `/v1/history`: the versions of one key. Pure.
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use raftkv_api::Outcome;
+use raftkv_api::past::PagedVersions;
 use raftkv_base::Revision;
-use raftkv_base::api::Outcome;
-use raftkv_base::past::PagedVersions;
 use serde_json::{Value, json};
 
 use super::query::Query;

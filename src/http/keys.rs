@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use raftkv_api::{Action, Comparison, Expected, Order, Outcome, PagedScan, Request, ScanContent};
 use raftkv_base::Revision;
-use raftkv_base::api::{Action, Comparison, Expected, Order, Outcome, PagedScan, Request, ScanContent};
 use raftkv_wire::{LineForm, Selection};
 use serde_json::json;
 

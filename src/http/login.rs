@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use raftkv_base::access::{Caller, Identity};
-use raftkv_base::api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Request};
-use raftkv_server::net::Visit;
-use raftkv_server::reads::{UnmatchedCertificate, check_users_confirmed};
+use raftkv_api::access::{Caller, Identity};
+use raftkv_api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Request};
+use raftkv_net::Visit;
+use raftkv_shared::reads::{UnmatchedCertificate, check_users_confirmed};
 
 use super::request::HttpRequest;
 use super::routes::{Handled, HttpStep, ask, is_probe};

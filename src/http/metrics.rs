@@ -4,11 +4,11 @@ use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use raftkv_base::access::AccessMode;
-use raftkv_base::api::{Cause, ErrorCode, Status, StoredData};
-use raftkv_base::{CapacityLimit, CloseReason, Members, Role};
-use raftkv_server::metrics::slow::Recorder;
-use raftkv_server::metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
+use raftkv_api::access::AccessMode;
+use raftkv_api::{CapacityLimit, Cause, CloseReason, ErrorCode, Status, StoredData};
+use raftkv_base::{Members, Role};
+use raftkv_metrics::slow::Recorder;
+use raftkv_metrics::{BUCKET_BOUNDS_US, NetCounters, Stages};
 use raftkv_server::node::host::memory::resident;
 
 use super::port::Site;

@@ -2,13 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
-use raftkv_base::api::ErrorCode::{LoginRequired, PermissionDenied, RateLimited};
-use raftkv_base::api::{
-    ErrorCode, MemberList, MemberQuestion, MemberStatus, Outcome, Request, SlowCommand, Status, StoredData,
+use raftkv_api::ErrorCode::{LoginRequired, PermissionDenied, RateLimited};
+use raftkv_api::survey::KeyGroup;
+use raftkv_api::{
+    ErrorCode, Instruction, InstructionResult, MemberList, MemberQuestion, MemberStatus, Outcome, Request, SlowCommand,
+    Status, StoredData,
 };
-use raftkv_base::survey::KeyGroup;
-use raftkv_base::{Instruction, InstructionResult, NodeId};
-use raftkv_server::metrics::BUCKET_BOUNDS_US;
+use raftkv_base::NodeId;
+use raftkv_metrics::BUCKET_BOUNDS_US;
 use serde_json::{Value, json};
 
 use super::metrics;

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raftkv_base::Moment;
 use raftkv_base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
-use raftkv_server::audit::AuditSink;
-use raftkv_server::metrics::{NetCounters, Stages};
-use raftkv_server::net::{Circumstances, ClientSession, LocalAccess, NetLimits, SessionSettings, SharedRoster};
+use raftkv_metrics::{NetCounters, Stages};
+use raftkv_net::{Circumstances, ClientSession, LocalAccess, NetLimits, SessionSettings, SharedRoster};
 use raftkv_server::node::start::{Node, NodeError};
-use raftkv_server::reads::Served;
+use raftkv_shared::audit::AuditSink;
+use raftkv_shared::reads::Served;
 use raftkv_tls::Certificates;
 
 use super::connection::HttpConnection;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
-use raftkv_base::api::Lifetime;
+use raftkv_api::Lifetime;
 use raftkv_base::{LeaseId, parse_time};
 
 use super::response::HttpError;

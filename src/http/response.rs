@@ -6,8 +6,8 @@ use std::time::SystemTime;
 use bytes::{Bytes, BytesMut};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
+use raftkv_api::{Applied, Error, ErrorCode};
 use raftkv_base::Moment;
-use raftkv_base::api::{Applied, Error, ErrorCode};
 use serde_json::Value;
 
 use crate::json::failure_json;
@@ -159,7 +159,7 @@ impl HttpError {
 
 impl From<Error> for HttpError {
     fn from(Error { code, message }: Error) -> HttpError {
-        use raftkv_base::views::ErrorCodeView::*;
+        use raftkv_api::views::ErrorCodeView::*;
         let status = match code.view() {
             UnknownCommand | BadArguments | BadFrame | KeyTooLarge | RevisionFuture => 400,
             LoginRequired | LoginFailed => 401,

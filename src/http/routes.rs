@@ -1,7 +1,7 @@
 //! Finds the handler of a request. Handlers return steps, and the exchange performs them.
 
-use raftkv_base::api::{Error, ErrorCode, Request};
-use raftkv_server::net::{Answer, Circumstances};
+use raftkv_api::{Error, ErrorCode, Request};
+use raftkv_net::{Answer, Circumstances};
 
 use super::gateway::GatewayCall;
 use super::port::Site;

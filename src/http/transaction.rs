@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_api::{Action, Comparison, Condition, Expected, KeyRange, Outcome, Request, Scan, Transaction};
 use raftkv_base::Revision;
-use raftkv_base::api::{Action, Comparison, Condition, Expected, KeyRange, Outcome, Request, Scan, Transaction};
 use raftkv_base::limits::HTTP_JSON_MARKS_MAX;
 use raftkv_wire::LineForm;
 use serde_json::{Map, Value, json};

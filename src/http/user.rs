@@ -2,10 +2,9 @@
 //!
 //! The page asks here first, so that it sends no request that the node would refuse.
 
-use raftkv_base::KeyRange;
-use raftkv_base::access::{AccessMode, Identity, Need, Permission, Power, Right};
-use raftkv_base::api::{Credentials, Outcome, Request};
-use raftkv_server::reads::Served;
+use raftkv_api::access::{AccessMode, Identity, Need, Permission, Power, Right};
+use raftkv_api::{Credentials, KeyRange, Outcome, Request};
+use raftkv_shared::reads::Served;
 use serde_json::{Value, json};
 
 use super::query::Query;

@@ -2,12 +2,13 @@
 //!
 //! A store whose users have never changed takes none of these steps.
 
+use raftkv_api::access::{AccessChange, AccessRefusal, AccessReport, Caller, UserId};
+use raftkv_api::protobuf::LoggedCommand;
+use raftkv_api::{Command, InstructionResult};
 use raftkv_auth::{Access, Judge, LeaseFacts};
-use raftkv_base::access::{AccessChange, AccessRefusal, AccessReport, Caller, UserId};
+use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REDIS_LEVEL;
-use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::{Command, InstructionResult, LeaseId};
 
 use super::backlog::Backlog;
 use super::expiry::Disowning;

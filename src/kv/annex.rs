@@ -37,10 +37,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_api::RecordParts;
+use raftkv_api::access::UserId;
+use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_auth::Access;
-use raftkv_base::access::UserId;
-use raftkv_base::packing::{Pack, Unpacker};
-use raftkv_base::{LeaseId, NodeId, RecordParts, Revision};
+use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::builder::BadRecord;
 use super::digest::{self, Digest};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_base::{KeyRange, Order, Record};
+use raftkv_api::{KeyRange, Order, Record};
 
 use super::expiry::tables::KeyEnd;
 use super::expiry::{Disowning, Extension};

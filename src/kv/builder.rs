@@ -3,8 +3,9 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_api::{Record, RecordMaker, RecordParts};
+use raftkv_base::Revision;
 use raftkv_base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
-use raftkv_base::{Record, RecordMaker, RecordParts, Revision};
 
 use super::annex::{Counters, Item};
 use super::digest::{self, Digest};

@@ -1,10 +1,10 @@
 //! Reads the history as a series of changes, for watches. Pure.
 
 use bytes::Bytes;
-use raftkv_base::api::KeyRange;
+use raftkv_api::{Change, ChangePage, KeyRange, WatchPoll};
+use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, CHANGE_PAGE_CHANGES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use raftkv_base::{Change, ChangePage, Revision, WatchPoll};
 
 use super::history::KeyChange;
 use super::view::{RevisionError, View};

@@ -2,8 +2,8 @@
 
 use std::ops::Bound;
 
-use raftkv_base::redis::{Cursor, Resume};
-use raftkv_base::{InstructionResult, KeyRange, Order, Record, Scan};
+use raftkv_api::redis::{Cursor, Resume};
+use raftkv_api::{InstructionResult, KeyRange, Order, Record, Scan};
 
 use super::draft::Draft;
 use super::result::TransactionError;

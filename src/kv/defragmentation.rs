@@ -7,8 +7,8 @@
 
 use std::ops::Bound;
 
+use raftkv_api::OperationProgress;
 use raftkv_base::Revision;
-use raftkv_base::api::OperationProgress;
 use raftkv_base::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
 
 use super::store::Store;
@@ -100,8 +100,9 @@ impl Store {
 mod tests {
     use std::collections::BTreeSet;
 
+    use raftkv_api::{Command, Operation, Record};
+    use raftkv_base::Random;
     use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-    use raftkv_base::{Command, Operation, Random, Record};
     use smallvec::smallvec;
 
     use super::*;

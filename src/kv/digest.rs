@@ -8,7 +8,8 @@
 //! does not protect against malice. The hash is a format constant, because nodes of different versions compare their
 //! digests.
 
-use raftkv_base::{RecordParts, Revision};
+use raftkv_api::RecordParts;
+use raftkv_base::Revision;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The sum for some records, which are added in any order.

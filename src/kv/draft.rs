@@ -7,9 +7,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_api::{KeyRange, Lifetime, Order, Record, RecordMaker, Scan, ScanPage};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
-use raftkv_base::{KeyRange, Lifetime, Order, Record, RecordMaker, Scan, ScanPage};
 use smallvec::SmallVec;
 
 use super::backlog::{Backlog, PendingChanges};

@@ -3,10 +3,11 @@
 //! A session compares it when a number comes again. A different write with a used number would otherwise get `OK` without
 //! taking effect. The hash is a format constant, because snapshots contain it.
 
-use raftkv_base::packing::Pack;
-use raftkv_base::protobuf::routines;
-use raftkv_base::views::{ActionView, ExpectedView, LeaseCommandView, LifetimeView, OperationView};
-use raftkv_base::{Action, Command, CommandKind, Condition, Transaction, whole_ms};
+use raftkv_api::packing::Pack;
+use raftkv_api::protobuf::routines;
+use raftkv_api::views::{ActionView, ExpectedView, LeaseCommandView, LifetimeView, OperationView};
+use raftkv_api::{Action, Command, CommandKind, Condition, Transaction};
+use raftkv_base::whole_ms;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The hash of each value is the seed for the next.

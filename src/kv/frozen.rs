@@ -10,8 +10,9 @@ use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use raftkv_api::Record;
+use raftkv_base::Revision;
 use raftkv_base::limits::FREED_NODES_MAX;
-use raftkv_base::{Record, Revision};
 
 use super::annex::{Annex, AnnexCursor};
 use super::keys::KEYS_MAX;
@@ -112,7 +113,8 @@ impl Frozen {
 mod tests {
     use std::thread;
 
-    use raftkv_base::{Command, Operation, Random};
+    use raftkv_api::{Command, Operation};
+    use raftkv_base::Random;
     use smallvec::smallvec;
 
     use super::*;

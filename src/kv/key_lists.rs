@@ -16,10 +16,10 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use bytes::Bytes;
-use raftkv_base::InstructionResult;
-use raftkv_base::access::Caller;
-use raftkv_base::packing::{Pack, Unpacker};
-use raftkv_base::routine::ListPart;
+use raftkv_api::InstructionResult;
+use raftkv_api::access::Caller;
+use raftkv_api::packing::{Pack, Unpacker};
+use raftkv_api::routine::ListPart;
 
 use super::annex::{STAGED_PART, item_digest};
 use super::backlog::Backlog;
@@ -151,7 +151,7 @@ impl ListDeletion {
 }
 
 impl Store {
-    /// See [`Instruction::DeleteList`](raftkv_base::Instruction::DeleteList). The result counts only the first slice, and
+    /// See [`Instruction::DeleteList`](raftkv_api::Instruction::DeleteList). The result counts only the first slice, and
     /// [`Store::settle_some_of`] completes it.
     pub(super) fn delete_list(&mut self, part: &ListPart) -> InstructionResult {
         self.hidden_work += part.keys.len() as u64;

@@ -24,8 +24,8 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::slice;
 
-use raftkv_base::Record;
-use raftkv_base::prefetch::{CACHE_LINE_BYTES, prefetch};
+use raftkv_api::Record;
+use raftkv_api::prefetch::{CACHE_LINE_BYTES, prefetch};
 use triomphe::ThinArc;
 
 use super::lists;

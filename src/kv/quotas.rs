@@ -3,9 +3,9 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_api::views::OperationView;
+use raftkv_api::{Operation, Record};
 use raftkv_auth::Growth;
-use raftkv_base::views::OperationView;
-use raftkv_base::{Operation, Record};
 
 use super::backlog::Backlog;
 use super::draft::Draft;

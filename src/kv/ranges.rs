@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_base::{KeyRange, Order, Record, Scan, ScanContent, ScanPage};
+use raftkv_api::{KeyRange, Order, Record, Scan, ScanContent, ScanPage};
 
 use super::stored::StoredRecord;
 use super::tree::Tree;

@@ -5,14 +5,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_base::access::UserId;
-use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use raftkv_base::past::{
+use raftkv_api::access::UserId;
+use raftkv_api::past::{
     Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastEnd, PastQuery,
     VersionPage,
 };
-use raftkv_base::restored_revision::is_restored_after;
-use raftkv_base::{KeyRange, Order, Revision};
+use raftkv_api::restored_revision::is_restored_after;
+use raftkv_api::{KeyRange, Order};
+use raftkv_base::Revision;
+use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 
 use super::expiry::tables::KeyEnd;
 use super::history::History;

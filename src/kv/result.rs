@@ -21,15 +21,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::access::{PackAccess, Quota, UnpackAccess};
-use raftkv_base::api::Error;
+use raftkv_api::access::{PackAccess, Quota, UnpackAccess};
+use raftkv_api::packing::{Pack, Unpacker};
+use raftkv_api::protobuf::routines;
+use raftkv_api::views::{ActionResultView, LeaseResultView};
+use raftkv_api::{ActionResult, Error, LeaseResult, RoutineResult, TransactionResult, Unmet, Written};
 use raftkv_base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
-use raftkv_base::packing::{Pack, Unpacker};
-use raftkv_base::protobuf::routines;
-use raftkv_base::views::{ActionResultView, LeaseResultView};
-use raftkv_base::{
-    ActionResult, LeaseId, LeaseResult, Revision, RoutineResult, SessionId, TransactionResult, Unmet, Written, whole_ms,
-};
+use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 use smallvec::SmallVec;
 
 use super::routine::RoutineError;

@@ -5,19 +5,20 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_api::access::UserId;
+use raftkv_api::decimal::Decimal;
+use raftkv_api::{
+    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, KeyRange, Lifetime, NewEnd, Record,
+    Routine, RoutineCondition, RoutineResult, Scan,
+};
 use raftkv_auth::LeaseFacts;
-use raftkv_base::access::UserId;
-use raftkv_base::decimal::Decimal;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     ETCD_LEVEL, FOUND_OVERHEAD_BYTES, OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX,
     ROUTINE_TRIMMED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
     VALUE_BYTES_MAX,
 };
-use raftkv_base::{
-    Attribute, Comparison, Instruction, InstructionFault, InstructionResult, KeyRange, LeaseId, Lifetime, NewEnd,
-    NodeId, Record, Revision, Routine, RoutineCondition, RoutineResult, Scan, whole_ms,
-};
+use raftkv_base::{LeaseId, NodeId, Revision, whole_ms};
 
 use super::draft::Draft;
 use super::expiry::tables::KeyEnd;

@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftkv_base::access::Caller;
-use raftkv_base::api::check_routine;
+use raftkv_api::access::Caller;
+use raftkv_api::routine::Operand;
+use raftkv_api::{
+    Instruction, InstructionResult, KeyRange, NewEnd, Order, Record, Routine, RoutineCondition, Scan, ScanPage,
+    check_routine,
+};
+use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ROUTINE_ANSWER_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
-use raftkv_base::routine::Operand;
-use raftkv_base::{
-    Instruction, InstructionResult, KeyRange, NewEnd, Order, Record, Revision, Routine, RoutineCondition, Scan,
-    ScanPage,
-};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::draft::Draft;

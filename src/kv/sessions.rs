@@ -14,13 +14,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raftkv_base::access::UserId;
-use raftkv_base::access::limits::USER_SESSIONS_SHARE;
+use raftkv_api::Command;
+use raftkv_api::access::UserId;
+use raftkv_api::access::limits::USER_SESSIONS_SHARE;
+use raftkv_base::SessionId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
 };
-use raftkv_base::{Command, SessionId};
 
 use super::annex::{self, Item};
 use super::digest::Digest;

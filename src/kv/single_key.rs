@@ -4,13 +4,14 @@
 
 use std::time::Duration;
 
-use raftkv_auth::Growth;
-use raftkv_base::decimal::parse_integer;
-use raftkv_base::limits::KEY_WORK_BYTES;
-use raftkv_base::{
-    ActionResult, Expected, InstructionFault, InstructionResult, Lifetime, Record, Revision, RoutineResult,
-    SimpleWrite, TransactionResult, Unmet, Written,
+use raftkv_api::decimal::parse_integer;
+use raftkv_api::{
+    ActionResult, Expected, InstructionFault, InstructionResult, Lifetime, Record, RoutineResult, SimpleWrite,
+    TransactionResult, Unmet, Written,
 };
+use raftkv_auth::Growth;
+use raftkv_base::Revision;
+use raftkv_base::limits::KEY_WORK_BYTES;
 
 use super::expiry::tables::KeyEnd;
 use super::history::{Lineage, Replaced};

@@ -1,6 +1,6 @@
 //! Estimates the memory of a key with its value. Pure. `raftkv manual limits` has the measured error of the estimate.
 
-use raftkv_base::record::allocation_bytes;
+use raftkv_api::record::allocation_bytes;
 
 /// The memory of the tree for each key. It was measured after puts in random order (see `tree`).
 const TREE_BYTES: u64 = 22;

@@ -1,6 +1,6 @@
 //! A record as a read finds it: a current one, or a past version that may lie in the history's blocks. Pure.
 
-use raftkv_base::{Found, Record, RecordMaker, RecordParts, Value};
+use raftkv_api::{Found, Record, RecordMaker, RecordParts, Value};
 
 use super::history::Replacement;
 

@@ -13,8 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftkv_base::survey::{KeyGroup, Survey, group_of};
-use raftkv_base::{KeyRange, Revision};
+use raftkv_api::KeyRange;
+use raftkv_api::survey::{KeyGroup, Survey, group_of};
+use raftkv_base::Revision;
 
 use super::view::View;
 
@@ -101,7 +102,7 @@ fn leading<'a>(groups: &Groups<'a>) -> BTreeSet<&'a [u8]> {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::Operation;
+    use raftkv_api::Operation;
     use raftkv_base::limits::LABELS_LEVEL;
 
     use crate::Store;

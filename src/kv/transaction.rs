@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use raftkv_api::views::{ActionView, ExpectedView, OperationView};
+use raftkv_api::{
+    Action, ActionResult, Condition, Expected, Operation, Record, Transaction, TransactionResult, Unmet, Written,
+};
+use raftkv_base::Revision;
 use raftkv_base::limits::{
     ETCD_LEVEL, NUMBER_BYTES_MAX, OLD_TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
     TRANSACTION_REPLACED_BYTES_MAX, UNMET_VALUE_BYTES_MAX,
-};
-use raftkv_base::views::{ActionView, ExpectedView, OperationView};
-use raftkv_base::{
-    Action, ActionResult, Condition, Expected, Operation, Record, Revision, Transaction, TransactionResult, Unmet,
-    Written,
 };
 use smallvec::SmallVec;
 

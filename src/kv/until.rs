@@ -1,7 +1,8 @@
 //! Applies the commands of an entry only up to a revision, for the restore of a continuous backup. A node never does this. Pure.
 
-use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::{Operation, Revision};
+use raftkv_api::Operation;
+use raftkv_api::protobuf::LoggedCommand;
+use raftkv_base::Revision;
 
 use super::store::Store;
 
@@ -38,7 +39,7 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::{Command, CommandKind};
+    use raftkv_api::{Command, CommandKind};
 
     use super::*;
 

@@ -3,8 +3,9 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_api::{KeyRange, Order, Record, Scan, ScanPage};
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use raftkv_base::{KeyRange, LeaseId, NodeId, Order, Record, Revision, Scan, ScanPage};
+use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::expiry::tables::KeyEnd;
 use super::history::History;

@@ -7,10 +7,10 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use raftkv_api::KeyRange;
+use raftkv_api::range_index::RangeIndex;
 use raftkv_base::Revision;
-use raftkv_base::api::KeyRange;
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_base::range_index::RangeIndex;
 
 use super::{KeyChange, View};
 

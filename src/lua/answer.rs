@@ -1,7 +1,7 @@
 //! A script's value as an answer, by Redis's rules. The conversion calls no metamethod, so no script runs here.
 
 use mlua::{Lua, LuaString, Result, Table, Value};
-use raftkv_wire::protocol::{RespValue, RespVersion};
+use raftkv_redis::{RespValue, RespVersion};
 
 use crate::budget::Budget;
 use crate::numbers::{COMMAND_DIGITS, as_number, format_number, truncate};

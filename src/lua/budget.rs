@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use mlua::{Error, HookTriggers, Lua, Result, VmState};
-use raftkv_wire::protocol::Abort;
+use raftkv_redis::Abort;
 
 use crate::MEMORY_BYTES_MAX;
 

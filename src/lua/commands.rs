@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use mlua::{Error, Function, Lua, MultiValue, Result, Value};
-use raftkv_wire::protocol::{Abort, CommandRunner, RespValue, RespVersion};
+use raftkv_redis::{Abort, CommandRunner, RespValue, RespVersion};
 
 use crate::budget::Budget;
 use crate::errors::TableError;

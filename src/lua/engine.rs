@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
-use raftkv_wire::protocol::{Abort, CommandRunner, Interpreter, RespValue, Script, sha1_hex};
+use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script, sha1_hex};
 
 use crate::answer::{Fields, to_answer};
 use crate::budget::Limits;

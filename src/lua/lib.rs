@@ -3,7 +3,7 @@
 //! Scripts of all users share one Lua state. Each run gets new globals and new read-only proxies of the libraries.
 //! So no script can leave anything for a later one. A script cannot reach files, processes, bytecode or coroutines.
 //!
-//! A script that passes a limit ends in an [`Abort`](raftkv_wire::protocol::Abort), and the state is then replaced.
+//! A script that passes a limit ends in an [`Abort`](raftkv_redis::Abort), and the state is then replaced.
 //! A hook counts the instructions and reads the clock. Lua's C functions run without the hook. The prelude therefore
 //! guards or replaces each function whose time can grow faster than the script's memory.
 //!
@@ -52,7 +52,7 @@ mod to_lua;
 
 use std::time::Duration;
 
-use raftkv_wire::protocol::Interpreter;
+use raftkv_redis::Interpreter;
 
 /// The time of one run, including its commands.
 pub const TIME_MAX: Duration = Duration::from_secs(1);

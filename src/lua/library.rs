@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use mlua::{FromLuaMulti, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use raftkv_base::random::Random;
-use raftkv_wire::protocol::{RespVersion, sha1_hex};
+use raftkv_redis::{RespVersion, sha1_hex};
 
 use crate::arguments::Arguments;
 use crate::budget::{Budget, Limits};

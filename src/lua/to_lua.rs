@@ -1,7 +1,7 @@
 //! A command's answer as a Lua value, by Redis's rules for each version of the protocol.
 
 use mlua::{IntoLua, Lua, Result, Value};
-use raftkv_wire::protocol::{RespValue, RespVersion};
+use raftkv_redis::{RespValue, RespVersion};
 
 use crate::budget::Budget;
 

@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
+use raftkv_api::protobuf::client::{ClientRequest, decode_request};
+use raftkv_api::protobuf::convert::{counter, node_id};
+use raftkv_api::protobuf::frame::{BadFrame, put_frame, take_frame};
+use raftkv_api::protobuf::generated as proto;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
-use raftkv_base::protobuf::client::{ClientRequest, decode_request};
-use raftkv_base::protobuf::convert::{counter, node_id};
-use raftkv_base::protobuf::frame::{BadFrame, put_frame, take_frame};
-use raftkv_base::protobuf::generated as proto;
 use raftkv_base::{ClusterId, InstanceId, LogIndex, NodeId};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"raftkv\0P");
@@ -198,8 +198,8 @@ fn sixteen_bytes(what: &str, bytes: &[u8]) -> Result<u128, BadFrame> {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_api::{IfNotLeading, Request};
     use raftkv_base::Random;
-    use raftkv_base::api::{IfNotLeading, Request};
 
     use super::*;
     use crate::testing::{framed, only_frame};

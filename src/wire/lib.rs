@@ -20,6 +20,7 @@ pub mod input;
 mod line;
 mod peer;
 pub mod protocol;
+pub mod subscribers;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
@@ -28,4 +29,4 @@ pub use hello::{
 };
 pub use line::*;
 pub use peer::{PeerFrame, REACHED_PEERS_MAX, decode_peer, encode_peer};
-pub use raftkv_base::protobuf::*;
+pub use raftkv_api::protobuf::*;

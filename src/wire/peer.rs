@@ -5,23 +5,23 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
-use raftkv_base::access::Caller;
-use raftkv_base::api::{IfNotLeading, Reply, Request, TIMELINE_SPANS_MAX};
+use raftkv_api::access::Caller;
+use raftkv_api::incident::{NOTE_INCIDENTS_MAX, PeerNote};
+use raftkv_api::protobuf::fields::{Bound, check_counts};
+use raftkv_api::protobuf::frame::{BadFrame, put_frame};
+use raftkv_api::protobuf::generated::consensus::Body as ProtoBody;
+use raftkv_api::protobuf::generated::peer_frame::Frame;
+use raftkv_api::protobuf::log::{entry_from_proto, entry_id_to_proto, entry_to_proto};
+use raftkv_api::protobuf::{client, convert, generated as proto, slow};
+use raftkv_api::{IfNotLeading, Reply, Request, TIMELINE_SPANS_MAX};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::incident::{NOTE_INCIDENTS_MAX, PeerNote};
 use raftkv_base::limits::{
     APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, ENTRY_OVERHEAD_BYTES, PROMISE_MAX, REFILL_ENTRIES_MAX,
 };
-use raftkv_base::protobuf::fields::{Bound, check_counts};
-use raftkv_base::protobuf::frame::{BadFrame, put_frame};
-use raftkv_base::protobuf::generated::consensus::Body as ProtoBody;
-use raftkv_base::protobuf::generated::peer_frame::Frame;
-use raftkv_base::protobuf::log::{entry_from_proto, entry_id_to_proto, entry_to_proto};
-use raftkv_base::protobuf::{client, convert, generated as proto, slow};
 use raftkv_base::{InstanceId, LogIndex, NodeId, Space, Term};
 use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
 
-use crate::protocol::CountReport;
+use crate::subscribers::CountReport;
 
 // raft limits an append by its bytes, and counts a fixed overhead for each entry. So the number of entries stays below
 // its limit, too.
@@ -375,7 +375,7 @@ fn append_from_proto(append: proto::Append) -> Result<Body, BadFrame> {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::api::{ErrorCode, Outcome};
+    use raftkv_api::{ErrorCode, Outcome};
     use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, FRAME_BYTES_MAX, KEY_BYTES_MAX};
     use raftkv_base::{Entry, EntryKind, Random, Revision};
 

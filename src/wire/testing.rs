@@ -1,11 +1,11 @@
 //! Random values of the messages between peers, for the tests here and in `tests/fuzz`.
 
-use raftkv_base::packing::Pack;
-pub use raftkv_base::testing::*;
+use raftkv_api::packing::Pack;
+pub use raftkv_api::testing::*;
 use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, LogIndex, NodeId, Random, Space, Term};
 use raftkv_raft::{Absence, Barrier, Body, Check, EntryId, Message, SnapshotPart, StateDigest};
 
-use crate::protocol::CountReport;
+use crate::subscribers::CountReport;
 use crate::{Hello, HelloReply, Identity, PeerFrame};
 
 pub const FROM: NodeId = node(2);
@@ -59,9 +59,9 @@ fn count_report(random: &mut Random) -> CountReport {
 pub fn peer_frame(random: &mut Random) -> PeerFrame {
     match random.below(10) {
         8 => PeerFrame::Subscribers(count_report(random)),
-        9 => PeerFrame::Note(raftkv_base::testing::slow::peer_note(random)),
+        9 => PeerFrame::Note(raftkv_api::testing::slow::peer_note(random)),
         0 | 1 => PeerFrame::Forward {
-            caller: raftkv_base::access::Caller(random.below(3)),
+            caller: raftkv_api::access::Caller(random.below(3)),
             id: random.next(),
             term: Term(number(random)),
             request: request(random),

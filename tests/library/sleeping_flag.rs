@@ -13,7 +13,7 @@ use loom::sync::atomic::{self, AtomicUsize};
 use loom::thread;
 use raftkv::guard;
 
-#[path = "../../src/server/threads/sleeper.rs"]
+#[path = "../../src/threads/sleeper.rs"]
 mod sleeper;
 
 use sleeper::Sleeper;

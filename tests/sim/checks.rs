@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_api::{Command, CommandKind};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
-use raftkv_base::{Command, CommandKind, Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
+use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
 
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};

@@ -8,8 +8,9 @@
 //!
 //! Memory can be damaged, too. Then one node has a wrong value, and the others must tell.
 
+use raftkv_api::RecordParts;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{LogIndex, RecordParts, Term};
+use raftkv_base::{LogIndex, Term};
 use raftkv_disk::Wal;
 use raftkv_kv::{AnnexCursor, StoreBuilder};
 

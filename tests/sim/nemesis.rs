@@ -1,13 +1,13 @@
 //! Random faults of the nodes, the network, the clocks and the disks, and how each fault ends.
 
-use raftkv_base::access::Caller;
-use raftkv_base::api::{IfNotLeading, Request};
+use raftkv_api::access::Caller;
+use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{Moment, Random};
-use raftkv_server::net::{ConnectionId, FromNet, Origin, Requester};
+use raftkv_replica::MemoryUse;
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits as _;
-use raftkv_server::node::replica::MemoryUse;
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester};
 
 use super::chance::Chance;
 use super::checkers::Verdict;
@@ -237,8 +237,7 @@ impl World {
             if !self.nodes[at].leads() {
                 continue;
             }
-            let is_full =
-                |running: &mut Running| !running.actors.net.admission.try_take(&raftkv_base::api::Request::Members);
+            let is_full = |running: &mut Running| !running.actors.net.admission.try_take(&raftkv_api::Request::Members);
             if self.nodes[at].running().is_none_or(is_full) {
                 continue;
             }

@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 
 use bytes::BytesMut;
-use raftkv_base::api::{Applied, IfNotLeading, MemberChange, Request};
+use raftkv_api::{Applied, IfNotLeading, MemberChange, Request};
 use raftkv_base::{Member, Members, NodeId, Random};
 
 use super::chance::Chance;

@@ -10,8 +10,8 @@ use std::collections::BinaryHeap;
 use bytes::Bytes;
 use linearizability::{History, Limits};
 use raftkv_base::{Moment, NodeId, Random, Role};
-use raftkv_server::net::{ConnectionId, ToNet};
 use raftkv_server::node::consensus::ConsensusEvent;
+use raftkv_shared::events::{ConnectionId, ToNet};
 
 use super::agents::{Agent, EtcdAgent};
 use super::chance::Chance;

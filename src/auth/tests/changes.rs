@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use raftkv_base::access::limits::*;
-use raftkv_base::access::{AccessRefusal, Need, Quota};
+use raftkv_api::access::limits::*;
+use raftkv_api::access::{AccessRefusal, Need, Quota};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! The items of snapshots and backups.
 
-use raftkv_base::access::{Quota, UserId};
+use raftkv_api::access::{Quota, UserId};
 
 use super::*;
 

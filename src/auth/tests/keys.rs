@@ -1,7 +1,7 @@
 //! Compares the verdicts on keys and ranges with those of a naive model.
 
-use raftkv_base::access::{Need, Right};
-use raftkv_base::testing::one_of;
+use raftkv_api::access::{Need, Right};
+use raftkv_api::testing::one_of;
 
 use super::*;
 

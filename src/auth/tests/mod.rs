@@ -9,9 +9,10 @@ mod requests;
 mod secrets;
 
 use bytes::Bytes;
-use raftkv_base::access::AccessChange::{self, *};
-use raftkv_base::access::{AccessMode, Caller, NewUser, Permission, Rule, Secret};
-use raftkv_base::{KeyRange, Random, testing};
+use raftkv_api::access::AccessChange::*;
+use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule, Secret};
+use raftkv_api::{KeyRange, testing};
+use raftkv_base::Random;
 
 use crate::{Access, NoLeases, ROOT};
 

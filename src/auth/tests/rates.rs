@@ -1,7 +1,7 @@
 //! The users' limits on requests.
 
+use raftkv_api::access::{Home, UserId};
 use raftkv_base::Moment;
-use raftkv_base::access::{Home, UserId};
 
 use crate::{Rates, Rights};
 

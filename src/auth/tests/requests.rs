@@ -1,9 +1,9 @@
 //! The verdicts on whole requests.
 
-use raftkv_base::access::{Home, LeaseUse, Need, Needs, Right};
-use raftkv_base::api::{ErrorCode, Request, WriteId};
-use raftkv_base::testing::one_of;
-use raftkv_base::{Instruction, RunAdmission, SessionId, WriteRun};
+use raftkv_api::access::{Home, LeaseUse, Need, Needs, Right};
+use raftkv_api::testing::one_of;
+use raftkv_api::{ErrorCode, Instruction, Request, RunAdmission, WriteId, WriteRun};
+use raftkv_base::SessionId;
 
 use super::*;
 
@@ -45,7 +45,7 @@ fn a_request_that_has_entered_a_home_names_only_keys_of_that_home() {
 #[test]
 fn a_stranger_may_only_log_in_and_ask_for_the_mode() {
     let access = protected([]);
-    let ask_for_mode = Request::from(Instruction::from(raftkv_base::access::AccessQuery::Status));
+    let ask_for_mode = Request::from(Instruction::from(raftkv_api::access::AccessQuery::Status));
     for request in requests() {
         let is_open = matches!(request, Request::Login(_)) || request == ask_for_mode;
         for caller in [Caller::ANONYMOUS, Caller::FAILED, Caller(1000)] {

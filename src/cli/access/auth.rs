@@ -1,10 +1,9 @@
 //! `raftkv auth`: turns authentication on and off, and explains its decisions.
 
 use clap::{Args, Subcommand};
+use raftkv_api::access::{AccessChange, AccessMode, AccessQuery, AccessReport, Permission, Rule};
+use raftkv_api::{ErrorCode, Instruction};
 use raftkv_auth::ROOT;
-use raftkv_base::Instruction;
-use raftkv_base::access::{AccessChange, AccessMode, AccessQuery, AccessReport, Permission, Rule};
-use raftkv_base::api::ErrorCode;
 use serde_json::json;
 
 use super::key_args::{RuleKeyArgs, permission};

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
-use raftkv_base::KeyRange;
-use raftkv_base::access::Permission;
+use raftkv_api::KeyRange;
+use raftkv_api::access::Permission;
 
 use crate::output::complain;
 

@@ -16,9 +16,9 @@ pub(crate) mod redis;
 pub(crate) mod role;
 pub(crate) mod user;
 
-use raftkv_base::access::{AccessChange, AccessQuery, AccessReport, check_name};
-use raftkv_base::api::{self, ErrorCode, Outcome, Request};
-use raftkv_base::{Instruction, InstructionResult};
+use raftkv_api as api;
+use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, check_name};
+use raftkv_api::{ErrorCode, Instruction, InstructionResult, Outcome, Request};
 use raftkv_client::{Client, Error};
 use raftkv_wire::Quotes;
 use serde_json::{Value, json};

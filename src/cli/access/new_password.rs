@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use raftkv_api::access::Secret;
+use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_auth::secrets::{COST, hash_password, token_digest};
-use raftkv_base::access::Secret;
-use raftkv_base::access::limits::PASSWORD_BYTES_MAX;
 
 use crate::arguments::login::NEW_PASSWORD_VARIABLE;
 use crate::input::secrets;

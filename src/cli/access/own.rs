@@ -1,8 +1,8 @@
 //! Asks who the command's own user is. Every client may ask this, so the cluster counts no refusal.
 
+use raftkv_api::access::{AccessMode, AccessQuery, AccessReport, Credentials, UserInfo};
+use raftkv_api::{Outcome, Request};
 use raftkv_auth::{BACKUP, ROOT};
-use raftkv_base::access::{AccessMode, AccessQuery, AccessReport, Credentials, UserInfo};
-use raftkv_base::api::{Outcome, Request};
 use raftkv_client::{Client, Error};
 
 use super::{another_answer, query_by, user};

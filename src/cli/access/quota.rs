@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args, Subcommand};
-use raftkv_base::access::{AccessChange, AccessQuery, AccessReport, Quota, QuotaInfo};
+use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, Quota, QuotaInfo};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};
 

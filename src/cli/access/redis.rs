@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use raftkv_base::access::{AccessChange, AccessQuery, AccessReport};
+use raftkv_api::access::{AccessChange, AccessQuery, AccessReport};
 use raftkv_http::json::bytes_json;
 use serde_json::json;
 

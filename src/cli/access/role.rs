@@ -1,8 +1,8 @@
 //! `raftkv role`: the roles and their rules.
 
 use clap::{Args, Subcommand};
+use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, Home, Permission, RoleInfo, Rule};
 use raftkv_auth::{BUILT_IN_ROLES, ROOT, keys_text};
-use raftkv_base::access::{AccessChange, AccessQuery, AccessReport, Home, Permission, RoleInfo, Rule};
 use raftkv_client::{Client, Error};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
+use raftkv_api::access::{AccessChange, AccessQuery, AccessRefusal, AccessReport, NewUser, UserInfo};
 use raftkv_auth::secrets::{new_token, token_digest};
-use raftkv_base::access::{AccessChange, AccessQuery, AccessRefusal, AccessReport, NewUser, UserInfo};
 use raftkv_client::{Client, Error};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};

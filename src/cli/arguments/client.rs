@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use raftkv_api::ReadBy;
 use raftkv_args::addresses::Servers;
 use raftkv_args::tls::{CERTS_VARIABLE, ClientTlsArgs};
 use raftkv_base::address::is_loopback;
-use raftkv_base::api::ReadBy;
 use raftkv_base::{LeaseId, Random, parse_time, time_text};
 use raftkv_client::{Client, ClientSettings};
 

@@ -8,8 +8,8 @@ use std::sync::{Once, OnceLock};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches};
+use raftkv_api::access::{Credentials, Secret, TOKEN_PREFIX, check_name};
 use raftkv_auth::secrets::token_digest;
-use raftkv_base::access::{Credentials, Secret, TOKEN_PREFIX, check_name};
 
 use crate::input::secrets;
 use crate::output::complain;

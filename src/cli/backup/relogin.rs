@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftkv_base::access::Credentials;
+use raftkv_api::access::Credentials;
 use raftkv_client::{Client, Patience};
 
 use super::copy::Failure;

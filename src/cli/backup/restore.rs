@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
+use raftkv_api::access::AccessMode;
+use raftkv_api::restored_revision::{RevisionFloor, SHORT_REVISION_MAX, is_restored_after};
 use raftkv_args::addresses::{Address, parse_id};
-use raftkv_base::access::AccessMode;
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
-use raftkv_base::restored_revision::{RevisionFloor, SHORT_REVISION_MAX, is_restored_after};
 use raftkv_base::{NodeId, Revision, counted};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{DataDir, NewDirectory, RestoreError, Restored, Restoring, WalSettings, Wanted};

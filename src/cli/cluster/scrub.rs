@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftkv_base::api::{ErrorCode, Status};
-use raftkv_base::{CapacityLimit, counted, mebibytes};
+use raftkv_api::{CapacityLimit, ErrorCode, Status};
+use raftkv_base::{counted, mebibytes};
 use raftkv_client::{Client, Error, Seen};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use raftkv_base::api::{SlowList, SlowRequest};
+use raftkv_api::{SlowList, SlowRequest};
 use raftkv_base::{NodeId, brief, counted};
 use raftkv_client::{Client, Error, Seen};
 use raftkv_http::json::slow_json;

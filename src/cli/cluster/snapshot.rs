@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use raftkv_api::Outcome;
 use raftkv_base::LogIndex;
-use raftkv_base::api::Outcome;
 use raftkv_client::{Census, Client, Error, Seen, TakenSnapshot};
 use raftkv_http::json::outcome_json;
 use serde_json::json;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use raftkv_base::api::{Latency, Report, SlowList, StoredData};
+use raftkv_api::{Latency, Report, SlowList, StoredData};
 use raftkv_base::counted;
 use raftkv_client::{Census, ClientSettings, Error, Seen};
 use raftkv_clock::unix_ms;
@@ -138,7 +138,7 @@ fn verdict(nodes: &[NodeFacts]) -> Exit {
 }
 
 fn is_denied<T>(answer: &Result<T, Error>) -> bool {
-    answer.as_ref().is_err_and(|error| error.is(raftkv_base::api::ErrorCode::PermissionDenied))
+    answer.as_ref().is_err_and(|error| error.is(raftkv_api::ErrorCode::PermissionDenied))
 }
 
 // ---- the questions -------------------------------------------------------------------------------------------
@@ -332,8 +332,9 @@ fn archive(entries: &[Entry], now: SystemTime) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::api::ErrorCode;
-    use raftkv_base::{NodeId, Role, api};
+    use raftkv_api as api;
+    use raftkv_api::ErrorCode;
+    use raftkv_base::{NodeId, Role};
 
     use super::*;
     use crate::cluster::status::tests::{node, silent};

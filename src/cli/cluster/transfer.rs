@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use clap::Args;
+use raftkv_api::{Leader, Status};
 use raftkv_args::addresses::parse_id;
-use raftkv_base::api::{Leader, Status};
 use raftkv_base::{NodeId, Role, Term};
 use raftkv_client::{Client, Error};
 use serde_json::json;

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use raftkv_api::{LeaseCommand, Outcome, Request};
 use raftkv_base::LeaseId;
-use raftkv_base::api::{LeaseCommand, Outcome, Request};
 use raftkv_base::limits::{TTL_MAX, TTL_MIN};
 use raftkv_wire::LineForm;
 

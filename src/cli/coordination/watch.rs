@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use clap::Args;
-use raftkv_base::api::{Change, KeyRange, Watch};
-use raftkv_base::{Revision, api};
+use raftkv_api as api;
+use raftkv_api::{Change, KeyRange, Watch};
+use raftkv_base::Revision;
 use raftkv_client::{ClientSettings, Error, Watcher};
 use raftkv_http::json::{event_of, hex};
 use rustix::event::{PollFd, PollFlags, poll};

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueHint};
-use raftkv_base::api::ErrorCode;
+use raftkv_api::ErrorCode;
+use raftkv_api::restored_revision::RevisionFloor;
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
-use raftkv_base::restored_revision::RevisionFloor;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
 use raftkv_disk::{

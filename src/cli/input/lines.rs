@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read};
 
 use bytes::{Bytes, BytesMut};
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
-use raftkv_base::api::{Error, ErrorCode};
+use raftkv_api::{Error, ErrorCode};
 use raftkv_base::limits::LINE_BYTES_MAX;
 use raftkv_base::text::Decoder;
 
@@ -161,13 +161,13 @@ impl Lines {
             match chunk {
                 Ok(Ok(bytes)) => {
                     self.bytes_read += bytes.len() as u64;
-                    self.fault = self.decoder.decode(&bytes, &mut self.text).err();
+                    self.fault = self.decoder.decode(&bytes, &mut self.text).err().map(Error::from);
                 }
                 Ok(Err(error)) => return Err(unreadable(&error)),
                 Err(TryRecvError::Empty) => return Ok(Next::Nothing),
                 Err(TryRecvError::Disconnected) => {
                     self.ended = true;
-                    self.fault = self.decoder.finish(&mut self.text).err();
+                    self.fault = self.decoder.finish(&mut self.text).err().map(Error::from);
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use raftkv_base::access::Secret;
+use raftkv_api::access::Secret;
 use raftkv_base::text::decode_file;
 
 use super::hidden;

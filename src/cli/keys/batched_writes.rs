@@ -5,8 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftkv_base::Operation;
-use raftkv_base::api::{Applied, ErrorCode, Outcome, Request};
+use raftkv_api::{Applied, ErrorCode, Operation, Outcome, Request};
 use raftkv_base::limits::{BATCH_BYTES_MAX, WRITES_BYTES_MAX};
 use raftkv_client::{Client, Error};
 

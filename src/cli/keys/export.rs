@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use clap::Args;
-use raftkv_base::api::{ErrorCode, KeyRange, Scan};
-use raftkv_base::{RecordParts, Revision, api, counted, mebibytes};
+use raftkv_api as api;
+use raftkv_api::{ErrorCode, KeyRange, RecordParts, Scan};
+use raftkv_base::{Revision, counted, mebibytes};
 use raftkv_client::{Client, Error};
 use raftkv_disk::records_of_chunk;
 use raftkv_wire::Quotes;

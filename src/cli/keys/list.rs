@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::ops::ControlFlow;
 
 use clap::Args;
+use raftkv_api::{Order, Outcome, PagedScan, ScanContent};
 use raftkv_base::Revision;
-use raftkv_base::api::{Order, Outcome, PagedScan, ScanContent};
 use raftkv_client::{Error, Page};
 use raftkv_wire::Selection;
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use raftkv_base::api::{Action, ActionResult, ErrorCode, Lifetime, Outcome, Request};
+use raftkv_api as api;
+use raftkv_api::{Action, ActionResult, ErrorCode, Lifetime, Outcome, Request};
 use raftkv_base::limits::{TTL_MAX, TTL_MIN, VALUE_BYTES_MAX};
-use raftkv_base::{LeaseId, Revision, api};
+use raftkv_base::{LeaseId, Revision};
 use raftkv_client::{Client, Error};
 use raftkv_wire::LineForm;
 

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use raftkv_base::api::{Error, ErrorCode};
+use raftkv_api::{Error, ErrorCode};
 use raftkv_wire::{LineCommand, LineForm, LineReader};
 
 use super::single;

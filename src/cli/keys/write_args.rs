@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Args;
+use raftkv_api::{Comparison, Expected, Request, WriteId};
 use raftkv_base::Revision;
-use raftkv_base::api::{Comparison, Expected, Request, WriteId};
 
 #[derive(Args, Debug)]
 pub struct ConditionArgs {

@@ -21,7 +21,7 @@ use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
+use raftkv_api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
 use raftkv_client::{Census, Error, Leading, Seen};
 use raftkv_http::json::{bytes_json, failure_json, outcome_json, status_json};
 use raftkv_wire::Purpose;
@@ -305,8 +305,9 @@ fn seen_json(seen: &Seen) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::api::Found;
-    use raftkv_base::{Revision, api};
+    use raftkv_api as api;
+    use raftkv_api::Found;
+    use raftkv_base::Revision;
 
     use super::*;
 

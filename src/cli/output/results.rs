@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 
 use bytes::BytesMut;
+use raftkv_api::{Change, Outcome, PagedScan, Reply, Request, ScanContent, ScanPage};
 use raftkv_base::Revision;
-use raftkv_base::api::{Change, Outcome, PagedScan, Reply, Request, ScanContent, ScanPage};
 use raftkv_client::{Client, Error};
 use raftkv_http::json::{change_json, transaction_json};
 use raftkv_wire::LineForm;

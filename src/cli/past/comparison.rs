@@ -8,10 +8,10 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use raftkv_base::access::Home;
-use raftkv_base::api::{ErrorCode, Outcome, Request};
-use raftkv_base::past::{DatedRevision, Difference, DifferencePage, PastAnswer, PastQuery};
-use raftkv_base::{Instruction, InstructionResult, KeyRange, Revision};
+use raftkv_api::access::Home;
+use raftkv_api::past::{DatedRevision, Difference, DifferencePage, PastAnswer, PastQuery};
+use raftkv_api::{ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, Request};
+use raftkv_base::Revision;
 use raftkv_client::Client;
 use raftkv_kv::Store;
 

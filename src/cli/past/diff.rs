@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::{BufMut, BytesMut};
 use clap::Args;
-use raftkv_base::past::{Difference, KeyState, PastEnd};
+use raftkv_api::past::{Difference, KeyState, PastEnd};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};
 

@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 
 use bytes::BytesMut;
 use clap::Args;
+use raftkv_api::Outcome;
+use raftkv_api::past::{KeyVersion, PagedVersions};
 use raftkv_base::Revision;
-use raftkv_base::api::Outcome;
-use raftkv_base::past::{KeyVersion, PagedVersions};
 use raftkv_client::{Client, Error};
 use raftkv_http::json::version_json;
 

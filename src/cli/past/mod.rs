@@ -16,9 +16,9 @@ mod steps;
 
 use std::ffi::OsString;
 
-use raftkv_base::api::{self, Applied, ErrorCode, Outcome};
-use raftkv_base::past::{DifferencePage, PastAnswer, PastQuery};
-use raftkv_base::{Instruction, InstructionResult, KeyRange, RoutineResult};
+use raftkv_api as api;
+use raftkv_api::past::{DifferencePage, PastAnswer, PastQuery};
+use raftkv_api::{Applied, ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, RoutineResult};
 use raftkv_client::{Client, Error};
 use raftkv_http::json::failure_json;
 

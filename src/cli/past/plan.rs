@@ -23,11 +23,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use raftkv_api::access::Home;
+use raftkv_api::packing::{Pack, Unpacker};
+use raftkv_api::past::KeyState;
 use raftkv_base::Revision;
-use raftkv_base::access::Home;
 use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use raftkv_base::packing::{Pack, Unpacker};
-use raftkv_base::past::KeyState;
 
 use super::Failure;
 use super::comparison::KeySpace;
@@ -262,9 +262,9 @@ fn read_record(file: &mut impl Read) -> io::Result<Record> {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_api::past::PastEnd;
+    use raftkv_api::testing::from_hex;
     use raftkv_base::LeaseId;
-    use raftkv_base::past::PastEnd;
-    use raftkv_base::testing::from_hex;
 
     use super::*;
 

@@ -9,10 +9,10 @@
 //! | absent | yes | the key is unchanged: nobody has created and deleted it meanwhile |
 //! | absent | no | the key is absent |
 
-use raftkv_base::api::ErrorCode;
+use raftkv_api::past::{KeyState, PastEnd};
+use raftkv_api::{ErrorCode, Instruction, InstructionResult, KeyRange, NewEnd, RoutineCondition, RoutineResult};
+use raftkv_base::Revision;
 use raftkv_base::limits::COMMAND_OVERHEAD_BYTES;
-use raftkv_base::past::{KeyState, PastEnd};
-use raftkv_base::{Instruction, InstructionResult, KeyRange, NewEnd, Revision, RoutineCondition, RoutineResult};
 use raftkv_client::{Client, Error};
 
 use super::plan::Step;

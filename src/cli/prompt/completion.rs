@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::ReadBy;
+use raftkv_api::ReadBy;
 use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_client::{Client, ClientSettings, Error};
 use raftkv_wire::Quotes;

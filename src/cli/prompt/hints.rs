@@ -1,8 +1,8 @@
 //! Hints for likely mistakes at the prompt, for example single quotes around a key. The command still runs exactly as
 //! it was typed. Hints appear on standard error, and only at a terminal.
 
+use raftkv_api::Request;
 use raftkv_auth::secrets::token_digest;
-use raftkv_base::api::Request;
 use raftkv_wire::LineCommand;
 
 /// Quotation marks that are ordinary characters in a command: a shell's single quote, and the curly quotes that word

@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{Credentials, ErrorCode, Outcome, PagedScan, ReadBy, Request, Watch};
-use raftkv_base::past::PagedVersions;
-use raftkv_base::{NodeId, api};
+use raftkv_api as api;
+use raftkv_api::past::PagedVersions;
+use raftkv_api::{Credentials, ErrorCode, Outcome, PagedScan, ReadBy, Request, Watch};
+use raftkv_base::NodeId;
 use raftkv_client::{Client, Error, Page};
 use raftkv_wire::{LineCommand, LineForm, LineReader};
 use serde_json::json;

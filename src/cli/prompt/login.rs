@@ -1,7 +1,7 @@
 //! Keeps the password of a `LOGIN` line off the screen and out of the history. Pure.
 
-use raftkv_base::access::TOKEN_PREFIX;
-use raftkv_base::api::Request;
+use raftkv_api::Request;
+use raftkv_api::access::TOKEN_PREFIX;
 use raftkv_wire::LineCommand;
 
 /// Most wrong letters with which a word still counts as `LOGIN`.

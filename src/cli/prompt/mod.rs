@@ -23,9 +23,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use interpreter::{Command, Flow, Interpreter};
+use raftkv_api as api;
+use raftkv_api::ReadBy;
 use raftkv_args::addresses::Servers;
-use raftkv_base::api;
-use raftkv_base::api::ReadBy;
 use raftkv_client::{Client, ClientSettings};
 use script::OnError;
 use terminal::{Ask, Terminal};

@@ -17,9 +17,9 @@ use std::io::{self, Write};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use raftkv_base::api::{Handling, Outcome, PagedScan, ReadBy, Request};
+use raftkv_api as api;
+use raftkv_api::{Handling, Operation, Outcome, PagedScan, ReadBy, Request};
 use raftkv_base::limits::{PAGE_KEYS_DEFAULT, WRITES_MAX};
-use raftkv_base::{Operation, api};
 use raftkv_client::{Error, ScriptWriter};
 use raftkv_wire::{LineCommand, LineForm};
 

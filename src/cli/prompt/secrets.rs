@@ -3,7 +3,7 @@
 //! A file of passwords may be run by mistake, and a faulty line may hold a value. So a message names the line's number, and
 //! shows stars in place of the line's words.
 
-use raftkv_base::api::{Error, Found, Outcome, Request};
+use raftkv_api::{Error, Found, Outcome, Request};
 use raftkv_wire::LineReader;
 
 /// A message quotes only words from the beginning of a line.

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use raftkv_base::api::Written;
+use raftkv_api::Written;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Images: which node gives one, and what happens when the connection to it breaks.
 
-use raftkv_base::api::ImageChunk;
+use raftkv_api::ImageChunk;
 
 use super::*;
 

@@ -8,9 +8,12 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{Applied, ErrorCode, IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, Status};
-use raftkv_base::protobuf::{self, ClientRequest};
-use raftkv_base::{LogIndex, NodeId, Operation, Revision, Role, Term, api};
+use raftkv_api as api;
+use raftkv_api::protobuf::ClientRequest;
+use raftkv_api::{
+    Applied, ErrorCode, IfNotLeading, Leader, Operation, Outcome, PeerStatus, ReadBy, Reply, Request, Status, protobuf,
+};
+use raftkv_base::{LogIndex, NodeId, Revision, Role, Term};
 
 use super::*;
 

@@ -26,21 +26,21 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
     let ((to_test, ran), (count, requests)) = (mpsc::channel(), mpsc::channel());
     let server = Server::start(1, move |_, request| {
         count.send(()).unwrap();
-        let mut apply = |command: raftkv_base::Command| {
+        let mut apply = |command: raftkv_api::Command| {
             if kept.insert(command.operations[0].key()[0]) {
                 to_test.send(command.operations[0].key()[0]).unwrap();
             }
             Ok(Outcome::Put { revision: Revision(1) })
         };
         let Request::Run(run) = request else {
-            apply(raftkv_base::Command::of_write(request.clone())).unwrap();
+            apply(raftkv_api::Command::of_write(request.clone())).unwrap();
             return put_done();
         };
-        assert!(run.is_numbered() && run.admission == raftkv_base::RunAdmission::AllOrNone);
+        assert!(run.is_numbered() && run.admission == raftkv_api::RunAdmission::AllOrNone);
         let answer = |results| Act::Answer(Ok(Outcome::Run(results)));
         let fault = if let Some(Fault::RefuseAll(_) | Fault::NoSpaceWith(_)) = fault { fault } else { fault.take() };
         if std::mem::take(&mut forgets) || matches!(fault, Some(Fault::ForgetSession)) {
-            return answer(vec![Err(raftkv_base::api::Error::new(ErrorCode::SessionExpired, "unknown")); run.len()]);
+            return answer(vec![Err(raftkv_api::Error::new(ErrorCode::SessionExpired, "unknown")); run.len()]);
         }
         match fault {
             Some(Fault::Refuse(code) | Fault::RefuseAll(code)) => return refused(code),

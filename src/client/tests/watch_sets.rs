@@ -1,7 +1,6 @@
 //! A set of watches on a node that fails without closing its connection.
 
-use raftkv_base::WatchSetPage;
-use raftkv_base::api::Watch;
+use raftkv_api::{Watch, WatchSetPage};
 
 use super::*;
 

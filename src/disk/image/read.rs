@@ -3,9 +3,9 @@
 
 use std::io::{self, Read};
 
+use raftkv_api::RecordParts;
+use raftkv_api::access::AccessMode;
 use raftkv_auth::Access;
-use raftkv_base::RecordParts;
-use raftkv_base::access::AccessMode;
 use raftkv_kv::{BadRecord, Digest, Store, StoreBuilder};
 
 use super::head::{ImageHead, ImageKind};

@@ -23,10 +23,10 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_base::access::AccessMode;
+use raftkv_api::access::AccessMode;
+use raftkv_api::restored_revision::RevisionFloor;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::restored_revision::RevisionFloor;
 use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
 use raftkv_kv::Digest;
 use raftkv_raft::{Install, Persist, SnapshotPart};

@@ -37,7 +37,8 @@ impl Read for ImageSource {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::{ClusterId, Command, EntryId, LogIndex, Members, Operation, Term};
+    use raftkv_api::{Command, Operation};
+    use raftkv_base::{ClusterId, EntryId, LogIndex, Members, Term};
     use raftkv_kv::Store;
     use smallvec::smallvec;
 

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use place::StoppedDir;
-use raftkv_base::api::TakenBackup;
+use raftkv_api::TakenBackup;
 use raftkv_base::{ClusterId, EntryId, EntryKind, HardState, LogIndex, Members};
 use segments::damage_beside_batches;
 pub use segments::{InspectedEntry, InspectedSegment, SegmentState, Segments};

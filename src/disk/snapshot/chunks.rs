@@ -104,7 +104,8 @@ impl ChunkMaker {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::{ClusterId, Command, EntryId, LogIndex, Members, Operation};
+    use raftkv_api::{Command, Operation};
+    use raftkv_base::{ClusterId, EntryId, LogIndex, Members};
     use raftkv_kv::Store;
     use smallvec::smallvec;
 

@@ -39,9 +39,10 @@
 
 use std::sync::Arc;
 
+use raftkv_api::RecordParts;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, VALUE_BYTES_MAX};
-use raftkv_base::{EntryId, LogIndex, Members, RecordParts, Revision, Term};
+use raftkv_base::{EntryId, LogIndex, Members, Revision, Term};
 use raftkv_kv::{BadRecord, Frozen};
 
 use crate::map::LogOrigin;

@@ -209,8 +209,9 @@ impl Loading {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_api::{Command, Operation};
     use raftkv_base::limits::{OLD_VALUE_BYTES_MAX, PEER_PROTOCOL_LEVEL};
-    use raftkv_base::{ClusterId, Command, LogIndex, Members, Operation};
+    use raftkv_base::{ClusterId, LogIndex, Members};
     use raftkv_kv::Store;
     use smallvec::smallvec;
 

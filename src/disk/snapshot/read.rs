@@ -3,8 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
+use raftkv_api::RecordParts;
+use raftkv_base::EntryId;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{EntryId, RecordParts};
 use raftkv_kv::Digest;
 
 use super::format::{

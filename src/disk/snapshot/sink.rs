@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use raftkv_base::RecordParts;
+use raftkv_api::RecordParts;
 use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 
 use super::format::{CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, put_item, put_record, record_bytes, seal_chunk};

@@ -14,8 +14,8 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftkv_api::OperationProgress;
 use raftkv_base::LogIndex;
-use raftkv_base::api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_kv::Frozen;
 

@@ -4,8 +4,8 @@
 //! are more changes than keys, a walk through the range is the shorter way.
 
 use bytes::Bytes;
+use raftkv_api::{KeyRange, Order};
 use raftkv_base::Revision;
-use raftkv_base::api::{KeyRange, Order};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_kv::{View, Walk};
 

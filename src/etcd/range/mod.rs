@@ -4,9 +4,9 @@ mod count;
 mod ranking;
 pub(crate) mod read;
 
+use raftkv_api::access::Home;
+use raftkv_api::{KeyRange, ListingRestarts};
 use raftkv_base::Revision;
-use raftkv_base::access::Home;
-use raftkv_base::api::{KeyRange, ListingRestarts};
 
 use self::read::{RangeRead, ReadAt};
 use crate::access::{ask_verdict, needs_verdict};

@@ -3,8 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use raftkv_base::RecordParts;
-use raftkv_base::api::Order;
+use raftkv_api::{Order, RecordParts};
 
 use crate::answer::{Pair, Pairs};
 use crate::messages::etcdserverpb::range_request::SortTarget;

@@ -8,10 +8,10 @@
 
 use std::ops::RangeInclusive;
 
-use raftkv_base::access::Home;
-use raftkv_base::api::{KeyRange, Order};
+use raftkv_api::access::Home;
+use raftkv_api::{KeyRange, Order, RecordMaker, RecordParts};
+use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_base::{RecordMaker, RecordParts, Revision};
 use raftkv_kv::{StoredRecord, Version, View, Walk};
 
 use super::count::Counting;

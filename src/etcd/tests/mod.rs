@@ -7,7 +7,7 @@ mod resuming;
 use std::time::Duration;
 
 use node::Follower;
-use raftkv_base::api::ErrorCode;
+use raftkv_api::ErrorCode;
 
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::*;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Buf;
 use prost::Message;
-use raftkv_base::access::{self, AccessMode, Identity, Secret};
-use raftkv_base::api::{Answer, Error, ErrorCode, Outcome, Request};
+use raftkv_api::access::{AccessMode, Identity, Secret};
+use raftkv_api::{Answer, Command, CommandKind, Error, ErrorCode, Outcome, Request, access};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::{Command, CommandKind, Members, Moment, NodeId, Revision};
+use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::{CommandResult, Store, View};
 
 use crate::messages::etcdserverpb::ResponseHeader;
@@ -164,13 +164,13 @@ impl Caller {
 struct UnusedRanges;
 
 impl crate::WatchedRanges for UnusedRanges {
-    fn id(&self) -> raftkv_base::SetId {
-        raftkv_base::SetId(0)
+    fn id(&self) -> raftkv_api::SetId {
+        raftkv_api::SetId(0)
     }
 
-    fn add(&mut self, _: &raftkv_base::KeyRange) {}
+    fn add(&mut self, _: &raftkv_api::KeyRange) {}
 
-    fn remove(&mut self, _: &raftkv_base::KeyRange) {}
+    fn remove(&mut self, _: &raftkv_api::KeyRange) {}
 }
 
 impl CallHost for Follower {
@@ -216,7 +216,7 @@ impl CallHost for Follower {
         self.known_revision.set(self.known_revision.get().max(revision));
     }
 
-    fn count_refusal(&self, _: raftkv_base::CapacityLimit) {}
+    fn count_refusal(&self, _: raftkv_api::CapacityLimit) {}
 
     fn is_removed(&self) -> bool {
         false

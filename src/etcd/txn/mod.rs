@@ -11,8 +11,8 @@
 mod outcome;
 mod plan;
 
-use raftkv_base::api::{ErrorCode, ListingRestarts, Outcome, Request};
-use raftkv_base::{InstructionResult, Operation, Revision, RoutineResult};
+use raftkv_api::{ErrorCode, InstructionResult, ListingRestarts, Operation, Outcome, Request, RoutineResult};
+use raftkv_base::Revision;
 use raftkv_kv::{RoutineError, View};
 
 use self::outcome::TxnReport;

@@ -2,9 +2,9 @@
 
 use std::vec;
 
-use raftkv_base::access::Home;
-use raftkv_base::api::KeyRange;
-use raftkv_base::{InstructionResult, Revision, RoutineResult};
+use raftkv_api::access::Home;
+use raftkv_api::{InstructionResult, KeyRange, RoutineResult};
+use raftkv_base::Revision;
 use raftkv_kv::View;
 
 use super::plan::Planned;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raftkv_base::access::Home;
-use raftkv_base::api::{Action, Comparison, Expected, KeyRange, Request};
+use raftkv_api::access::Home;
+use raftkv_api::protobuf::fields::fields;
+use raftkv_api::{Action, Attribute, Comparison, Expected, Instruction, KeyRange, NewEnd, Request, RoutineCondition};
 use raftkv_base::limits::ROUTINE_PARTS_MAX;
-use raftkv_base::protobuf::fields::fields;
-use raftkv_base::{Attribute, Instruction, LeaseId, NewEnd, Revision, RoutineCondition};
+use raftkv_base::{LeaseId, Revision};
 
 use crate::call::Dialect;
 use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
@@ -275,7 +275,7 @@ impl Planned {
             Planned::Range(read) => match (read.instant(), level) {
                 (ReadAt::Named(revision), Level::Current) => Instruction::RequireRevision(*revision),
                 (ReadAt::Named(revision), Level::Older) => {
-                    let nothing = raftkv_base::api::Scan::count(KeyRange::between("", ""));
+                    let nothing = raftkv_api::Scan::count(KeyRange::between("", ""));
                     Instruction::Page { scan: Box::new(nothing), at: Some(*revision) }
                 }
                 _ => return None,

@@ -12,9 +12,9 @@ use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use raftkv_base::api::{ErrorCode, KeyRange};
+use raftkv_api::{ErrorCode, KeyRange, RecordParts};
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_base::{LeaseId, RecordParts, Revision};
+use raftkv_base::{LeaseId, Revision};
 use raftkv_kv::{KeyChange, View};
 
 use super::Subscription;

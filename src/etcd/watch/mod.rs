@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::access::{Caller, Home};
-use raftkv_base::api::{ErrorCode, KeyRange};
+use raftkv_api::access::{Caller, Home};
+use raftkv_api::range_index::watch_bytes;
+use raftkv_api::{ErrorCode, Instruction, KeyRange};
 use raftkv_base::limits::WATCH_SET_WATCHES_MAX;
-use raftkv_base::range_index::watch_bytes;
-use raftkv_base::{Instruction, Moment, Revision};
+use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
 use raftkv_kv::watch_groups::Groups;
 
@@ -261,7 +261,7 @@ impl WatchStream {
         }
         if self.watches.len() >= WATCH_SET_WATCHES_MAX {
             const { assert!(WATCH_SET_WATCHES_MAX == 100_000, "the message names the limit") };
-            cx.node.count_refusal(raftkv_base::CapacityLimit::Watches);
+            cx.node.count_refusal(raftkv_api::CapacityLimit::Watches);
             return Err("raftkv: a stream has at most 100000 watches; open another stream");
         }
         let id = if asked.watch_id == 0 { self.free_id() } else { asked.watch_id };

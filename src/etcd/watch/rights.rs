@@ -1,8 +1,8 @@
 //! Judges the watches of a stream: each at its creation, and all again after each change of the users.
 
 use bytes::Bytes;
+use raftkv_api::KeyRange;
 use raftkv_base::Revision;
-use raftkv_base::api::KeyRange;
 use raftkv_kv::View;
 
 use super::delivery::Writer;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_api::KeyRange;
 use raftkv_base::Revision;
-use raftkv_base::api::KeyRange;
 use raftkv_kv::KeyChange;
 use raftkv_kv::watch_groups::Watches;
 

@@ -20,7 +20,7 @@ use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, ETCD_VERSION, Method, Progress, Shape};
-use raftkv_server::net::Circumstances;
+use raftkv_net::Circumstances;
 
 use super::events::{check_room, stream_head};
 use super::grpc::parse_timeout;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use raftkv_base::access::Secret;
+use raftkv_api::access::Secret;
 use raftkv_etcd::{Call, CallError, CallOptions, Code, Dialect, Method, Shape};
 use raftkv_http2::{FIELD_BYTES_MAX, Header};
 

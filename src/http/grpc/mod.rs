@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 pub use headers::{GrpcHead, parse_timeout};
 use inbound::{Inbound, InputState};
-use raftkv_base::api::ErrorCode;
+use raftkv_api::ErrorCode;
 use raftkv_etcd::{Call, CallError, Progress, Shape};
 use raftkv_http2::Header;
 

@@ -22,13 +22,14 @@ mod turns;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use raftkv_api::CloseReason;
+use raftkv_base::Moment;
 use raftkv_base::limits::{
     GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
 };
-use raftkv_base::{CloseReason, Moment};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
-use raftkv_server::net::{Answer, ClientSession, Standing, Tag, Visit};
-use raftkv_server::reads::NodeCondition;
+use raftkv_net::{Answer, ClientSession, Standing, Tag, Visit};
+use raftkv_shared::reads::NodeCondition;
 use responder::Responder;
 pub use responder::{StreamTurn, TrafficClass};
 use streams::{OpenStreams, Stream};

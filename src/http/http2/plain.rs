@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use raftkv_base::Moment;
 use raftkv_base::limits::{GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX};
 use raftkv_http2::Header;
-use raftkv_server::net::Answer;
+use raftkv_net::Answer;
 
 use super::responder::{StreamTurn, TrafficClass};
 use crate::etcd_node::EtcdNode;

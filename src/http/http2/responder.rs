@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use raftkv_http2::{Connection, Header, StreamId};
-use raftkv_server::net::Answer;
+use raftkv_net::Answer;
 
 use super::plain::PlainStream;
 use crate::etcd_node::EtcdNode;

@@ -4,11 +4,11 @@ pub mod hex;
 mod reports;
 mod slow;
 
-use raftkv_base::api::{
+use raftkv_api::past::{Author, KeyVersion};
+use raftkv_api::views::{ActionResultView, LeaseResultView, OutcomeView, ScanContentView};
+use raftkv_api::{
     ActionResult, Applied, Change, Found, LeaseResult, Outcome, ScanPage, TimeLeft, TransactionResult, Written,
 };
-use raftkv_base::past::{Author, KeyVersion};
-use raftkv_base::views::{ActionResultView, LeaseResultView, OutcomeView, ScanContentView};
 use raftkv_base::{Revision, whole_ms};
 use raftkv_wire::LineForm;
 pub use reports::{backup_json, stages_json, status_json, storage_json};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftkv_api::{Latency, Percentiles, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup};
 use raftkv_base::NodeId;
-use raftkv_base::api::{Latency, Percentiles, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup};
 use serde_json::{Value, json};
 
 pub fn status_json(status: &Status) -> Value {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftkv_api::{SlowList, SlowRequest, Span, Timeline};
 use raftkv_base::NodeId;
-use raftkv_base::api::{SlowList, SlowRequest, Span, Timeline};
 use serde_json::{Value, json};
 
 use super::bytes_json;

@@ -1,7 +1,7 @@
 //! The probes that etcd has too: `/health`, `/livez` and `/readyz`. Anyone may ask, so a failure shows only an error's code.
 
-use raftkv_base::api::{Outcome, Request, Status};
-use raftkv_server::reads::NodeCondition;
+use raftkv_api::{Outcome, Request, Status};
+use raftkv_shared::reads::NodeCondition;
 use serde_json::json;
 
 use super::{check_reads, probing_read};

@@ -5,9 +5,9 @@ mod etcd;
 use std::time::{Duration, Instant};
 
 pub use etcd::{has_checks, health, run_checks};
+use raftkv_api::{Action, Error, ErrorCode, Outcome, Request, Status, Transaction};
 use raftkv_base::Role;
-use raftkv_base::api::{Action, Error, ErrorCode, Outcome, Request, Status, Transaction};
-use raftkv_server::reads::NodeCondition;
+use raftkv_shared::reads::NodeCondition;
 use serde_json::json;
 
 use super::origin;

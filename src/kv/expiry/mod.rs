@@ -19,11 +19,12 @@ pub(crate) mod tables;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_base::access::UserId;
+use raftkv_api::access::UserId;
+use raftkv_api::views::{LeaseCommandView, LifetimeView};
+use raftkv_api::{KeyRange, LeaseCommand, LeaseResult, Lifetime, TimeLeft};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
-use raftkv_base::views::{LeaseCommandView, LifetimeView};
-use raftkv_base::{KeyRange, LeaseCommand, LeaseId, LeaseResult, Lifetime, Revision, SessionId, TimeLeft, whole_ms};
+use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 
 use self::tables::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
 use super::backlog::Backlog;

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use raftkv_base::access::UserId;
-use raftkv_base::access::limits::OWN_LEASES_PER_FREE;
+use raftkv_api::KeyRange;
+use raftkv_api::access::UserId;
+use raftkv_api::access::limits::OWN_LEASES_PER_FREE;
+use raftkv_base::LeaseId;
 use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX};
-use raftkv_base::{KeyRange, LeaseId};
 
 use super::by_end::KeysByEnd;
 use crate::annex;

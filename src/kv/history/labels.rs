@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use raftkv_base::access::UserId;
+use raftkv_api::access::UserId;
 use raftkv_base::{ChunkedQueue, Revision};
 
 use crate::annex;

@@ -29,8 +29,9 @@ mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_api::{KeyRange, Record, RecordParts};
 use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRIM_VERSIONS_MAX};
-use raftkv_base::{ChunkedQueue, KeyRange, Record, RecordParts, Revision};
+use raftkv_base::{ChunkedQueue, Revision};
 
 use self::labels::{Label, Labels};
 use self::versions::PastVersion;

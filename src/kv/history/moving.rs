@@ -1,6 +1,7 @@
 //! The history's part of a defragmentation: moves the records that the history shares. Pure.
 
-use raftkv_base::{Record, RecordMaker, Revision};
+use raftkv_api::{Record, RecordMaker};
+use raftkv_base::Revision;
 
 use super::History;
 use crate::defragmentation::Allowance;

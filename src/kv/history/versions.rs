@@ -6,8 +6,9 @@
 //!
 //! Each slot holds running sums, so a trim needs only the slot at which it ends.
 
-use raftkv_base::record::allocation_bytes;
-use raftkv_base::{ChunkedQueue, LeaseId, Record, RecordParts, Revision};
+use raftkv_api::record::allocation_bytes;
+use raftkv_api::{Record, RecordParts};
+use raftkv_base::{ChunkedQueue, LeaseId, Revision};
 
 use super::blocks::Blocks;
 use crate::annex;
@@ -207,7 +208,8 @@ impl PastVersions {
 mod tests {
     use std::collections::VecDeque;
 
-    use raftkv_base::{Random, RecordMaker};
+    use raftkv_api::RecordMaker;
+    use raftkv_base::Random;
 
     use super::*;
     use crate::digest;

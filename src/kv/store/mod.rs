@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_api::access::Caller;
+use raftkv_api::protobuf::LoggedCommand;
+use raftkv_api::views::OperationView;
+use raftkv_api::{Action, Command, CommandKind, Operation, Record, RecordMaker, Written, prefetch};
 use raftkv_auth::{Access, Growth};
-use raftkv_base::access::Caller;
 use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, LABELS_LEVEL, TRANSACTIONS_LEVEL};
-use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::views::OperationView;
-use raftkv_base::{Action, Command, CommandKind, NodeId, Operation, Record, RecordMaker, Revision, Written, prefetch};
+use raftkv_base::{NodeId, Revision};
 
 use super::access::Acting;
 use super::annex;

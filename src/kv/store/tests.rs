@@ -3,8 +3,9 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftkv_base::views::OperationView;
-use raftkv_base::{Random, Scan};
+use raftkv_api::Scan;
+use raftkv_api::views::OperationView;
+use raftkv_base::Random;
 
 use super::*;
 use crate::view::KEY_OVERHEAD_BYTES;

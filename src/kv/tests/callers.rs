@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use raftkv_base::access::AccessChange::{self, *};
-use raftkv_base::access::{AccessMode, Caller, NewUser, Permission, Rule};
-use raftkv_base::limits::ACCESS_LEVEL;
-use raftkv_base::protobuf::{encode_envelope, read_envelope};
-use raftkv_base::{
-    Envelope, Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseId, LeaseResult, Lifetime, NewEnd, Routine,
+use raftkv_api::access::AccessChange::*;
+use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule};
+use raftkv_api::protobuf::{encode_envelope, read_envelope};
+use raftkv_api::{
+    Envelope, Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseResult, Lifetime, NewEnd, Routine,
 };
+use raftkv_base::LeaseId;
+use raftkv_base::limits::ACCESS_LEVEL;
 
 use super::*;
 use crate::{Barred, PendingEffects, ScriptDraft, ScriptEffects};

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use raftkv_api::{Change, Found, Instruction, KeyRange, Routine, Watch, WatchPoll};
+use raftkv_base::Random;
 use raftkv_base::limits::FRAME_BYTES_MAX;
-use raftkv_base::{Change, Found, Instruction, KeyRange, Random, Routine, Watch, WatchPoll};
 
 use super::*;
 use crate::RevisionError;

@@ -1,9 +1,9 @@
 //! Scans that go on from a cursor of another node.
 
 use bytes::Bytes;
+use raftkv_api::redis::{Cursor, Resume};
+use raftkv_api::{Instruction, InstructionResult, KeyRange, Routine};
 use raftkv_base::limits::REDIS_LEVEL;
-use raftkv_base::redis::{Cursor, Resume};
-use raftkv_base::{Instruction, InstructionResult, KeyRange, Routine};
 
 use super::*;
 

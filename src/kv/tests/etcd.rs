@@ -1,9 +1,10 @@
 //! What the store does for etcd's clients: long deletes, counts, leases of past versions, compactions, and outages.
 
 use bytes::Bytes;
+use raftkv_api::protobuf::LoggedCommand;
+use raftkv_api::{Instruction, InstructionResult, KeyRange, LeaseCommand, NewEnd, Routine};
 use raftkv_base::limits::{ETCD_LEVEL, OLD_VALUE_BYTES_MAX, RUNS_LEVEL, TRANSACTION_KEYS_MAX};
-use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::{Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseId, NewEnd, NodeId, Random, Routine};
+use raftkv_base::{LeaseId, NodeId, Random};
 
 use super::expiry::{lease_with_keys, put_for};
 use super::*;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use raftkv_api::{LeaseCommand, LeaseResult, Lifetime};
+use raftkv_base::LeaseId;
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX};
-use raftkv_base::{LeaseCommand, LeaseId, LeaseResult, Lifetime};
 
 use super::*;
 use crate::TransactionError;

@@ -1,11 +1,12 @@
 //! The delete of a list of keys that comes in parts.
 
 use bytes::Bytes;
-use raftkv_base::InstructionResult::{self, Done, Nothing, Number};
-use raftkv_base::access::{AccessChange, Caller};
+use raftkv_api::InstructionResult::{Done, Nothing, Number};
+use raftkv_api::access::{AccessChange, Caller};
+use raftkv_api::routine::ListPart;
+use raftkv_api::{Command, CommandKind, Instruction, InstructionResult, Routine};
+use raftkv_base::Revision;
 use raftkv_base::limits::{KEY_BYTES_MAX, KEY_LISTS_LEVEL};
-use raftkv_base::routine::ListPart;
-use raftkv_base::{Command, CommandKind, Instruction, Revision, Routine};
 
 use super::{put, reloaded};
 use crate::{CommandResult, RoutineError, Store, TransactionError};

@@ -1,7 +1,7 @@
 //! Transactions, scans and trims do a bounded amount of work.
 
+use raftkv_api::{Attribute, Comparison, Instruction, KeyRange, Routine, RoutineCondition};
 use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
-use raftkv_base::{Attribute, Comparison, Instruction, KeyRange, Routine, RoutineCondition};
 
 use super::*;
 use crate::{RoutineError, TransactionError};

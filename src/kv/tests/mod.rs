@@ -14,8 +14,9 @@ mod scripts;
 mod sessions;
 mod single_key;
 
+use raftkv_api::{Action, Command, CommandKind, Operation, Scan, ScanPage, Transaction};
 use raftkv_base::limits::{SNAPSHOT_CHUNK_BYTES_MAX, TRANSACTIONS_LEVEL};
-use raftkv_base::{Action, Command, CommandKind, Operation, Revision, Scan, ScanPage, SessionId, Transaction};
+use raftkv_base::{Revision, SessionId};
 
 use super::{AnnexCursor, CommandResult, Digest, Store, StoreBuilder};
 

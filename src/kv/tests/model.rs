@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_base::views::{ActionView, ExpectedView};
-use raftkv_base::{
-    ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, Random, ScanContent, TransactionResult,
-    Unmet,
+use raftkv_api::views::{ActionView, ExpectedView};
+use raftkv_api::{
+    ActionResult, Comparison, Condition, Expected, Found, KeyRange, Order, ScanContent, TransactionResult, Unmet,
 };
+use raftkv_base::Random;
 
 use super::*;
 use crate::RevisionError;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::access::AccessChange::{RemoveQuota, SetQuota};
-use raftkv_base::access::{AccessQuery, AccessReport, Quota, QuotaInfo};
-use raftkv_base::{
-    Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseId, Lifetime, NewEnd, Random, SimpleExpected,
-    SimpleWrite,
+use raftkv_api::access::AccessChange::{RemoveQuota, SetQuota};
+use raftkv_api::access::{AccessQuery, AccessReport, Quota, QuotaInfo};
+use raftkv_api::{
+    Instruction, InstructionResult, KeyRange, LeaseCommand, Lifetime, NewEnd, SimpleExpected, SimpleWrite,
 };
+use raftkv_base::{LeaseId, Random};
 
 use super::callers::{apply_entry, change, newest_store, returned, routine};
 use super::*;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_base::access::{AccessChange, Caller, NewUser};
+use raftkv_api::KeyRange;
+use raftkv_api::access::{AccessChange, Caller, NewUser};
+use raftkv_api::past::{Author, DatedRevision, KeyVersion, PastAnswer, PastEnd, PastQuery};
+use raftkv_base::Random;
 use raftkv_base::limits::{LABELS_LEVEL, REDIS_LEVEL};
-use raftkv_base::past::{Author, DatedRevision, KeyVersion, PastAnswer, PastEnd, PastQuery};
-use raftkv_base::{KeyRange, Random};
 
 use super::callers::{apply_entry, change};
 use super::expiry::put_for;

@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raftkv_base::access::{AccessChange, AccessRefusal, AccessReport, Caller, NewUser};
+use raftkv_api::access::{AccessChange, AccessRefusal, AccessReport, Caller, NewUser};
+use raftkv_api::redis::Resume;
+use raftkv_api::testing::{flag, maybe, one_of, several};
+use raftkv_api::{Comparison, Instruction, InstructionResult, KeyRange, NewEnd, Routine, RoutineCondition};
+use raftkv_base::Random;
 use raftkv_base::limits::{ACCESS_LEVEL, REDIS_LEVEL};
-use raftkv_base::redis::Resume;
-use raftkv_base::testing::{flag, maybe, one_of, several};
-use raftkv_base::{Comparison, Instruction, InstructionResult, KeyRange, NewEnd, Random, Routine, RoutineCondition};
 
 use super::callers::{change, returned, routine};
 use super::expiry::lease_with_keys;
@@ -62,7 +63,7 @@ fn instruction(random: &mut Random) -> Instruction {
     use Instruction::*;
     let (other, key, value) = (key(random), key(random), Bytes::from(one_of(["1", "2", "x"], random)));
     let end = one_of([NewEnd::Never, NewEnd::Kept, NewEnd::AfterMs(100), NewEnd::AfterMs(200)], random);
-    let scan = Box::new(raftkv_base::Scan::keys(range(random)).limit(random.below(3)));
+    let scan = Box::new(raftkv_api::Scan::keys(range(random)).limit(random.below(3)));
     match random.below(16) {
         0..=2 => Put { key, value, end },
         3 => Retime { key, end },
@@ -108,7 +109,7 @@ fn visible(result: &InstructionResult) -> String {
 
 fn contents(store: &Store) -> Vec<(Bytes, Vec<u8>, Option<KeyEnd>)> {
     let page = store.view().scan(&Scan::pairs(KeyRange::default()), store.view().revision()).unwrap();
-    let with_end = |(key, found): (Bytes, raftkv_base::Found)| {
+    let with_end = |(key, found): (Bytes, raftkv_api::Found)| {
         let end = store.expiries.end_of(&key);
         (key, found.value.to_vec(), end)
     };

@@ -74,7 +74,8 @@ fn the_largest_results_fit_a_snapshot_and_take_bounded_memory() {
 
 #[test]
 fn a_routine_in_a_session_runs_once_and_keeps_its_result_or_error_across_a_snapshot() {
-    use raftkv_base::{Instruction, KeyRange, LeaseId, NewEnd, Routine};
+    use raftkv_api::{Instruction, KeyRange, NewEnd, Routine};
+    use raftkv_base::LeaseId;
 
     let add = |amount| Instruction::Add { key: "n".into(), amount };
     let future = Instruction::Scan { scan: Scan::keys(KeyRange::key(b"n")).into(), at: Some(Revision(99)) };

@@ -1,7 +1,8 @@
 //! A write of a single key has the same effect with and without a draft.
 
-use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::{Comparison, Lifetime, Random, SimpleExpected, SimpleWrite};
+use raftkv_api::protobuf::LoggedCommand;
+use raftkv_api::{Comparison, Lifetime, SimpleExpected, SimpleWrite};
+use raftkv_base::Random;
 
 use super::*;
 

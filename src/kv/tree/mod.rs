@@ -23,7 +23,7 @@
 use std::ops::Bound;
 use std::slice;
 
-use raftkv_base::prefetch::prefetch;
+use raftkv_api::prefetch::prefetch;
 // Without weak references, the test for a single owner is a plain load. The standard library needs an atomic exchange.
 use triomphe::Arc;
 

@@ -9,7 +9,7 @@ mod patterns;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_wire::protocol::{Abort, Interpreter, RespValue, RespVersion, Script, sha1_hex};
+use raftkv_redis::{Abort, Interpreter, RespValue, RespVersion, Script, sha1_hex};
 
 use crate::STEPS_MAX;
 use crate::budget::Limits;

@@ -8,11 +8,17 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
-use raftkv_base::access::Secret;
+use raftkv_api::access::Secret;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{LogIndex, Members, Moment, Random};
 use raftkv_disk::{DataDir, LoadedState, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport};
+use raftkv_metrics::Stages;
+use raftkv_net::Outbox;
 use raftkv_raft::Recovered;
+use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
+use raftkv_shared::events::{KnownMembers, PeerCredit};
+use raftkv_shared::reads::Served;
+use raftkv_threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
 use raftkv_tls::TlsMode;
 
 use super::background::images::Images;
@@ -27,14 +33,9 @@ use super::exits::Channels;
 use super::host::machine::Fact;
 use super::host::memory::MemoryWatch;
 use super::passwords::{PasswordWorker, random_bytes};
-use super::replica::{AccessSettings, Replica, ReplicaConfig};
 use super::scripts::ScriptWorker;
 use super::settings::{MoreSettings, Tuning};
 use super::wal::{WalEvent, WalLoop, WalWork};
-use crate::metrics::Stages;
-use crate::net::{KnownMembers, Outbox, PeerCredit};
-use crate::reads::Served;
-use crate::threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
 
 /// Everything that a core needs at its start.
 pub struct CoreParts {

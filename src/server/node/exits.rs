@@ -8,15 +8,17 @@
 use std::sync::Arc;
 
 use raftkv_auth::logins::PasswordJob;
+use raftkv_net::Outbox;
+use raftkv_replica::script_work::ScriptJob;
+use raftkv_shared::audit::{AuditEvent, AuditSink};
+use raftkv_shared::events::ToNet;
+use raftkv_threads::InboxSender;
 
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
 use super::passwords::PasswordWorker;
-use super::scripts::{ScriptJob, ScriptWorker};
+use super::scripts::ScriptWorker;
 use super::wal::WalEvent;
-use crate::audit::{AuditEvent, AuditSink};
-use crate::net::{Outbox, ToNet};
-use crate::threads::InboxSender;
 
 /// Each thread has its own exits. Events for the same receiver arrive in order, and no call blocks.
 pub trait Exits {
@@ -87,4 +89,16 @@ impl Exits for Channels {
     fn role_changed(&mut self) {
         (self.on_role_change)();
     }
+}
+
+/// Nobody gets the events of the thread under test.
+#[cfg(test)]
+pub struct Nowhere;
+
+#[cfg(test)]
+impl Exits for Nowhere {
+    fn to_consensus(&mut self, _: ConsensusEvent) {}
+    fn to_wal(&mut self, _: WalEvent) {}
+    fn to_background(&mut self, _: BackgroundEvent) {}
+    fn to_net(&mut self, _: &mut Vec<ToNet>) {}
 }

@@ -32,7 +32,6 @@
 //! | `embedded` | a whole cluster in one process |
 
 #[doc(hidden)]
-#[doc(hidden)]
 pub mod background;
 #[doc(hidden)]
 pub mod consensus;
@@ -51,8 +50,6 @@ pub mod logging;
 #[doc(hidden)]
 pub mod passwords;
 #[doc(hidden)]
-pub mod replica;
-#[doc(hidden)]
 pub mod scripts;
 pub mod settings;
 #[doc(hidden)]
@@ -65,6 +62,7 @@ pub mod wal;
 pub use embedded::{EmbeddedClient, EmbeddedCluster, EmbeddedError, EmbeddedSettings, Storage};
 pub use end::End;
 pub use raftkv_disk::{Disk, MemoryDisk};
+pub use raftkv_net::NetLimits;
 pub use settings::{HistoryBudget, Leases, MoreSettings, Settings, Tuning};
 pub use start::{Node, NodeError, Stopper};
 
@@ -75,4 +73,3 @@ pub use self::{
     logging::latest_lines,
     start::listen,
 };
-pub use crate::net::NetLimits;

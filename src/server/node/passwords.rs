@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, unbounded};
 use raftkv_auth::logins::{JobResult, PasswordJob};
+use raftkv_threads::{InboxSender, yield_to_others};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, Ender, spawn};
-use crate::threads::{InboxSender, yield_to_others};
 
 /// The time of a hash depends on the load, so an older measurement is repeated.
 const HASH_TIME_KEPT: Duration = Duration::from_secs(30);

@@ -1,222 +1,26 @@
 //! The worker that runs Redis's scripts. Its thread begins with the first job, so a node without scripts has none.
-//!
-//! Consensus gives it one job at a time, and keeps the queue: see `replica::scripts`. The worker never changes the store. It holds the
-//! lock of the state for one command of a script at a time, so an endless script delays nothing but other scripts.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::Builder;
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use raftkv_base::access::{Caller, Need, Needs};
-use raftkv_base::api::{Error, ErrorCode};
-use raftkv_base::limits::REDIS_LEVEL;
-use raftkv_base::redis::{Cursor, ScriptCall};
-use raftkv_base::{Instruction, InstructionResult, Moment, Random, Routine};
-use raftkv_kv::{PendingEffects, ScriptDraft, ScriptEffects, View};
-use raftkv_wire::protocol::{Interpreter, PlanHost, ScriptStore, answer_script_call};
+use raftkv_redis::Interpreter;
+use raftkv_replica::script_work::{ScriptJob, ScriptWork};
+use raftkv_shared::reads::Served;
+use raftkv_threads::InboxSender;
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, Ender, spawn_with};
-use crate::reads::{Served, routine_error};
-use crate::threads::InboxSender;
 
 /// After this time, a job reports its results, and leaves its other scripts to the next job.
 const JOB_TIME: Duration = Duration::from_millis(2);
-/// A transaction begins no further command after this time.
-const CALL_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Lua's functions recurse, within bounds. Only the used part takes memory.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
-/// A script keeps the keys of this many cursors.
-const CURSORS_MAX: usize = 64;
 
 /// Makes the interpreter, on the worker's thread.
 pub type NewInterpreter = fn() -> Box<dyn Interpreter>;
-
-#[derive(Debug)]
-pub struct ScriptJob {
-    pub scripts: Vec<JobScript>,
-    /// The cluster time.
-    pub now_ms: u64,
-    /// The effects of the scripts before this number are applied, or void.
-    pub settled_before: u64,
-}
-
-#[derive(Debug)]
-pub struct JobScript {
-    pub number: u64,
-    pub caller: Caller,
-    pub call: Arc<ScriptCall>,
-}
-
-/// The bytes are the script's answer. See [`ScriptEffects`].
-#[derive(Debug)]
-pub enum ScriptResult {
-    Failed(Error),
-    Outdated,
-    Read(Bytes),
-    Effects(Routine, Bytes),
-}
-
-/// The state of the thread without its channel and its clocks.
-pub struct ScriptWork {
-    served: Arc<Served>,
-    interpreter: Box<dyn Interpreter>,
-    pending: PendingEffects,
-    /// Stands still, except in a real node.
-    clock: fn() -> Moment,
-}
-
-impl ScriptWork {
-    pub fn new(served: Arc<Served>, interpreter: Box<dyn Interpreter>) -> ScriptWork {
-        ScriptWork { served, interpreter, pending: PendingEffects::default(), clock: || Moment::ZERO }
-    }
-
-    /// Returns the results of the first scripts. It stops if the store is unsettled, or after a script if `has_time` is false.
-    pub fn run(&mut self, job: &ScriptJob, unix_ms: u64, has_time: impl Fn() -> bool) -> Vec<ScriptResult> {
-        self.pending.forget_before(job.settled_before);
-        let mut results = Vec::with_capacity(job.scripts.len());
-        for script in &job.scripts {
-            let Some(result) = self.run_one(script, job.now_ms, unix_ms) else { break };
-            results.push(result.unwrap_or_else(ScriptResult::Failed));
-            if !has_time() {
-                break;
-            }
-        }
-        results
-    }
-
-    /// `None`: the store can't be read now.
-    fn run_one(&mut self, script: &JobScript, now_ms: u64, unix_ms: u64) -> Option<Result<ScriptResult, Error>> {
-        let ScriptWork { served, interpreter, pending, clock } = self;
-        let (caller, draft) = (script.caller, ScriptDraft::new(now_ms, script.caller));
-        let mut store = DraftStore {
-            served,
-            caller,
-            pending,
-            draft,
-            is_readable: true,
-            clock: *clock,
-            deadline: clock() + CALL_TIME_MAX,
-        };
-        let random = RefCell::new(Random::new(unix_ms ^ script.number.rotate_left(32)));
-        let host = ScriptHost { served, unix_ms, random, cursors: RefCell::default() };
-        let answer = answer_script_call(&script.call, &mut **interpreter, &mut store, &host);
-        let DraftStore { draft, is_readable, .. } = store;
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(error) => return is_readable.then_some(Err(error)),
-        };
-        // A script without effects has no entry, so this is the last check of its right.
-        let finish = |view: View<'_>| draft.finish(view, pending, script.number);
-        let effects = served.read_sound(caller, &Instruction::BeginScript, finish)?;
-        Some(effects.and_then(|effects| effects.map_err(routine_error)).map(|effects| match effects {
-            ScriptEffects::None => ScriptResult::Read(answer),
-            ScriptEffects::Outdated => ScriptResult::Outdated,
-            ScriptEffects::Routine(routine) => ScriptResult::Effects(routine, answer),
-        }))
-    }
-}
-
-struct DraftStore<'a> {
-    served: &'a Served,
-    caller: Caller,
-    pending: &'a PendingEffects,
-    draft: ScriptDraft,
-    is_readable: bool,
-    clock: fn() -> Moment,
-    deadline: Moment,
-}
-
-/// The condition for a deleted key tells whether the key exists. So a script needs the right to read the keys that it deletes.
-struct ScriptCommand<'a>(&'a Instruction);
-
-fn deleted_key(instruction: &Instruction) -> Option<&Bytes> {
-    if let Instruction::Delete(key) = instruction { Some(key) } else { None }
-}
-
-impl Needs for ScriptCommand<'_> {
-    fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
-        self.0.try_each_need(meet)?;
-        match self.0 {
-            Instruction::If { then, otherwise, .. } => {
-                let mut deleted = then.iter().chain(otherwise).filter_map(deleted_key);
-                deleted.try_for_each(|key| meet(Need::get(key)))
-            }
-            other => deleted_key(other).map_or(Ok(()), |key| meet(Need::get(key))),
-        }
-    }
-}
-
-impl ScriptStore for DraftStore<'_> {
-    fn check_time(&self) -> Result<(), Error> {
-        if (self.clock)() < self.deadline {
-            return Ok(());
-        }
-        let message =
-            format!("the transaction has run for {CALL_TIME_MAX:?}, which is the limit; nothing was changed; split it");
-        Err(Error::new(ErrorCode::TransactionTooLarge, message))
-    }
-
-    fn run(&mut self, instruction: &Instruction) -> Result<Result<InstructionResult, Error>, Error> {
-        let run = |view: View<'_>| self.draft.run(view, self.pending, instruction);
-        match self.served.read_sound(self.caller, &ScriptCommand(instruction), run) {
-            Some(Ok(result)) => result.map(Ok).map_err(routine_error),
-            Some(Err(denial)) => Ok(Err(denial)),
-            None => {
-                self.is_readable = false;
-                Err(Error::new(ErrorCode::Busy, "the store is unsettled"))
-            }
-        }
-    }
-}
-
-/// The node, as one run of a script sees it. The time of day stands still.
-struct ScriptHost<'a> {
-    served: &'a Served,
-    unix_ms: u64,
-    random: RefCell<Random>,
-    /// Only the script knows the keys that it has made, so no search would find them.
-    cursors: RefCell<BTreeMap<Cursor, Bytes>>,
-}
-
-impl PlanHost for ScriptHost<'_> {
-    fn unix_ms(&self) -> i64 {
-        self.unix_ms.cast_signed()
-    }
-
-    fn random_below(&self, bound: usize) -> usize {
-        self.random.borrow_mut().below(bound as u64) as usize
-    }
-
-    /// The effects wait for this level anyway.
-    fn level(&self) -> u32 {
-        REDIS_LEVEL
-    }
-
-    fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor) {
-        let mut cursors = self.cursors.borrow_mut();
-        if cursors.remove(&previous).is_none() && cursors.len() >= CURSORS_MAX {
-            cursors.pop_first();
-        }
-        cursors.insert(cursor, Bytes::copy_from_slice(key));
-    }
-
-    fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes> {
-        self.cursors.borrow().get(&cursor).cloned()
-    }
-
-    fn receivers(&self, channel: &[u8]) -> usize {
-        self.served.redis.receivers(channel, self.unix_ms())
-    }
-
-    fn warn_of_flush(&self) {
-        self.served.redis.warn_of_flush(self.unix_ms());
-    }
-}
 
 /// The thread ends after this is dropped, and after its last job.
 pub struct ScriptWorker {
@@ -237,7 +41,7 @@ impl ScriptWorker {
             let ((sender, jobs), to_consensus) = (unbounded(), to_consensus.clone());
             let (served, new_interpreter) = (Arc::clone(&self.served), self.new_interpreter);
             let run = move || {
-                let work = ScriptWork { clock: raftkv_clock::now, ..ScriptWork::new(served, new_interpreter()) };
+                let work = ScriptWork::new(served, new_interpreter()).with_clock(raftkv_clock::now);
                 work_on(&jobs, work, &to_consensus)
             };
             let settings = Builder::new().stack_size(STACK_BYTES);

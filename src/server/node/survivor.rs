@@ -12,8 +12,7 @@ use raftkv_base::{ClusterId, EntryId, LogIndex};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{Disk, LoadedState, OpenError, ReadSoFar, SnapshotAbout, StoredLog};
 use raftkv_kv::{Frozen, Store};
-
-use super::replica::writes::apply::{Results, apply};
+use raftkv_replica::{Results, apply};
 
 /// The way to treat a log with a lost entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,9 +95,9 @@ mod tests {
     use raftkv_base::{Entry, EntryKind, HardState, PersistSeq, Term};
     use raftkv_disk::{MemoryDisk, Wal, WalSettings};
     use raftkv_raft::Persist;
+    use raftkv_replica::testing::{members, noop};
 
     use super::*;
-    use crate::node::replica::testing::{members, noop};
 
     /// A log whose batches are entries 1, 2 to 3, and 4.
     fn with_log(memory: &MemoryDisk) {

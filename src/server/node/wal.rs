@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 use raftkv_base::{Moment, PersistSeq, Space, Stage, Step};
 use raftkv_disk::{PreparedSegment, SyncTimer, Wal, WalError};
+use raftkv_metrics::Stages;
 use raftkv_raft::{DiskEvent, Persist};
+use raftkv_shared::events::ToNet;
+use raftkv_threads::Inbox;
 
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
 use super::end::{End, Ender};
 use super::exits::{Channels, Exits};
-use crate::metrics::Stages;
-use crate::net::ToNet;
-use crate::threads::Inbox;
 
 /// The inbox of the wal thread.
 pub enum WalEvent {
@@ -248,9 +248,9 @@ mod tests {
     use raftkv_base::{Entry, EntryKind, HardState, LogIndex, Term};
     use raftkv_disk::{DiskOperation, MemoryDisk, WalSettings};
     use raftkv_raft::{Body, Message};
+    use raftkv_replica::testing::{instance, node};
 
     use super::*;
-    use crate::node::replica::testing::{instance, node};
 
     /// Records the events for the other threads as words.
     #[derive(Default)]

@@ -3,12 +3,12 @@
 use std::fmt::Write as _;
 
 use bytes::{BufMut, BytesMut};
-use raftkv_base::api::{
-    Change, Found, Latency, LeaseResult, Outcome, Percentiles, Reply, ScanContent, ScanPage, ScrubStatus, Status,
-    TimeLeft, TransactionResult, Written,
+use raftkv_api::views::{ActionResultView, OutcomeView};
+use raftkv_api::{
+    Change, Found, Latency, LeaseResult, Outcome, PageForm, Percentiles, Reply, ScanContent, ScanPage, ScrubStatus,
+    Status, TimeLeft, TransactionResult, Written,
 };
-use raftkv_base::views::{ActionResultView, OutcomeView};
-use raftkv_base::{PageForm, brief, counted};
+use raftkv_base::{brief, counted};
 
 use super::quote::{sentence, write_key, write_value};
 use super::timelines::timelines_text;
@@ -270,7 +270,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use raftkv_base::api::{Error, ErrorCode, Found, Leader, PeerStatus, StageLatency};
+    use raftkv_api::{Error, ErrorCode, Found, Leader, PeerStatus, StageLatency};
     use raftkv_base::{LogIndex, Random, Revision, Role, Stage, Term};
 
     use super::*;

@@ -1,10 +1,10 @@
 //! Describes conditions and commands in the words of the line protocol, for messages and for `raftkv inspect`. Pure.
 
 use bytes::BytesMut;
-use raftkv_base::api::{Action, Comparison, Condition, Found, KeyRange, LeaseCommand, Order, Transaction, Unmet};
+use raftkv_api::views::{ActionView, ExpectedView, LeaseCommandView, LifetimeView};
+use raftkv_api::{Action, Comparison, Condition, Found, KeyRange, LeaseCommand, Order, Transaction, Unmet};
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
 use raftkv_base::time_text;
-use raftkv_base::views::{ActionView, ExpectedView, LeaseCommandView, LifetimeView};
 
 use super::quote::{Quotes, key_text, write_value};
 use super::ranges::verb_of;

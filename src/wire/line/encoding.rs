@@ -2,7 +2,7 @@
 //!
 //! The line protocol reads UTF-8 with or without a mark. It refuses other text with an error that names the cause.
 
-use raftkv_base::api::Error;
+use raftkv_api::Error;
 
 use super::commands::parse_line;
 use super::quote::bad_arguments;

@@ -5,8 +5,9 @@
 
 use std::mem::{replace, take};
 
-use raftkv_base::api::{Comparison, Error, Expected, Lifetime, ReadBy, WriteId};
-use raftkv_base::{Revision, api};
+use raftkv_api as api;
+use raftkv_api::{Comparison, Error, Expected, Lifetime, ReadBy, WriteId};
+use raftkv_base::Revision;
 
 use super::leases::{begins_with_id, take_lease_id, take_time};
 use super::quote::{bad_arguments, take_word};

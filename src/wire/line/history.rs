@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use bytes::{BufMut, BytesMut};
 use jiff::Timestamp;
-use raftkv_base::api::{Error, check_key};
-use raftkv_base::past::{Author, KeyVersion, PagedVersions};
+use raftkv_api::past::{Author, KeyVersion, PagedVersions};
+use raftkv_api::{Error, check_key};
 
 use super::quote::{Quotes, bad_arguments, key_text, take_word, write_value};
 use super::ranges::parse_limit;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::api::{Error, LeaseCommand, Request};
+use raftkv_api::{Error, LeaseCommand, Request};
 use raftkv_base::{LeaseId, parse_time};
 
 use super::quote::bad_arguments;

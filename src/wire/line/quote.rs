@@ -10,7 +10,7 @@
 //! reader does not see (`visible.rs`) are written as `\xHH`.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use raftkv_base::api::{Error, ErrorCode};
+use raftkv_api::{Error, ErrorCode};
 
 use super::visible::{Purpose, characters, is_seen_whole};
 

@@ -3,9 +3,10 @@
 use std::mem::take;
 
 use bytes::Bytes;
-use raftkv_base::api::{Error, KeyRange, Order, PagedScan, Scan, ScanContent, Watch};
-use raftkv_base::views::ScanContentView;
-use raftkv_base::{Revision, api};
+use raftkv_api as api;
+use raftkv_api::views::ScanContentView;
+use raftkv_api::{Error, KeyRange, Order, PagedScan, Scan, ScanContent, Watch};
+use raftkv_base::Revision;
 
 use super::commands::LineCommand;
 use super::front::{Extent, Front};

@@ -14,10 +14,8 @@
 //!
 //! So a transaction gets exactly one answer, and none of its lines ever runs alone.
 
-use raftkv_base::api;
-use raftkv_base::api::{
-    Action, Condition, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId,
-};
+use raftkv_api as api;
+use raftkv_api::{Action, Condition, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId};
 
 use super::answers::LineForm;
 use super::commands::{LineCommand, checked, parse_line};

@@ -2,8 +2,7 @@
 //!
 //! `commands.rs` defines the meaning of all lines, and reads every line that this file declines.
 
-use raftkv_base::api::IfNotLeading;
-use raftkv_base::{SIMPLE_BYTES_MAX, SimpleAction, SimpleRequest, SimpleWrite};
+use raftkv_api::{IfNotLeading, SIMPLE_BYTES_MAX, SimpleAction, SimpleRequest, SimpleWrite};
 
 /// The request on the first line of `input`, if the line has its LF and the request is simple.
 #[inline]

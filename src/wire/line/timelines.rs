@@ -7,7 +7,7 @@
 
 use std::fmt::Write as _;
 
-use raftkv_base::api::Timeline;
+use raftkv_api::Timeline;
 use raftkv_base::{brief, counted};
 
 /// A heading for each timeline, and a line for each span.

@@ -2,11 +2,11 @@
 //! frame decides whether the other side is a client or a peer.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{Error, ErrorCode, IfNotLeading, Reply, Request};
+use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Reply, Request, SimpleRead, SimpleRequest};
+use raftkv_base::NodeId;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
-use raftkv_base::{CloseReason, NodeId, SimpleRead, SimpleRequest};
 
-use super::{Length, Next, Open, Protocol, Rest, detection};
+use super::{Length, Next, Open, Protocol, Rest, lines};
 use crate::{ClientRequest, FirstFrame, Style, input};
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Frames {
     /// The first frame is a client's request or a peer's hello. Its content decides, never its sender.
     fn first(&mut self, input: &mut BytesMut) -> Next {
         if crate::looks_wide(input) {
-            return detection::too_wide();
+            return lines::too_wide();
         }
         match input::take_with(input, crate::take_first) {
             Ok(None) => Next::Incomplete,
@@ -127,13 +127,13 @@ impl Protocol for Frames {
     }
 }
 
-pub(super) fn announced_bytes(input: &[u8]) -> usize {
+pub fn announced_bytes(input: &[u8]) -> usize {
     input::announced_bytes(input, FRAME_BYTES_MAX)
 }
 
 /// Ends the connection, because the start of the next frame is unknown. The answer has the id 0, because the id of the
 /// request is unknown too.
-pub(super) fn bad_frame(answering: NodeId, why: String) -> Next {
+pub fn bad_frame(answering: NodeId, why: String) -> Next {
     log::debug!("net: {why}");
     let answer = refusal(answering, 0, Error::new(ErrorCode::BadFrame, why));
     Next::Last { answer, reason: CloseReason::BadFrame }

@@ -1,10 +1,12 @@
 //! One command a line. [`LineReader`] knows the commands; this file finds the lines, and keeps their open answers.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{Error, ErrorCode, IfNotLeading, ReadBy, Reply, Request, TraceCommand};
+use raftkv_api::{
+    CloseReason, Error, ErrorCode, IfNotLeading, ReadBy, Record, Reply, Request, SimpleRead, SimpleRequest,
+    TraceCommand,
+};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LINE_BYTES_MAX;
-use raftkv_base::{CloseReason, Record, SimpleRead, SimpleRequest};
 
 use super::listing::{PagedAnswer, Unlisted};
 use super::watching::WatchAnswer;
@@ -282,7 +284,7 @@ fn http_answer() -> Bytes {
     format!("{head} {length}\r\n\r\n{TEXT}").into()
 }
 
-pub(super) fn error(error: Error) -> Bytes {
+pub fn error(error: Error) -> Bytes {
     let mut out = BytesMut::new();
     crate::write_reply(&Reply { result: Err(error), leader: None }, &mut out);
     out.freeze()
@@ -293,4 +295,9 @@ fn too_long(bytes: usize) -> Next {
         "the line has {bytes} bytes or more, the limit is {LINE_BYTES_MAX}; use a shorter key or value, or frames"
     );
     Next::Last { answer: error(Error::new(ErrorCode::LineTooLong, message)), reason: CloseReason::LineTooLong }
+}
+
+/// Ends a connection whose first bytes are text in UTF-16 or UTF-32.
+pub fn too_wide() -> Next {
+    Next::Last { answer: error(crate::too_wide()), reason: CloseReason::UnknownProtocol }
 }

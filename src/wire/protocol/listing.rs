@@ -1,8 +1,8 @@
 //! The answers to `LIST`, `SCAN`, `COUNT` and `HISTORY` on a line. Each takes any number of pages, one after the other.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{Error, IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
-use raftkv_base::past::PagedVersions;
+use raftkv_api::past::PagedVersions;
+use raftkv_api::{Error, IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
 
 #[derive(Debug)]
 pub struct PagedAnswer {

@@ -1,7 +1,7 @@
 //! The interface between a client's connection and its protocol: bytes become requests, and answers become bytes.
 //!
 //! The connection (`net::Conversation`) keeps the order of requests and all bounds, for all protocols alike. To add a
-//! protocol, write one type that implements [`Protocol`], and let [`Detection`] recognize its first byte.
+//! protocol, write one type that implements [`Protocol`], and let `Detection` recognize its first byte.
 //!
 //! ```text
 //!              input                                        a request, to the node
@@ -12,10 +12,10 @@
 //!
 //! | type | protocol |
 //! |---|---|
-//! | [`Detection`] | not known yet: the first bytes of the connection decide |
+//! | `Detection` | not known yet: the first bytes of the connection decide |
 //! | [`Frames`] | protobuf messages, and the text commands of the original program's clients |
 //! | [`Lines`] | one command a line, for people and scripts |
-//! | [`Resp`] | the commands of Redis |
+//! | `Resp` | the commands of Redis |
 //!
 //! **Simple requests.** [`Protocol::simple`] finds the most frequent requests without an allocation. The connection joins
 //! such writes into runs, and answers such reads straight into its output. [`Protocol::next`] gets only the other requests.
@@ -27,13 +27,9 @@
 //! **Watches.** A watch on a line is an answer in parts without an end. Answers leave in the order of the requests, so
 //! the next command ends the watch.
 
-mod detection;
-mod frames;
-mod lines;
+pub mod frames;
+pub mod lines;
 mod listing;
-mod resp;
-#[cfg(test)]
-mod tests;
 mod watching;
 
 use std::collections::VecDeque;
@@ -41,16 +37,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-pub use detection::Detection;
 pub use frames::Frames;
 pub use lines::Lines;
-use raftkv_base::access::Identity;
-use raftkv_base::api::{IfNotLeading, Reply, Request};
-use raftkv_base::{CloseReason, SimpleRead, SimpleRequest};
-pub use resp::{
-    Abort, Channels, CommandRunner, CountCursor, CountReport, Delivery, Interpreter, NodeFigures, Notice, PlanHost,
-    Resp, RespHost, RespValue, RespVersion, Script, ScriptStore, answer_script_call, sha1_hex, switch_messages,
-};
+use raftkv_api::access::Identity;
+use raftkv_api::{CloseReason, IfNotLeading, Reply, Request, SimpleRead, SimpleRequest};
 
 use super::{Hello, input};
 
@@ -139,7 +129,7 @@ pub trait Protocol: fmt::Debug + Send {
     fn decide(&mut self) {}
 
     /// Writes a message for a subscriber.
-    fn write_delivery(&self, _delivery: &Delivery<'_>, _out: &mut BytesMut) {
+    fn write_delivery(&self, _pattern: Option<&Bytes>, _channel: &[u8], _message: &[u8], _out: &mut BytesMut) {
         unreachable!("this protocol has no subscriptions")
     }
 
@@ -236,7 +226,7 @@ pub enum Rest {
 
 /// The data that a protocol keeps for its open answers, oldest first.
 #[derive(Debug)]
-struct Open<T>(VecDeque<T>);
+pub struct Open<T>(VecDeque<T>);
 
 impl<T> Default for Open<T> {
     fn default() -> Open<T> {
@@ -245,35 +235,35 @@ impl<T> Default for Open<T> {
 }
 
 impl<T> Open<T> {
-    fn push(&mut self, answer: T) {
+    pub fn push(&mut self, answer: T) {
         self.0.push_back(answer);
     }
 
-    fn oldest(&mut self) -> &mut T {
+    pub fn oldest(&mut self) -> &mut T {
         self.0.front_mut().expect("the session writes one answer for each request")
     }
 
-    fn newest(&self) -> Option<&T> {
+    pub fn newest(&self) -> Option<&T> {
         self.0.back()
     }
 
-    fn newest_mut(&mut self) -> Option<&mut T> {
+    pub fn newest_mut(&mut self) -> Option<&mut T> {
         self.0.back_mut()
     }
 
-    fn take_oldest(&mut self) -> T {
+    pub fn take_oldest(&mut self) -> T {
         self.0.pop_front().expect("the session writes one answer for each request")
     }
 
-    fn close_oldest(&mut self) {
+    pub fn close_oldest(&mut self) {
         self.0.pop_front();
     }
 
-    fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         self.0.capacity() * size_of::<T>()
     }
 
-    fn release_drained(&mut self) {
+    pub fn release_drained(&mut self) {
         input::release_drained_queue(&mut self.0);
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use raftkv_api::{Error, ErrorCode, Outcome, Reply, Request, Watch, WatchCursor};
 use raftkv_base::Revision;
-use raftkv_base::api::{Error, ErrorCode, Outcome, Reply, Request, Watch, WatchCursor};
 use raftkv_base::limits::POLL_WAIT_MAX;
 
 use super::lines;

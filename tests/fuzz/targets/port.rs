@@ -9,8 +9,9 @@ use bytes::{Bytes, BytesMut};
 use raftkv::api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv::base::limits::ETCD_LEVEL;
 use raftkv::base::{Command, Moment, Operation};
+use raftkv::events::{ConnectionId, FromNet, Origin};
 use raftkv::http::{Site, open_session};
-use raftkv::net::{Circumstances, ClientSession, ConnectionId, Desk, FromNet, Origin, Standing};
+use raftkv::net::{Circumstances, ClientSession, Desk, Standing};
 use raftkv::reads::{Served, answer};
 use raftkv::wire;
 

@@ -7,9 +7,8 @@ use raftkv::base::limits::{ENVELOPE_VERSION_MAX, REDIS_LEVEL};
 use raftkv::base::redis::ScriptCall;
 use raftkv::base::{Command, CommandKind, Envelope, Instruction, InstructionResult};
 use raftkv::kv::{CommandResult, PendingEffects, ScriptDraft, ScriptEffects, Store, View};
-use raftkv::wire::protocol::{
-    Abort, CommandRunner, Interpreter, Next, Protocol, Resp, RespValue, Script, ScriptStore, answer_script_call,
-};
+use raftkv::redis::{Abort, CommandRunner, Interpreter, Resp, RespValue, Script, ScriptStore, answer_script_call};
+use raftkv::wire::protocol::{Next, Protocol};
 use raftkv::{reads, wire};
 
 pub fn resp_session(bytes: &[u8]) -> bool {

@@ -2,11 +2,11 @@
 //!
 //! It looks at the committed model for its next step, so it needs no answer to go on.
 
+use raftkv_api::access::AccessChange::*;
+use raftkv_api::access::{AccessChange, AccessMode, Credentials, NewUser, Permission, Quota, Rule, Secret};
+use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request};
 use raftkv_auth::{ROOT, secrets};
-use raftkv_base::access::AccessChange::{self, *};
-use raftkv_base::access::{AccessMode, Credentials, NewUser, Permission, Quota, Rule, Secret};
-use raftkv_base::api::{Outcome, Request};
-use raftkv_base::{Instruction, InstructionResult, KeyRange, Random};
+use raftkv_base::Random;
 
 use super::super::chance::Chance;
 use super::super::checkers::model::Answer;

@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::api::{KeyRange, LeaseCommand, Lifetime, Outcome, Request, Scan, ScanPage, Transaction, Watch};
+use raftkv_api::{KeyRange, LeaseCommand, Lifetime, Outcome, Request, Scan, ScanPage, Transaction, Watch};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{LeaseId, Revision};

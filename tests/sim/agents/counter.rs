@@ -4,9 +4,8 @@
 //! unfinished, so that snapshots hold staged parts.
 
 use bytes::Bytes;
-use raftkv_base::api::{Outcome, Request};
-use raftkv_base::routine::ListPart;
-use raftkv_base::{Instruction, InstructionResult, RoutineCondition};
+use raftkv_api::routine::ListPart;
+use raftkv_api::{Instruction, InstructionResult, Outcome, Request, RoutineCondition};
 
 use super::super::chance::Chance;
 use super::super::checkers::model::Answer;

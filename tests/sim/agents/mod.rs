@@ -15,7 +15,7 @@ mod watcher;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, ReadBy, Request};
+use raftkv_api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, ReadBy, Request};
 use raftkv_base::{LogIndex, Random, Revision};
 
 use self::administrator::Administrator;

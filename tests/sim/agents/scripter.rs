@@ -5,9 +5,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_base::Instruction;
-use raftkv_base::api::{Outcome, Request};
-use raftkv_base::redis::ScriptCall;
+use raftkv_api::redis::ScriptCall;
+use raftkv_api::{Instruction, Outcome, Request};
 
 use super::super::checkers::model::Answer;
 use super::super::checkers::scripts::{COUNTER, LAST_TAG, counter_at};

@@ -2,8 +2,8 @@
 //!
 //! All tenants share their keys, so a key can move from one lease to another.
 
+use raftkv_api::{LeaseCommand, LeaseResult, Lifetime, Outcome, Request, Transaction};
 use raftkv_base::LeaseId;
-use raftkv_base::api::{LeaseCommand, LeaseResult, Lifetime, Outcome, Request, Transaction};
 
 use super::super::chance::Chance;
 use super::super::checkers::Violation;

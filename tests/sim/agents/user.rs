@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::access::{AccessQuery, Permission};
-use raftkv_base::api::{
-    Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, Transaction, Watch, WatchCursor, WriteId,
+use raftkv_api::access::{AccessQuery, Permission};
+use raftkv_api::{
+    Action, Command, ErrorCode, Instruction, LeaseCommand, LeaseResult, Lifetime, Operation, Outcome, Request,
+    RunAdmission, SimpleWrite, Transaction, Watch, WatchCursor, WriteId, WriteRun,
 };
-use raftkv_base::{Command, Instruction, Operation, Random, Revision, RunAdmission, SimpleWrite, WriteRun};
+use raftkv_base::{Random, Revision};
 
 use super::super::chance::Chance;
 use super::super::checkers::model::Answer;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftkv_api::{KeyRange, Outcome, Request, Watch, WatchCursor};
 use raftkv_base::Revision;
-use raftkv_base::api::{KeyRange, Outcome, Request, Watch, WatchCursor};
 
 use super::super::chance::Chance;
 use super::super::checkers::Violation;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_base::{LogIndex, Term};
-use raftkv_server::node::replica::Replica;
+use raftkv_replica::Replica;
 
 use super::super::plan::MILLI;
 use super::super::world::Time;

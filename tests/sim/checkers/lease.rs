@@ -9,7 +9,7 @@
 //! see.
 
 use raftkv_base::{Moment, NodeId, Revision, Term};
-use raftkv_server::node::replica::Replica;
+use raftkv_replica::Replica;
 
 use super::{Verdict, ensure};
 

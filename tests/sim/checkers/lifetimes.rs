@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::api::{ErrorCode, Lifetime};
+use raftkv_api::{ErrorCode, Lifetime};
 use raftkv_base::{LeaseId, Revision};
 
 /// A thing with a time to live.

@@ -7,16 +7,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use raftkv_base::api::{
-    Action, ActionResult, Change, Comparison, Condition, ErrorCode, Expected, Found, KeyRange, LeaseCommand,
-    LeaseResult, Order, Outcome, Request, Scan, ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Watch,
+use raftkv_api::{
+    Action, ActionResult, Change, Comparison, Condition, ErrorCode, Expected, Found, Instruction, InstructionFault,
+    InstructionResult, KeyRange, LeaseCommand, LeaseResult, NewEnd, Operation, Order, Outcome, Request,
+    RoutineCondition, RoutineResult, Scan, ScanContent, ScanPage, Transaction, TransactionResult, Unmet, Watch,
     Written,
 };
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
-use raftkv_base::{
-    Instruction, InstructionFault, InstructionResult, LeaseId, NewEnd, Operation, Revision, RoutineCondition,
-    RoutineResult, SessionId,
-};
+use raftkv_base::{LeaseId, Revision, SessionId};
 
 use super::super::agents::ETCD_PREFIX;
 use super::lifetimes::{Lifetimes, Mortal};

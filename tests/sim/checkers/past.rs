@@ -1,8 +1,8 @@
 //! A read of a past revision finds the model's state at that revision. Only a committed trim makes a revision
 //! unreadable.
 
+use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Revision;
-use raftkv_base::api::{ErrorCode, Request};
 
 use super::model::{Answer, Model};
 use super::{Verdict, ensure};

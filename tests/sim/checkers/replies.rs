@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_base::api::Written;
-use raftkv_base::{Operation, Revision, api};
+use raftkv_api as api;
+use raftkv_api::{Operation, Written};
+use raftkv_base::Revision;
 
 use super::model::Model;
 use super::{Verdict, ensure};

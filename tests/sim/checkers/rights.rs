@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_base::access::{AccessChange, Caller, Credentials, Permission};
-use raftkv_base::{
-    Command, CommandKind, Instruction, LeaseCommand, LeaseId, LogIndex, NodeId, Operation, Revision, SessionId,
-};
+use raftkv_api::access::{AccessChange, Caller, Credentials, Permission};
+use raftkv_api::{Command, CommandKind, Instruction, LeaseCommand, Operation};
+use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, SessionId};
 
 use super::transactions::tag_of;
 use super::users::{Credential, Users};

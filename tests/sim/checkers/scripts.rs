@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_base::{Instruction, Revision, SessionId};
+use raftkv_api::Instruction;
+use raftkv_base::{Revision, SessionId};
 
 use super::model::Model;
 use super::{Verdict, Violation, ensure};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_base::api::{ErrorCode, WriteId};
+use raftkv_api::{ErrorCode, WriteId};
 use raftkv_base::{LogIndex, SessionId};
 
 use super::model::Answer;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use raftkv_base::{LogIndex, NodeId};
-use raftkv_server::node::replica::Replica;
+use raftkv_replica::Replica;
 
 use super::{Verdict, ensure};
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_base::api::{Action, Outcome, Request, Transaction};
-use raftkv_base::{Command, CommandKind, LogIndex, Revision, SessionId};
+use raftkv_api::{Action, Command, CommandKind, Outcome, Request, Transaction};
+use raftkv_base::{LogIndex, Revision, SessionId};
 
 use super::model::{Answer, Model};
 use super::sessions::{Handling, SessionModel};

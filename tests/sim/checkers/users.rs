@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftkv_base::access::{AccessChange, AccessMode, Permission, Rule, Secret};
+use raftkv_api::access::{AccessChange, AccessMode, Permission, Rule, Secret};
 
 /// The label under which the model keeps a password.
 pub const PASSWORD: &str = "";

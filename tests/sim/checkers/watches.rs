@@ -2,8 +2,8 @@
 //!
 //! The checker keeps its own position, so it notices the mistakes of the watcher's cursor too.
 
+use raftkv_api::{ChangePage, Watch};
 use raftkv_base::Revision;
-use raftkv_base::api::{ChangePage, Watch};
 
 use super::model::Model;
 use super::past::Past;

@@ -1,8 +1,8 @@
 //! Passes the *extended* requests and their answers to the checkers: transactions, sessions, scans and reads of past
 //! revisions. These requests travel in frames, and stay out of the history for the search.
 
+use raftkv_api::{ErrorCode, Outcome, Request};
 use raftkv_base::Revision;
-use raftkv_base::api::{ErrorCode, Outcome, Request};
 
 use super::super::checkers::Verdict;
 use super::super::checkers::model::Answer;

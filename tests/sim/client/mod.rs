@@ -12,9 +12,9 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use linearizability::{self as history, Id};
-use raftkv_base::api::{Applied, ErrorCode, IfNotLeading, Outcome, ReadBy, Request, Written};
-use raftkv_base::{LogIndex, Operation, Random, Revision, Role};
-use raftkv_server::net::ConnectionId;
+use raftkv_api::{Applied, ErrorCode, IfNotLeading, Operation, Outcome, ReadBy, Request, Written};
+use raftkv_base::{LogIndex, Random, Revision, Role};
+use raftkv_shared::events::ConnectionId;
 
 pub use self::extended::is_about_cluster;
 use self::extended::is_extended;
@@ -245,13 +245,8 @@ impl Client {
     }
 }
 
-fn found(value: Bytes) -> raftkv_base::api::Found {
-    raftkv_base::api::Found {
-        value: value.into(),
-        create_revision: Revision::ZERO,
-        mod_revision: Revision::ZERO,
-        version: 0,
-    }
+fn found(value: Bytes) -> raftkv_api::Found {
+    raftkv_api::Found { value: value.into(), create_revision: Revision::ZERO, mod_revision: Revision::ZERO, version: 0 }
 }
 
 /// Writes the request as a line. The simulator's keys and values need no quotes.

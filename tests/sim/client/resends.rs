@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftkv_base::api::{Outcome, Request, WriteId};
+use raftkv_api::{Outcome, Request, WriteId};
 use raftkv_base::{Random, SessionId};
 
 use super::super::chance::Chance;

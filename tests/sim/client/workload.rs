@@ -4,10 +4,10 @@
 //! linearizable order, which knows no transactions, still sees every write of its keys.
 
 use bytes::Bytes;
-use raftkv_base::api::{
-    Action, Comparison, Condition, Expected, KeyRange, LeaseCommand, Lifetime, Request, Scan, Transaction,
+use raftkv_api::{
+    Action, Comparison, Condition, Expected, KeyRange, LeaseCommand, Lifetime, Operation, Request, Scan, Transaction,
 };
-use raftkv_base::{LeaseId, Operation, Random, Revision};
+use raftkv_base::{LeaseId, Random, Revision};
 
 use super::super::agents::draw_ttl;
 use super::super::chance::Chance;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::{ClusterId, LogIndex, NodeId};
-use raftkv_server::net::{Conversation, FromNet, KnownMembers, LinkQueue, OtherSide};
+use raftkv_net::{Conversation, LinkQueue, OtherSide};
+use raftkv_shared::events::{FromNet, KnownMembers};
 
 use super::super::checkers::Verdict;
 use super::super::faults::Fault;
@@ -78,12 +79,8 @@ impl World {
         let Some(net) = self.net(to) else {
             return self.schedule(delay, Event::WireGone { wire: id, why: "connection refused" });
         };
-        let mut conversation = Conversation::new(
-            net.me.id,
-            Arc::clone(&net.limits),
-            raftkv_server::net::resp_host(Default::default(), || 0),
-            0,
-        );
+        let mut conversation =
+            Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
         conversation.on_bytes(&bytes);
         let Ok(OtherSide::Peer(hello)) = conversation.advance(&mut net.admission, &mut Vec::new()) else {
             unreachable!("a hello was sent")

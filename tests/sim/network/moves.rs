@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use raftkv_base::NodeId;
-use raftkv_server::net::Urgency;
+use raftkv_net::Urgency;
 use raftkv_wire::PeerFrame;
 
 use super::super::faults::Fault;

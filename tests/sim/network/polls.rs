@@ -1,9 +1,10 @@
 //! The production table of shared polls, between the connections of a node and its consensus.
 
+use raftkv_api::Reply;
 use raftkv_base::Moment;
-use raftkv_base::api::Reply;
-use raftkv_server::net::{Deliver, FromNet, Origin, SharedPolls};
+use raftkv_net::SharedPolls;
 use raftkv_server::node::consensus::ConsensusEvent;
+use raftkv_shared::events::{Deliver, FromNet, Origin};
 
 use super::super::faults::Fault;
 use super::super::world::World;

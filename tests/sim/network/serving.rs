@@ -4,16 +4,14 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_api::Reply;
 use raftkv_base::Moment;
-use raftkv_base::api::Reply;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_server::net::{
-    Asked, ConnectionId, Conversation, FromNet, Origin, OtherSide, ReadBatch, Requester, is_confirmation,
-    is_shared_poll, is_ticket,
-};
+use raftkv_net::{Asked, Conversation, OtherSide, ReadBatch, is_ticket};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
-use raftkv_server::reads::Unconfirmed;
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester, is_confirmation, is_shared_poll};
+use raftkv_shared::reads::Unconfirmed;
 
 use super::super::agents::FIRST_AGENT;
 use super::super::checkers::{Verdict, memory};
@@ -31,12 +29,8 @@ impl World {
         let slot = net.free_slot();
         let generation = net.generations[slot as usize];
         net.generations[slot as usize] += 1;
-        let conversation = Conversation::new(
-            net.me.id,
-            Arc::clone(&net.limits),
-            raftkv_server::net::resp_host(Default::default(), || 0),
-            0,
-        );
+        let conversation =
+            Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
         let (asked, held) = Default::default();
         let client = ClientConversation { generation, conversation, conn, is_reading: false, asked, held };
         net.conversations.insert(slot, client);

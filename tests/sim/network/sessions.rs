@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_api::Reply;
 use raftkv_base::Moment;
-use raftkv_base::api::Reply;
 use raftkv_base::limits::{ETCD_LEVEL, REQUESTS_MAX};
 use raftkv_http::{Site, open_session};
-use raftkv_server::net::{Circumstances, ClientSession, ConnectionId, Desk, Origin, Standing};
+use raftkv_net::{Circumstances, ClientSession, Desk, Standing};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
-use raftkv_server::reads::Served;
+use raftkv_shared::events::{ConnectionId, Origin};
+use raftkv_shared::reads::Served;
 
 use super::super::node::Actor;
 use super::super::world::{Event, World};
@@ -90,7 +91,7 @@ impl World {
                 id_of(conn),
                 Circumstances { now, ..Circumstances::default() },
                 &clock,
-                raftkv_server::net::Remote::LOCAL,
+                raftkv_net::Remote::LOCAL,
             );
             let (mut output, mut is_due) = (BytesMut::new(), wake.take_if(|wake| *wake <= now).is_some());
             while std::mem::take(&mut is_due) || session.has_work() {

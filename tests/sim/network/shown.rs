@@ -3,10 +3,9 @@
 use std::fmt;
 
 use bytes::Bytes;
-use raftkv_base::Operation;
-use raftkv_base::api::Request;
+use raftkv_api::{Operation, Request};
 use raftkv_raft::Body;
-use raftkv_server::net::FromNet;
+use raftkv_shared::events::FromNet;
 
 /// An event on one line.
 pub struct Shown<'a>(pub &'a FromNet);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
-use raftkv_server::net::{
-    Admission, Asked, Backoff, ConnectionId, Conversation, KnownMembers, LinkQueue, LoopId, Me, NetLimits,
-    PeerAddresses, PeerCredit, ReadRounds, SharedPolls,
+use raftkv_net::{
+    Admission, Asked, Backoff, Conversation, LinkQueue, Me, NetLimits, PeerAddresses, ReadRounds, SharedPolls,
 };
-use raftkv_server::reads::Served;
+use raftkv_shared::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
+use raftkv_shared::reads::Served;
 
 use super::super::node::CLUSTER_NAME;
 use super::WireId;

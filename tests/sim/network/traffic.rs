@@ -3,9 +3,10 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::NodeId;
-use raftkv_base::api::{ErrorCode, Reply};
-use raftkv_server::net::{FromNet, ToNet, Urgency};
+use raftkv_net::Urgency;
+use raftkv_shared::events::{FromNet, ToNet};
 use raftkv_wire::PeerFrame;
 
 use super::super::chance::Chance;

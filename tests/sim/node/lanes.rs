@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 
 use raftkv_auth::logins::{JobResult, PasswordJob};
 use raftkv_base::Random;
-use raftkv_server::net::ToNet;
+use raftkv_replica::script_work::ScriptJob;
 use raftkv_server::node::background::BackgroundEvent;
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
-use raftkv_server::node::scripts::ScriptJob;
 use raftkv_server::node::wal::WalEvent;
+use raftkv_shared::events::ToNet;
 
 use super::super::chance::{Chance, Delay};
 use super::super::plan::MILLI;

@@ -25,10 +25,10 @@ use std::sync::Arc;
 
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
+use raftkv_replica::Replica;
+use raftkv_replica::script_work::ScriptWork;
 use raftkv_server::node::background::{Background, BackgroundEvent};
 use raftkv_server::node::consensus::Consensus;
-use raftkv_server::node::replica::Replica;
-use raftkv_server::node::scripts::ScriptWork;
 use raftkv_server::node::wal::WalWork;
 
 pub use self::lanes::{Lanes, SimExits};

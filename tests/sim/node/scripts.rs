@@ -1,9 +1,9 @@
 //! The worker that runs scripts. A random time passes before a job, and another one before its results.
 
 use bytes::Bytes;
+use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
-use raftkv_wire::protocol::{Abort, CommandRunner, Interpreter, RespValue, Script};
 
 use super::super::faults::Fault;
 use super::super::world::World;

@@ -3,19 +3,20 @@
 
 use std::sync::Arc;
 
-use raftkv_base::access::Secret;
+use raftkv_api::access::Secret;
 use raftkv_base::limits::PROMISE_MAX;
 use raftkv_base::{InstanceId, LogIndex, Member, Members, NodeId};
 use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, RecoveryReport, WalSettings, Wanted};
-use raftkv_server::net::{KnownMembers, NetLimits};
+use raftkv_net::NetLimits;
+use raftkv_replica::script_work::ScriptWork;
+use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
 use raftkv_server::node::background::Background;
 use raftkv_server::node::background::scrubbing::Scrubbing;
 use raftkv_server::node::background::snapshotting::Snapshotting;
 use raftkv_server::node::consensus::Consensus;
-use raftkv_server::node::replica::{AccessSettings, Replica, ReplicaConfig};
-use raftkv_server::node::scripts::ScriptWork;
 use raftkv_server::node::wal::WalWork;
-use raftkv_server::reads::Served;
+use raftkv_shared::events::KnownMembers;
+use raftkv_shared::reads::Served;
 
 use super::super::chance::Chance;
 use super::super::checkers::{Verdict, Violation, ensure, levels, recovery};

@@ -5,10 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use raftkv_api::access::{AccessChange, AccessMode, NewUser, Secret};
+use raftkv_api::{Credentials, Instruction};
 use raftkv_auth::secrets::{COST, hash_password};
-use raftkv_base::Instruction;
-use raftkv_base::access::{AccessChange, AccessMode, NewUser, Secret};
-use raftkv_base::api::Credentials;
 use raftkv_client::Client;
 use socket2::{Domain, Socket, Type};
 

@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use clap::Args;
-use raftkv_base::Operation;
-use raftkv_base::api::{ErrorCode, IfNotLeading, Request};
+use raftkv_api::{ErrorCode, IfNotLeading, Operation, Request};
 use raftkv_client::{Client, ClientSettings};
 
 use crate::systems::Running;

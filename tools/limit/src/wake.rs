@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 use mio::{Events, Poll, Token, Waker};
-use raftkv_server::threads::wake_cost::{stay_on, two_cores};
+use raftkv_threads::wake_cost::{stay_on, two_cores};
 
 use crate::figures::Latencies;
 

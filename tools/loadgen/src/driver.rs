@@ -8,7 +8,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
-use raftkv_base::api::{Applied, ReadBy};
+use raftkv_api::{Applied, ReadBy};
 
 use crate::history::{Asked, End, Witness};
 use crate::link::{Answered, Link, Protocol, Sent, Verdict};
@@ -453,7 +453,7 @@ mod tests {
     use std::net::TcpListener;
 
     use bytes::BytesMut;
-    use raftkv_base::api::{ErrorCode, Outcome, Reply};
+    use raftkv_api::{ErrorCode, Outcome, Reply};
     use raftkv_base::{NodeId, Revision};
 
     use super::*;

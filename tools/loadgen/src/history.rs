@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::Instant;
 
 use linearizability::{Operation, Outcome, Record};
-use raftkv_base::api;
+use raftkv_api as api;
 
 /// A request whose answer will be recorded.
 #[derive(Clone, Debug)]
@@ -82,8 +82,8 @@ impl Asked {
     /// `None`: the request is not an operation on keys.
     pub fn now(request: &api::Request) -> Option<Asked> {
         let operation = match request.clone() {
-            api::Request::Write(raftkv_base::Operation::Put { key, value }) => Operation::Put { key, value },
-            api::Request::Write(raftkv_base::Operation::Delete { key }) => Operation::Delete { key },
+            api::Request::Write(raftkv_api::Operation::Put { key, value }) => Operation::Put { key, value },
+            api::Request::Write(raftkv_api::Operation::Delete { key }) => Operation::Delete { key },
             api::Request::Get { key, .. } => Operation::Get { key },
             api::Request::List { prefix, after, limit, .. } => Operation::List { prefix, after, limit },
             _ => return None,

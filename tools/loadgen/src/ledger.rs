@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use linearizability::Operation;
-use raftkv_base::api::Found;
+use raftkv_api::Found;
 
 use crate::history::{Asked, End, Witness};
 
@@ -79,8 +79,8 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::api::{Outcome, Request};
-    use raftkv_base::{Operation, Revision};
+    use raftkv_api::{Operation, Outcome, Request};
+    use raftkv_base::Revision;
 
     use super::*;
     use crate::history;

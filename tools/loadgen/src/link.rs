@@ -9,8 +9,7 @@ use std::time::Instant;
 use bytes::{Buf, BufMut, BytesMut};
 use clap::ValueEnum;
 use mio::net::TcpStream;
-use raftkv_base::Operation;
-use raftkv_base::api::{Applied, ErrorCode, Outcome, ReadBy, Request};
+use raftkv_api::{Applied, ErrorCode, Operation, Outcome, ReadBy, Request};
 use raftkv_client::Pipeline;
 use raftkv_tls::TlsSession;
 
@@ -281,8 +280,8 @@ fn line_verdict(line: &[u8]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_api::{TransactionResult, Unmet};
     use raftkv_base::Revision;
-    use raftkv_base::api::{TransactionResult, Unmet};
 
     use super::*;
 

@@ -15,8 +15,8 @@ use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
 use loadgen::shape::{OPERATIONS_MAX, WriteKind, WriteShape};
+use raftkv_api::ReadBy;
 use raftkv_args::addresses::Address;
-use raftkv_base::api::ReadBy;
 use raftkv_client::{Client, ClientSettings};
 use serde_json::{Value, json};
 

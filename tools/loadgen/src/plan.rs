@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use raftkv_base::api::{Request, Transaction};
-use raftkv_base::{Operation, Random};
+use raftkv_api::{Operation, Request, Transaction};
+use raftkv_base::Random;
 
 use crate::shape::{WriteKind, WriteShape};
 
@@ -173,8 +173,7 @@ impl Zipf {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::api::Action;
-    use raftkv_base::{Command, CommandKind};
+    use raftkv_api::{Action, Command, CommandKind};
     use raftkv_kv::{CommandResult, Store};
 
     use super::*;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use raftkv_base::api::Applied;
+use raftkv_api::Applied;
 use serde_json::{Value, json};
 
 /// The longest latency that is recorded. Longer ones count as this one.

@@ -1,8 +1,7 @@
 //! The part of Redis's protocol (RESP 2) that a load needs: commands as arrays, and answers that are not arrays.
 
 use bytes::{Buf, BufMut, BytesMut};
-use raftkv_base::Operation;
-use raftkv_base::api::{Applied, Request};
+use raftkv_api::{Applied, Operation, Request};
 
 use crate::link::Verdict;
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use clap::ValueEnum;
+use raftkv_api::{Action, Comparison, Condition, Expected, Transaction};
 use raftkv_base::Revision;
-use raftkv_base::api::{Action, Comparison, Condition, Expected, Transaction};
 
 /// etcd's default limit on the operations of a transaction.
 pub const OPERATIONS_MAX: u64 = 128;

@@ -1,7 +1,6 @@
 //! The loads that the meter counts: their requests, and the node that gets them.
 
-use raftkv_base::Operation;
-use raftkv_base::api::{Action, Condition, Request, Transaction};
+use raftkv_api::{Action, Condition, Operation, Request, Transaction};
 
 use crate::grpc::Method;
 

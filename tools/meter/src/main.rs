@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use clap::Parser;
-use raftkv_base::api::IfNotLeading;
+use raftkv_api::IfNotLeading;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::loads::{DEPTH, KEYS, Kind, Load, Setting};

@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::ops::Range;
 use std::time::Instant;
 
-use raftkv_base::api::{Credentials, IfNotLeading, Outcome, Request, WriteId};
-use raftkv_base::{InstructionResult, Revision, SessionId};
+use raftkv_api::{Credentials, IfNotLeading, InstructionResult, Outcome, Request, WriteId};
+use raftkv_base::{Revision, SessionId};
 use raftkv_client::Pipeline;
 use raftkv_tls::{Certificates, TlsSession};
 

@@ -2,10 +2,10 @@
 
 use std::io;
 
+use raftkv_api::access::{AccessChange, AccessMode, NewUser, Permission, Rule};
+use raftkv_api::{IfNotLeading, Instruction, KeyRange, Request};
 use raftkv_auth::secrets::{new_token, token_digest};
-use raftkv_base::access::{AccessChange, AccessMode, NewUser, Permission, Rule};
-use raftkv_base::api::{IfNotLeading, Request};
-use raftkv_base::{Instruction, KeyRange, LogIndex};
+use raftkv_base::LogIndex;
 
 use crate::loads::{KEYS, Kind};
 use crate::talk::Talk;

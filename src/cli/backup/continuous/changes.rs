@@ -33,8 +33,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use orion::aead::streaming::{StreamOpener, StreamSealer, StreamTag};
+use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_base::limits::FRAME_BYTES_MAX;
-use raftkv_base::packing::{Pack, Unpacker};
 use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex, Revision, Term};
 use raftkv_disk::sync_directory;
 

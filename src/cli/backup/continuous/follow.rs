@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{ErrorCode, LogPage, LogPoll};
+use raftkv_api::{ErrorCode, LogPage, LogPoll};
 use raftkv_base::{EntryId, LogIndex};
 use raftkv_client::{LogFollower, Patience};
 

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raftkv_base::api::LogPage;
+use raftkv_api::LogPage;
 use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex};
 
 use super::catalog::{Catalog, Namer, Part, PartKind};

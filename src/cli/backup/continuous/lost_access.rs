@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftkv_base::access::{AccessMode, AccessQuery, AccessReport};
+use raftkv_api::access::{AccessMode, AccessQuery, AccessReport};
 use raftkv_kv::Store;
 
 /// Most users that a warning names.

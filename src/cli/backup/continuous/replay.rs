@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use raftkv_base::protobuf::LoggedCommand;
-use raftkv_base::{ClusterId, CommandKind, Entry, EntryId, EntryKind, LogIndex, Members, Revision};
+use raftkv_api::CommandKind;
+use raftkv_api::protobuf::LoggedCommand;
+use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex, Members, Revision};
 use raftkv_disk::{ImageHead, ImageSource, SnapshotAbout};
 use raftkv_kv::Store;
-use raftkv_server::node::replica::{Results, apply};
+use raftkv_replica::{Results, apply};
 use serde_json::{Value, json};
 
 use super::base::OpenBase;

@@ -1,7 +1,7 @@
 //! The members of the cluster as the leader sees them, with the version that each node reports itself.
 
+use raftkv_api::{Leader, MemberList, MemberRole, MemberStatus, Status};
 use raftkv_base::NodeId;
-use raftkv_base::api::{Leader, MemberList, MemberRole, MemberStatus, Status};
 use raftkv_client::{Client, Error};
 use serde_json::{Value, json};
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use raftkv_api as api;
+use raftkv_api::{ErrorCode, MemberChange, MemberList};
 use raftkv_args::addresses::{Address, Peer, parse_id, without_password};
-use raftkv_base::api::{ErrorCode, MemberChange, MemberList};
-use raftkv_base::{NodeId, api};
+use raftkv_base::NodeId;
 use raftkv_client::{Client, ClientSettings, Error};
 
 use crate::arguments::client::{ServerArgs, ServerList, process_seed};
@@ -373,7 +374,7 @@ impl JoiningArgs {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::api::{MemberRole, MemberStatus};
+    use raftkv_api::{MemberRole, MemberStatus};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! `raftkv status --latency`: shows how long each stage of a request takes in each node.
 
 use bytes::BytesMut;
-use raftkv_base::api::{Latency, Percentiles, StageLatency};
+use raftkv_api::{Latency, Percentiles, StageLatency};
 use raftkv_base::{Role, brief};
 use raftkv_client::{Census, Client, Error, Seen};
 use raftkv_http::json::stages_json;

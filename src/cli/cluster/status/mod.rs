@@ -9,8 +9,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::BytesMut;
 use clap::Args;
+use raftkv_api::{ErrorCode, MemberList, Status};
 use raftkv_args::addresses::parse_id;
-use raftkv_base::api::{ErrorCode, MemberList, Status};
 use raftkv_base::{NodeId, Role, counted};
 use raftkv_client::{Census, Client, ClientSettings, Error, Leading, Patience, Seen};
 
@@ -291,7 +291,7 @@ fn note(status: &Status, census: &Census) -> String {
 
 #[cfg(test)]
 pub mod tests {
-    use raftkv_base::api::{Leader, MemberRole, MemberStatus, PeerStatus};
+    use raftkv_api::{Leader, MemberRole, MemberStatus, PeerStatus};
     use raftkv_base::{LogIndex, Revision, Term};
     use raftkv_client::Tried;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{MemberList, MemberRole, MemberStatus};
+use raftkv_api::{MemberList, MemberRole, MemberStatus};
 use raftkv_base::{LogIndex, NodeId, counted};
 use raftkv_client::{Client, Patience};
 use serde_json::json;

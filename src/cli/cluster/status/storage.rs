@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftkv_base::api::{ContinuousBackup, ErrorCode, StoredData, StoredSnapshot, TakenBackup};
+use raftkv_api::{ContinuousBackup, ErrorCode, StoredData, StoredSnapshot, TakenBackup};
 use raftkv_base::{NodeId, mebibytes, whole_ms};
 use raftkv_client::{Census, Client, Seen};
 use raftkv_http::json::{backup_json, storage_json};

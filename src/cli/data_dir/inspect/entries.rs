@@ -3,9 +3,10 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::access::Caller;
-use raftkv_base::views::OperationView;
-use raftkv_base::{Command, CommandKind, EntryId, EntryKind, LogIndex, Members, Operation, decode_level};
+use raftkv_api::access::Caller;
+use raftkv_api::views::OperationView;
+use raftkv_api::{Command, CommandKind, Operation};
+use raftkv_base::{EntryId, EntryKind, LogIndex, Members, decode_level};
 use raftkv_disk::{InspectedEntry, Inspection, OpenError, StoppedDir};
 use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};

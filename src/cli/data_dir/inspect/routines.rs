@@ -1,6 +1,6 @@
 //! Describes a routine for `raftkv inspect`, one instruction a line.
 
-use raftkv_base::{Attribute, Instruction, KeyRange, NewEnd, RoutineCondition};
+use raftkv_api::{Attribute, Instruction, KeyRange, NewEnd, RoutineCondition};
 use raftkv_wire::{Quotes, key_text};
 
 fn word(bytes: &[u8]) -> String {

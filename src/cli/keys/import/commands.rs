@@ -3,8 +3,7 @@
 //! No message repeats the line. People import the wrong file, and settings hold passwords.
 
 use bytes::Bytes;
-use raftkv_base::Operation;
-use raftkv_base::api::{Error, ErrorCode, Request};
+use raftkv_api::{Error, ErrorCode, Operation, Request};
 use raftkv_disk::packed_with;
 use raftkv_wire::{Instead, LineCommand, instead_of};
 

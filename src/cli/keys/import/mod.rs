@@ -32,9 +32,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use raftkv_base::api::{Applied, ErrorCode, Outcome};
+use raftkv_api as api;
+use raftkv_api::{Applied, ErrorCode, Operation, Outcome};
 use raftkv_base::limits::WRITES_MAX;
-use raftkv_base::{Operation, Revision, api, counted};
+use raftkv_base::{Revision, counted};
 use raftkv_client::{Client, Error};
 use serde_json::json;
 

@@ -2,8 +2,7 @@
 //! `records`.
 
 use bytes::Bytes;
-use raftkv_base::Operation;
-use raftkv_base::api::{Error, Request};
+use raftkv_api::{Error, Operation, Request};
 use raftkv_wire::Quotes;
 
 use super::commands::{self, CR_ALONE};

@@ -7,8 +7,7 @@ use std::vec::IntoIter;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
-use raftkv_base::Operation;
-use raftkv_base::api::Error;
+use raftkv_api::{Error, Operation};
 use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::cut::TextShape;

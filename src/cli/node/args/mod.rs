@@ -10,7 +10,7 @@ use clap::Args;
 use raftkv_args::addresses::{Address, Peer};
 use raftkv_args::tls::NodeTlsArgs;
 use raftkv_base::{NodeId, limits};
-use raftkv_server::net::NetLimits;
+use raftkv_net::NetLimits;
 use raftkv_server::node::settings::checks::Audience;
 use raftkv_server::node::settings::{Leases, MoreSettings, Settings, Tuning, checks};
 use raftkv_server::node::start::listen::resolves_to_this_machine;

@@ -17,7 +17,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use jiff::Timestamp;
 use raftkv_base::{LogIndex, NodeId};
 use raftkv_http::json::bytes_json;
-use raftkv_server::audit::{AuditEvent, AuditSink, Detail, EventTime};
+use raftkv_shared::audit::{AuditEvent, AuditSink, Detail, EventTime};
 use serde_json::{Value, json};
 
 use self::file::RotatedFile;

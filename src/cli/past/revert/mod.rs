@@ -7,8 +7,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftkv_base::api::{Applied, ErrorCode};
-use raftkv_base::past::{Difference, KeyState, PastEnd};
+use raftkv_api::past::{Difference, KeyState, PastEnd};
+use raftkv_api::{Applied, ErrorCode};
 use raftkv_base::{LeaseId, counted};
 use raftkv_client::Client;
 

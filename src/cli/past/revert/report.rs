@@ -1,8 +1,8 @@
 //! Everything that a revert prints: its steps, the keys that it leaves alone, its plan in one sentence, and its result.
 
 use bytes::{BufMut, BytesMut};
+use raftkv_api::past::{Difference, KeyState, PastEnd};
 use raftkv_base::counted;
-use raftkv_base::past::{Difference, KeyState, PastEnd};
 use raftkv_http::json::bytes_json;
 use raftkv_wire::{Quotes, key_text};
 use serde_json::json;

@@ -28,9 +28,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Chain, Cursor, Read, Seek, Write};
 
 use bolt::{Database, Extent};
+use raftkv_api::packing::Pack;
 use raftkv_auth::Access;
 use raftkv_base::limits::{ACCESS_LEVEL, ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
-use raftkv_base::packing::Pack;
 use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
 use raftkv_kv::{BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM};
 use schema::{ChangeKind, KeyValue, Lease};

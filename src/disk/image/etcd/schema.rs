@@ -15,8 +15,9 @@ use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
 use prost::Message;
+use raftkv_api::RecordParts;
 use raftkv_base::limits::LEASES_MAX;
-use raftkv_base::{LeaseId, RecordParts, Revision};
+use raftkv_base::{LeaseId, Revision};
 
 use super::bolt::{Bucket, Database, Extent};
 use super::damaged;

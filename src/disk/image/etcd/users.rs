@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Seek};
 
 use bytes::Bytes;
+use raftkv_api::KeyRange;
+use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule, Secret};
 use raftkv_auth::secrets::is_usable_hash;
 use raftkv_auth::{Access, ROOT};
-use raftkv_base::access::{AccessChange, AccessMode, Caller, NewUser, Permission, Rule, Secret};
-use raftkv_base::{KeyRange, counted};
+use raftkv_base::counted;
 
 use super::bolt::Database;
 use super::schema::{self, KeyPermission, Role, User};

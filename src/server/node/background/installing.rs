@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::OperationProgress;
+use raftkv_api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_base::{Moment, mebibytes};
 use raftkv_disk::{Incoming, IncomingStep, Loading, LoadingStep, Pace, Snapshot, Snapshots};
@@ -180,9 +180,10 @@ mod tests {
     use raftkv_disk::{MemoryDisk, OpenedLog, SnapshotAbout, SnapshotStep, Wal, WalSettings};
     use raftkv_kv::Store;
     use raftkv_raft::{EntryId, Persist, SnapshotRead};
+    use raftkv_replica::testing::{members, node, noop};
 
     use super::*;
-    use crate::node::replica::testing::{Nowhere, members, node, noop};
+    use crate::node::exits::Nowhere;
 
     fn open(disk: &MemoryDisk) -> OpenedLog {
         Wal::open(disk.attach(), WalSettings::default(), None).unwrap()

@@ -9,13 +9,11 @@
 //! | `sending` | the pace of the snapshots that other nodes get |
 //! | `room` | prepares segments, and reports a full disk |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
-//! | `images`, `log_pages` | give clients images of the state, and old entries of the log |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
 
 pub(crate) mod images;
 pub(crate) mod installing;
-pub(crate) mod log_pages;
 mod repairing;
 #[doc(hidden)]
 pub mod report;
@@ -34,50 +32,31 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use images::{ImageStart, Images};
+use images::Images;
 use installing::Installing;
-use log_pages::LogRead;
-use raftkv_base::access::Caller;
-use raftkv_base::api::{Outcome, SlowCommand, SlowList, StoredData};
+use raftkv_api::{Outcome, SlowList};
 use raftkv_base::limits::{FETCH_BYTES_MAX, PROBLEMS_REPORT_INTERVAL};
 use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Shortage};
 use raftkv_disk::{DataDir, Disk, LogReader, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
+use raftkv_replica::jobs::{FrozenState, NodeRequest};
+use raftkv_threads::Inbox;
 use repairing::tell_mended;
 use report::Reporter;
 use scrubbing::Scrubbing;
 use sending::{Sending, WantedPart};
 use slow_log::SlowLog;
-use snapshotting::{AWAITED_RESTS, FrozenState, Snapshotting};
+use snapshotting::{AWAITED_RESTS, Snapshotting};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, Ender};
 use super::exits::{Channels, Exits};
 use super::host::memory::MemoryWatch;
 use super::wal::WalEvent;
-use crate::threads::Inbox;
 
 /// The time between two attempts at a write for which the full disk had no space.
 pub(super) const FULL_RETRY: Duration = Duration::from_secs(1);
-
-/// A client's request that only this thread can answer.
-#[derive(Debug)]
-pub enum NodeRequest {
-    Image(Box<ImageStart>),
-    ImageChunk {
-        image: u64,
-        chunk: u32,
-    },
-    Log(LogRead),
-    /// With the figures that consensus knows.
-    Storage(Box<StoredData>),
-    Report,
-    Slow {
-        command: SlowCommand,
-        caller: Caller,
-    },
-}
 
 /// The inbox of the background thread.
 pub enum BackgroundEvent {
@@ -304,7 +283,9 @@ impl Background {
                 stored.progress.backup = self.images.percent(now);
                 Outcome::Storage(Box::new(stored))
             }
-            NodeRequest::Log(read) => Outcome::Log(read.run(&self.reader)),
+            NodeRequest::Log(read) => {
+                Outcome::Log(read.run(|lo, hi, bytes_max| self.reader.read(lo, hi, bytes_max).ok()))
+            }
             NodeRequest::Slow { command, caller } => {
                 let list = self.slow_log.as_mut().map(|slow_log| slow_log.answer(command, caller));
                 Outcome::Slow(Box::new(list.unwrap_or_else(|| SlowList::new(self.data_dir.node(), None, Vec::new()))))

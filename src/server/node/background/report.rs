@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
-use raftkv_base::api::Report;
+use raftkv_api::Report;
 use raftkv_base::{Moment, mebibytes};
 use raftkv_clock::unix_ms;
 use raftkv_disk::DataDir;
+use raftkv_net::NetLimits;
 
-use crate::net::NetLimits;
 use crate::node::host::machine;
 use crate::node::host::machine::Fact;
 use crate::node::logging::latest_lines::LATEST_LINES;

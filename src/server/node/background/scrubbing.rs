@@ -8,7 +8,7 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use raftkv_base::api::ScrubStatus;
+use raftkv_api::ScrubStatus;
 use raftkv_base::limits::{SCRUB_PAUSE_MAX, SCRUB_ROOM_RETRY, SCRUB_STEP_BYTES, SUSPICION_REST_FACTOR};
 use raftkv_base::{Moment, counted, mebibytes};
 use raftkv_disk::{LogReader, Repairer, Scrub, ScrubStep, SnapshotScrub};

@@ -72,9 +72,9 @@ impl Sending {
 mod tests {
     use raftkv_base::limits::SNAPSHOT_PART_BYTES;
     use raftkv_base::{EntryId, LogIndex};
+    use raftkv_replica::testing::node;
 
     use super::*;
-    use crate::node::replica::testing::node;
 
     fn request(to: u32) -> WantedPart {
         let (at_least, confirmed) = (LogIndex(1), LogIndex(1));

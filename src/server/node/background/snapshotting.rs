@@ -10,18 +10,19 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{Error, ErrorCode, Outcome};
+use raftkv_api::{Error, ErrorCode};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::SCRUB_STEP_BYTES;
 use raftkv_base::{EntryId, LogIndex, Moment, brief, mebibytes};
 use raftkv_disk::{Pace, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotRead};
+use raftkv_replica::LogGrowth;
+use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
 
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
 use crate::node::exits::Exits;
-use crate::node::replica::LogGrowth;
 
 /// The pause before the next look at a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
@@ -43,29 +44,6 @@ const REPLACE_RETRY: Duration = Duration::from_secs(30);
 /// If a check takes longer than this, its result counts for the same time. A client's request may have expired during the
 /// check, and the check must not begin anew when the client asks again.
 const LONG_CHECK: Duration = Duration::from_secs(1);
-
-/// A copy of the state for a snapshot.
-#[derive(Debug)]
-pub struct FrozenState {
-    pub about: SnapshotAbout,
-    pub records: Frozen,
-}
-
-/// The answer for the clients that wait for a snapshot.
-#[derive(Debug)]
-pub struct EndedSnapshot {
-    /// The last entry that the snapshot includes.
-    pub index: LogIndex,
-    pub result: Result<Outcome, Error>,
-}
-
-impl EndedSnapshot {
-    fn of(about: &SnapshotAbout, bytes: u64) -> EndedSnapshot {
-        let SnapshotAbout { revision, records: keys, .. } = *about;
-        let index = about.last.index;
-        EndedSnapshot { index, result: Ok(Outcome::Snapshot { revision, index, bytes, keys }) }
-    }
-}
 
 struct SnapshotCheck {
     scrub: SnapshotScrub,
@@ -399,11 +377,12 @@ mod tests {
     use raftkv_disk::{MemoryDisk, Wal, WalSettings};
     use raftkv_kv::Store;
     use raftkv_raft::Persist;
+    use raftkv_replica::testing::{entry, members, two_snapshots};
+    use raftkv_shared::events::ToNet;
 
     use super::*;
-    use crate::net::ToNet;
     use crate::node::background::BackgroundEvent;
-    use crate::node::replica::testing::{Nowhere, entry, members};
+    use crate::node::exits::Nowhere;
     use crate::node::wal::WalEvent;
 
     fn id(index: u64) -> EntryId {
@@ -463,5 +442,41 @@ mod tests {
         assert_eq!(snapshotting.due_at(), None);
         snapshotting.begin(Moment::ZERO, state(10));
         assert!(snapshotting.due_at().is_some(), "the next one begins");
+    }
+
+    /// Counts the answers to clients.
+    #[derive(Default)]
+    struct Answers(usize);
+
+    impl Exits for Answers {
+        fn to_consensus(&mut self, event: ConsensusEvent) {
+            self.0 += usize::from(matches!(event, ConsensusEvent::SnapshotEnded(_)));
+        }
+        fn to_wal(&mut self, _: WalEvent) {}
+        fn to_background(&mut self, _: BackgroundEvent) {}
+        fn to_net(&mut self, _: &mut Vec<ToNet>) {}
+    }
+
+    /// The disk may damage a snapshot at any time. But if a check takes longer than a request may wait, the client must get its
+    /// result when it asks again.
+    #[test]
+    fn only_the_result_of_a_long_check_answers_another_request() {
+        for (check_ms, is_known) in [(900, false), (1100, true)] {
+            let mut snapshotting = Snapshotting::new(two_snapshots(), None, Pace::AtOnce);
+            let (mut answers, mut now) = (Answers::default(), Moment::ZERO);
+            let mut ask = |now, answers: &mut Answers| {
+                let before = answers.0;
+                snapshotting.on_wanted(now, LogIndex(6), answers).unwrap();
+                let is_answered = answers.0 > before;
+                snapshotting.step(now + Duration::from_millis(check_ms), answers).unwrap();
+                assert_eq!(answers.0, before + 1);
+                is_answered
+            };
+            assert!(!ask(now, &mut answers), "the snapshot is not checked yet");
+            now = now + Duration::from_millis(check_ms + 20);
+            assert_eq!(ask(now, &mut answers), is_known, "{check_ms} ms");
+            now = now + Duration::from_secs(5);
+            assert!(!ask(now, &mut answers), "the check is too old");
+        }
     }
 }

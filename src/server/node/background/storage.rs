@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::time::SystemTime;
 
-use raftkv_base::api::{StoredData, StoredSnapshot, TakenBackup};
+use raftkv_api::{StoredData, StoredSnapshot, TakenBackup};
 use raftkv_base::{LogIndex, Moment, Revision};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{Disk, OpenError, SnapshotAbout, log_bytes, may_lose_names, read_last_backup, write_last_backup};
@@ -81,10 +81,11 @@ mod tests {
     use raftkv_disk::{DiskOperation, MemoryDisk, Pace, Wal, WalSettings};
     use raftkv_kv::Store;
     use raftkv_raft::Persist;
+    use raftkv_replica::jobs::FrozenState;
+    use raftkv_replica::testing::{members, noop};
 
     use super::*;
-    use crate::node::background::snapshotting::FrozenState;
-    use crate::node::replica::testing::{Nowhere, members, noop};
+    use crate::node::exits::Nowhere;
 
     #[test]
     fn a_new_node_has_a_log_and_neither_a_snapshot_nor_a_backup() {

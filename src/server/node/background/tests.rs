@@ -1,14 +1,15 @@
 //! The background thread on a disk in memory: full disks, and scarce memory.
 
-use raftkv_base::api::ErrorCode;
+use raftkv_api::ErrorCode;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, NodeId};
 use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
 use raftkv_kv::Store;
+use raftkv_replica::jobs::ImageStart;
+use raftkv_replica::testing::members;
+use raftkv_shared::events::ToNet;
 
 use super::*;
-use crate::net::ToNet;
-use crate::node::replica::testing::members;
 
 #[derive(Default)]
 struct Told {

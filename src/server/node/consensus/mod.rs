@@ -17,25 +17,25 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
-use raftkv_base::api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
 use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Shortage};
 use raftkv_disk::LoadedState;
+use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
+use raftkv_replica::jobs::EndedSnapshot;
+use raftkv_replica::script_work::ScriptResult;
+use raftkv_replica::{Effects, LogGrowth, MemoryUse, Replica};
+use raftkv_shared::events::{FromNet, PeerCredit, ToNet};
+use raftkv_threads::{Inbox, WokenBy};
 
 use self::tracer::Tracer;
 use self::witness::Witness;
-use super::background::snapshotting::EndedSnapshot;
 use super::end::{End, Ender};
 use super::exits::{Channels, Exits};
 use super::logging::journal::Journal;
-use super::replica::{Effects, LogGrowth, MemoryUse, Replica};
-use super::scripts::ScriptResult;
-use crate::metrics::{ConsensusMeter, Stages};
-use crate::net::{FromNet, PeerCredit, ToNet};
-use crate::threads::{Inbox, WokenBy};
 
 /// The inbox of the consensus thread.
 #[derive(Debug)]

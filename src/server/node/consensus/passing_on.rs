@@ -1,10 +1,11 @@
 //! Passes the effects of a turn to the other threads. Consensus thread; no send blocks.
 
+use raftkv_replica::{Effects, Replica};
+use raftkv_shared::events::ToNet;
+
 use super::Consensus;
-use crate::net::ToNet;
 use crate::node::background::BackgroundEvent;
 use crate::node::exits::Exits;
-use crate::node::replica::{Effects, Replica};
 use crate::node::wal::WalEvent;
 
 impl Consensus {

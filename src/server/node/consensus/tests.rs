@@ -2,17 +2,15 @@
 
 use std::cell::Cell;
 
-use raftkv_base::api::IfNotLeading;
+use raftkv_api::{IfNotLeading, Operation, Request};
 use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX};
-use raftkv_base::{EntryKind, LogIndex, Operation, Term};
+use raftkv_base::{EntryKind, LogIndex, Term};
 use raftkv_raft::{Check, Fetch, Message};
-
-use raftkv_base::api::Request;
+use raftkv_replica::testing::{CLIENT, Rig, entry, get, instance, node, put, put_entry};
+use raftkv_shared::events::Origin;
 
 use super::*;
-use crate::net::Origin;
 use crate::node::background::BackgroundEvent;
-use crate::node::replica::testing::{CLIENT, Rig, entry, get, instance, node, put, put_entry};
 use crate::node::wal::WalEvent;
 
 /// Keeps the events for the network and for the background thread.

@@ -7,14 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_base::api::{Batch, Span, SpanKind, TIMELINE_SPANS_MAX, Timeline};
-use raftkv_base::incident::PeerNote;
+use raftkv_api::incident::PeerNote;
+use raftkv_api::{Batch, Span, SpanKind, TIMELINE_SPANS_MAX, Timeline};
 use raftkv_base::{LogIndex, Moment, NodeId, PersistSeq};
+use raftkv_metrics::Stages;
 use raftkv_raft::Body;
-
-use crate::metrics::Stages;
-use crate::net::{FlightId, FromNet, ToNet};
-use crate::node::replica::{Effects, Replica, Waiter, Whereabouts};
+use raftkv_replica::{Effects, Replica, Waiter, Whereabouts};
+use raftkv_shared::events::{FlightId, FromNet, ToNet};
 
 /// Most open traces. A further request gets a timeline without the details of consensus.
 const TRACES_MAX: usize = 32;

@@ -7,13 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_base::incident::{Incident, IncidentKind, PeerNote};
+use raftkv_api::incident::{Incident, IncidentKind, PeerNote};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
-
-use crate::metrics::Stages;
-use crate::metrics::slow::LARGE_BYTES;
-use crate::net::{FromNet, ToNet};
-use crate::node::replica::{Effects, Replica};
+use raftkv_metrics::Stages;
+use raftkv_metrics::slow::LARGE_BYTES;
+use raftkv_replica::{Effects, Replica};
+use raftkv_shared::events::{FromNet, ToNet};
 
 /// A late thread has paused if it has run for a smaller part of that time. A working thread that shares its processor runs more.
 const PAUSED_BELOW_ONE_IN: u32 = 8;

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{
-    Action, Error, ErrorCode, Found, IfNotLeading, IntoBytes, Outcome, ReadBy, Reply, Request, Scan, ScanPage,
-    Transaction, TransactionResult,
+use raftkv_api as api;
+use raftkv_api::{
+    Action, Error, ErrorCode, Found, IfNotLeading, IntoBytes, Operation, Outcome, ReadBy, Record, Reply, Request, Scan,
+    ScanPage, Transaction, TransactionResult,
 };
-use raftkv_base::{Operation, Record, Revision, api};
+use raftkv_base::Revision;
 
 use super::connection::EmbeddedConnection;
 use super::deadline_in;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raftkv_base::access::Caller;
-use raftkv_base::api::{IfNotLeading, Latency, Reply, Request};
+use raftkv_api::access::Caller;
+use raftkv_api::{IfNotLeading, Latency, Reply, Request};
 use raftkv_base::{Moment, NodeId};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester};
+use raftkv_shared::reads::Served;
+use raftkv_threads::{Gone, Inbox, Spin, inbox};
 
 use super::routes::{Answers, Routes};
-use crate::net::{ConnectionId, FromNet, Origin, Requester};
-use crate::reads::Served;
-use crate::threads::{Gone, Inbox, Spin, inbox};
 
 /// Carries requests to a node and answers back. A request does not wait for earlier ones.
 pub struct EmbeddedConnection {

@@ -5,13 +5,13 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use raftkv_api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::NodeId;
-use raftkv_base::api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv_client::{Channel, Dialer, Patience};
+use raftkv_threads::Spin;
 
 use super::connection::{AfterKill, EmbeddedConnection};
 use super::routes::Routes;
-use crate::threads::Spin;
 
 const SCHEME: &str = "embedded:";
 

@@ -18,11 +18,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{ErrorCode, Latency, Outcome, Request, Status};
+use raftkv_api::{ErrorCode, Latency, Outcome, Request, Status};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, SEGMENT_BYTES_MIN};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, Members, NodeId, Random};
 use raftkv_client::{Client, ClientSettings, Error as ClientError, TakenSnapshot};
 use raftkv_disk::{DataDir, Disk, MemoryDisk, OpenError, Wanted};
+use raftkv_shared::events::{FromNet, PeerCredit};
+use raftkv_threads::{Spin, wake_cost};
 
 pub use self::client::EmbeddedClient;
 use self::connection::{AfterKill, EmbeddedConnection};
@@ -31,8 +33,6 @@ use self::routes::{Router, Routes, RunningNode};
 use super::core::{Core, CoreParts, OpenedCore};
 use super::end::End;
 use super::settings::{MoreSettings, Tuning, checks};
-use crate::net::{FromNet, PeerCredit};
-use crate::threads::{Spin, wake_cost};
 
 /// Where the nodes of an embedded cluster keep their data.
 #[derive(Clone)]

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex, RwLock};
+use raftkv_api::Reply;
 use raftkv_base::NodeId;
-use raftkv_base::api::Reply;
+use raftkv_metrics::Stages;
+use raftkv_net::Outbox;
+use raftkv_shared::events::{FromNet, PeerCredit, ToNet, no_link_to_leader};
+use raftkv_shared::reads::Served;
+use raftkv_threads::InboxSender;
 
-use crate::metrics::Stages;
-use crate::net::{FromNet, Outbox, PeerCredit, ToNet, no_link_to_leader};
 use crate::node::consensus::ConsensusEvent;
-use crate::reads::Served;
-use crate::threads::InboxSender;
 
 /// A node that other nodes and clients can reach.
 pub(super) struct RunningNode {

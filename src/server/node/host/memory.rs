@@ -11,10 +11,10 @@ use raftkv_base::limits::{
     DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT,
 };
 use raftkv_base::{Moment, mebibytes};
+use raftkv_replica::MemoryUse;
 
 use crate::node::consensus::ConsensusEvent;
 use crate::node::exits::Exits;
-use crate::node::replica::MemoryUse;
 use crate::node::settings::MoreSettings;
 
 /// Replaces the default limits by those of this machine.

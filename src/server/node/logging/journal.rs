@@ -7,10 +7,10 @@ use log::Level;
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, NO_LEADER_REPORT_INTERVAL, PROBLEMS_REPORT_INTERVAL};
 use raftkv_base::{Member, Moment, NodeId, Role};
 use raftkv_raft::RoleChange;
+use raftkv_replica::{Effects, Replica, problems};
+use raftkv_shared::events::FromNet;
 
 use super::link_lines::LinkLines;
-use crate::net::FromNet;
-use crate::node::replica::{Effects, Replica, problems};
 
 pub struct Journal {
     links: LinkLines,
@@ -184,9 +184,9 @@ mod tests {
 
     use raftkv_base::Space;
     use raftkv_raft::{Body, Recovered};
+    use raftkv_replica::testing::{Rig, link_up, node};
 
     use super::*;
-    use crate::node::replica::testing::{Rig, link_up, node};
 
     #[test]
     fn an_election_past_a_loss_is_a_warning() {

@@ -11,9 +11,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use raftkv_base::{NodeId, is_same_address, limits};
+use raftkv_net::NetLimits;
 
 use super::{MoreSettings, Settings, Tuning};
-use crate::net::NetLimits;
 use crate::node::embedded::EmbeddedSettings;
 
 /// The shortest time for a setting. With zero, every request would be late, or a loop would run without a pause.

@@ -7,13 +7,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_base::access::Secret;
+use raftkv_api::access::Secret;
 use raftkv_base::{InstanceId, Members, NodeId, limits as bounds};
+use raftkv_net::NetLimits;
+#[doc(inline)]
+pub use raftkv_replica::HistoryBudget;
+use raftkv_shared::audit::{AuditScope, AuditSink};
 use raftkv_tls::{TlsFiles, TlsMode};
 
 use super::scripts::NewInterpreter;
-use crate::audit::{AuditScope, AuditSink};
-use crate::net::NetLimits;
 
 /// All settings of a node. Both the command line and programs that embed a node create this struct.
 #[derive(Clone, Debug)]
@@ -117,22 +119,6 @@ pub struct MoreSettings {
     /// Runs Redis's scripts. `None`: the node refuses them.
     #[doc(hidden)]
     pub interpreter: Option<NewInterpreter>,
-}
-
-/// Past revisions stay readable as long as both limits allow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct HistoryBudget {
-    /// The memory for past versions of keys on each node. [`bounds::HISTORY_DATA_PERCENT`] limits it, too.
-    pub bytes_max: u64,
-    /// The time for which a version stays after it was replaced or deleted.
-    pub age_max: Duration,
-}
-
-impl Default for HistoryBudget {
-    fn default() -> HistoryBudget {
-        HistoryBudget { bytes_max: bounds::HISTORY_BYTES, age_max: bounds::HISTORY_AGE }
-    }
 }
 
 impl Default for MoreSettings {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{ErrorCode, MemberChange, Request};
+use raftkv_api::{ErrorCode, MemberChange, Request};
 use raftkv_client::{Client, ClientSettings, Error, Patience};
 use raftkv_tls::Certificates;
 

@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
 use raftkv_base::limits::LISTEN_BACKLOG;
 use raftkv_client::loopback::{is_local, is_local_host};
+use raftkv_net::NodeTls;
 use raftkv_tls::TlsMode;
 
 use super::NodeError;
-use crate::net::NodeTls;
 use crate::node::settings::Settings;
 
 /// Whether `HOST:PORT` resolves only to addresses of this machine that others can't reach.

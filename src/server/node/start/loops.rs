@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
+use raftkv_net::{Letter, LoopRole, Mailbox, Me, Net, NetConfig, Outbox, SessionSettings};
+use raftkv_shared::events::{KnownMembers, LoopId, ToNet};
+use raftkv_threads::{InboxSender, Spin};
+
 use super::{Node, NodeError, ToConsensus};
-use crate::net::event::Letter;
-use crate::net::{KnownMembers, LoopId, LoopRole, Mailbox, Me, Net, NetConfig, Outbox, SessionSettings, ToNet};
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::{End, Ender, spawn};
-use crate::threads::{InboxSender, Spin};
 
 /// The loops of one port before they run, in the order of their ids.
 pub struct PortLoops {

@@ -26,9 +26,15 @@ use certificate_reload::Reloading;
 use joining::Joining;
 use loops::{Mailboxes, PortLoops};
 use peer_check::{CheckedNode, PeerCheck};
-use raftkv_base::api::MemberChange;
+use raftkv_api::MemberChange;
 use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
 use raftkv_disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again, random_u128};
+use raftkv_metrics::NetCounters;
+use raftkv_net::{Letter, LocalAccess, Me, Net, NetConfig, NodeTls};
+use raftkv_replica::PEERS_AWAITED;
+use raftkv_shared::events::{Deliver, FromNet, KnownMembers, PeerCredit};
+use raftkv_shared::reads::Served;
+use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
 use warnings::about_the_options;
 
@@ -39,13 +45,7 @@ use super::core::{Core, CoreParts, OpenedCore};
 use super::end::End;
 use super::host::descriptors::effective_connections;
 use super::host::memory;
-use super::replica::PEERS_AWAITED;
 use super::settings::{MoreSettings, Settings, checks};
-use crate::metrics::NetCounters;
-use crate::net::event::Letter;
-use crate::net::{Deliver, FromNet, KnownMembers, LocalAccess, Me, Net, NetConfig, NodeTls, PeerCredit};
-use crate::reads::Served;
-use crate::threads::InboxSender;
 
 /// Why a node did not start, with the way out.
 #[derive(Debug, thiserror::Error)]
@@ -462,7 +462,7 @@ fn log_start(opened: &OpenedCore, warnings: &[String], memory: &str, tls: Option
 }
 
 /// The first line of the log.
-fn name(settings: &Settings, address: SocketAddr, limits: &crate::net::NetLimits, instance: InstanceId) -> String {
+fn name(settings: &Settings, address: SocketAddr, limits: &raftkv_net::NetLimits, instance: InstanceId) -> String {
     let leases = match &settings.tuning.leases {
         Some(leases) => {
             let promise = leases.promise(settings.tuning.election_timeout_min);

@@ -9,13 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::{ErrorCode, Status};
+use raftkv_api::{ErrorCode, Status};
 use raftkv_client::{Client, ClientSettings, Patience};
+use raftkv_net::SharedRoster;
+use raftkv_shared::events::{ClusterSign, FromNet, OtherCluster};
+use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
 
-use crate::net::{ClusterSign, FromNet, OtherCluster, SharedRoster};
 use crate::node::consensus::ConsensusEvent;
-use crate::threads::InboxSender;
 
 /// Time limit for one question.
 const ATTEMPT: Duration = Duration::from_secs(1);

@@ -4,10 +4,8 @@
 use std::mem::take;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use raftkv_base::api::{
-    Action, Credentials, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId,
-};
-use raftkv_base::past::PagedVersions;
+use raftkv_api::past::PagedVersions;
+use raftkv_api::{Action, Credentials, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId};
 
 use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};

@@ -1,7 +1,8 @@
 //! Tests of single lines.
 
+use raftkv_api::Operation;
+use raftkv_base::Random;
 use raftkv_base::limits::{KEY_BYTES_MAX, LINE_BYTES_MAX, VALUE_BYTES_MAX};
-use raftkv_base::{Operation, Random};
 
 use super::*;
 use crate::testing;

@@ -254,11 +254,11 @@ fn each_request_needs_exactly_its_rights() {
         }
     }
     let (routine, changes) =
-        (include_str!("../../../../src/base/routine.rs"), include_str!("../../../../src/base/access/changes.rs"));
+        (include_str!("../../../../src/api/routine.rs"), include_str!("../../../../src/api/access/changes.rs"));
     for (source, name) in [
-        (include_str!("../../../../src/base/api/request.rs"), "Request"),
-        (include_str!("../../../../src/base/transaction.rs"), "Action"),
-        (include_str!("../../../../src/base/expiry.rs"), "LeaseCommand"),
+        (include_str!("../../../../src/api/request.rs"), "Request"),
+        (include_str!("../../../../src/api/transaction/mod.rs"), "Action"),
+        (include_str!("../../../../src/api/expiry.rs"), "LeaseCommand"),
         (routine, "Instruction"),
         (routine, "RoutineCondition"),
         (changes, "AccessChange"),

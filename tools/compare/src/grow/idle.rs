@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use limit::leftovers::Process;
 use loadgen::descriptors::allow_connections;
-use raftkv_base::api::{IfNotLeading, Request};
+use raftkv_api::{IfNotLeading, Request};
 use raftkv_client::{Connection, Patience};
 
 /// Time to establish one connection and to get its first answer.

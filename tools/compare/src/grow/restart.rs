@@ -10,7 +10,7 @@ use loadgen::driver::{Driver, Settings, Until};
 use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
-use raftkv_base::api::Status;
+use raftkv_api::Status;
 use raftkv_client::{Client, ClientSettings};
 use serde_json::Value;
 use tempfile::TempDir;

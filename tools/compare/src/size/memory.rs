@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use limit::leftovers::directory_in;
-use raftkv_base::{Operation, Random};
+use raftkv_api::Operation;
+use raftkv_base::Random;
 
 use super::{Arguments, LOOK, VALUE_BYTES, fill};
 use crate::programs::Programs;

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use limit::leftovers::Process;
-use raftkv_base::Lifetime;
-use raftkv_base::api::{Change, Watch};
+use raftkv_api::{Change, Lifetime, Watch};
 use raftkv_client::{Client, ClientSettings, WatchEvent, WatchSet};
 use serde_json::Value;
 

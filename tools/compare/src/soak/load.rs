@@ -9,7 +9,7 @@ use loadgen::ledger::Ledger;
 use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
-use raftkv_base::api::Status;
+use raftkv_api::Status;
 use raftkv_client::{Client, ClientSettings};
 use serde_json::{Value, json};
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use limit::leftovers::Process;
 use loadgen::descriptors::allow_connections;
-use raftkv_base::api::Watch;
+use raftkv_api::Watch;
 use raftkv_client::{Client, ClientSettings};
 
 use crate::leader::leader_of;

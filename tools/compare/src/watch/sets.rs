@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
-use raftkv_base::api::Watch;
+use raftkv_api::Watch;
 use raftkv_client::{WatchEvent, WatchSet};
 
 use crate::Common;

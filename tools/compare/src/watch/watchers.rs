@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use raftkv_api::{IfNotLeading, Outcome, Watch, WatchCursor};
 use raftkv_base::Revision;
-use raftkv_base::api::{IfNotLeading, Outcome, Watch, WatchCursor};
 use raftkv_client::Pipeline;
 
 use super::trace::Event;

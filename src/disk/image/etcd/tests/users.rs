@@ -1,7 +1,7 @@
 //! The conversion of users and roles.
 
 use prost::Message;
-use raftkv_base::access::{AccessMode, Need, Permission, Power, Right};
+use raftkv_api::access::{AccessMode, Need, Permission, Power, Right};
 
 use super::*;
 use crate::image::etcd::schema::{KeyPermission, Role, User};

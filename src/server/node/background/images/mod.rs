@@ -18,14 +18,15 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftkv_base::api::{Error, ErrorCode, ImageChunk, OperationProgress, Outcome};
+use raftkv_api::{Error, ErrorCode, ImageChunk, OperationProgress, Outcome};
 use raftkv_base::limits::IMAGES_MAX;
 use raftkv_base::{LogIndex, Moment, Revision};
 use raftkv_client::Image;
 use raftkv_disk::{ChunkMaker, Pace, SnapshotAbout};
 use raftkv_kv::Frozen;
+use raftkv_replica::jobs::{FrozenState, ImageStart};
 
-use super::snapshotting::{FrozenState, RESTS};
+use super::snapshotting::RESTS;
 use crate::node::consensus::ConsensusEvent;
 use crate::node::exits::Exits;
 
@@ -38,16 +39,6 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// After this time without a request, an image no longer counts as a backup in progress.
 const PAUSED_AFTER: Duration = Duration::from_secs(30);
-
-/// Everything that an image needs at its beginning.
-#[derive(Debug)]
-pub struct ImageStart {
-    /// The image has only keys with this prefix.
-    pub prefix: Bytes,
-    pub state: FrozenState,
-    /// See [`View::bytes`](raftkv_kv::View::bytes).
-    pub data_bytes: u64,
-}
 
 #[derive(Debug, Default)]
 pub struct Images {

@@ -1,14 +1,15 @@
 //! The life of images, under a clock that the tests move.
 
+use raftkv_api::{Command, Operation};
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{Command, EntryId, Operation, Term};
+use raftkv_base::{EntryId, Term};
 use raftkv_kv::Store;
+use raftkv_replica::testing::members;
+use raftkv_shared::events::ToNet;
 use smallvec::smallvec;
 
 use super::*;
-use crate::net::ToNet;
 use crate::node::background::BackgroundEvent;
-use crate::node::replica::testing::members;
 use crate::node::wal::WalEvent;
 
 /// The answers, each with the number of its request.

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use raftkv_base::access::Caller;
-use raftkv_base::api::{SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
-use raftkv_base::incident::{Incident, IncidentKind};
+use raftkv_api::access::Caller;
+use raftkv_api::incident::{Incident, IncidentKind};
+use raftkv_api::{SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
 use raftkv_base::{Moment, NodeId};
 use raftkv_clock::unix_ms;
+use raftkv_metrics::Stages;
+use raftkv_metrics::slow::{AdaptiveThreshold, SETTLING_TIME, Unsettled, attribute};
+use raftkv_shared::reads::Served;
 
-use crate::metrics::Stages;
-use crate::metrics::slow::{AdaptiveThreshold, SETTLING_TIME, Unsettled, attribute};
 use crate::node::host::processor::QuotaFiles;
-use crate::reads::Served;
 
 /// The time between two steps. A peer's report of its first stop by a quota must arrive within [`SETTLING_TIME`].
 const STEP_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,10 +7,9 @@
 //!
 //! A node that can't trust its rules shows neither.
 
-use raftkv_base::access::{Caller, Home, Need, Permission, Power, Right};
-use raftkv_base::api::SlowRequest;
-
-use crate::reads::Served;
+use raftkv_api::SlowRequest;
+use raftkv_api::access::{Caller, Home, Need, Permission, Power, Right};
+use raftkv_shared::reads::Served;
 
 pub(super) fn withhold(requests: &mut [SlowRequest], served: &Served, caller: Caller) {
     let is_sound = served.sound_revision().is_some();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use raftkv_base::api::ImageChunk;
+use raftkv_api::ImageChunk;
 use raftkv_disk::{ChunkContent, records_of_chunk};
 
 use super::*;

@@ -3,8 +3,9 @@ mod images;
 
 use std::collections::BTreeSet;
 
-use raftkv_base::api::{IfNotLeading, ReadBy, Reply};
-use raftkv_base::{Operation, Revision, api};
+use raftkv_api as api;
+use raftkv_api::{IfNotLeading, Operation, ReadBy, Reply};
+use raftkv_base::Revision;
 use raftkv_client::{Dialer, Patience};
 
 use super::*;

@@ -1,0 +1,128 @@
+//! Requests and replies, independent of any protocol.
+//!
+//! A client sends a [`Request`], and gets a [`Reply`]. Frames, lines, the client library and the embedded cluster all
+//! use these types. This module is pure: it uses no clock, thread or socket.
+
+#[doc(hidden)]
+pub mod access;
+mod capacity;
+mod check;
+#[doc(hidden)]
+pub mod close_reason;
+mod command;
+#[doc(hidden)]
+pub mod decimal;
+mod description;
+mod error;
+#[doc(hidden)]
+pub mod expiry;
+mod image;
+#[doc(hidden)]
+pub mod incident;
+mod into_bytes;
+mod latency;
+mod log;
+mod members;
+#[doc(hidden)]
+pub mod packing;
+#[doc(hidden)]
+pub mod page_encodings;
+mod paged_scan;
+#[doc(hidden)]
+pub mod past;
+#[doc(hidden)]
+pub mod prefetch;
+#[doc(hidden)]
+pub mod protobuf;
+#[doc(hidden)]
+pub mod range;
+#[doc(hidden)]
+pub mod range_index;
+#[doc(hidden)]
+pub mod record;
+#[doc(hidden)]
+pub mod redis;
+mod reports;
+mod request;
+#[doc(hidden)]
+pub mod restored_revision;
+#[doc(hidden)]
+pub mod routine;
+#[doc(hidden)]
+pub mod run;
+#[doc(hidden)]
+pub mod simple;
+mod slow;
+#[doc(hidden)]
+pub mod survey;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod testing;
+mod timeline;
+#[doc(hidden)]
+pub mod transaction;
+#[doc(hidden)]
+pub mod views;
+#[doc(hidden)]
+pub mod watch;
+mod watch_cursor;
+
+pub use check::check_key;
+#[doc(hidden)]
+pub use check::{
+    check_condition, check_lease, check_length, check_numbered_routine, check_routine, check_size, check_transaction,
+};
+pub use command::{Operation, Written};
+#[doc(hidden)]
+pub use description::{Description, Handling, Subject};
+#[doc(hidden)]
+pub use error::ErrorCodeView;
+pub use error::{Applied, Error, ErrorCode};
+pub use image::ImageChunk;
+pub use into_bytes::IntoBytes;
+pub use latency::{Latency, Percentiles, StageLatency};
+#[doc(hidden)]
+pub use log::{LogPage, LogPoll};
+pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
+#[doc(hidden)]
+pub use paged_scan::{ListingRestarts, PagedScan};
+#[doc(inline)]
+pub use record::Value;
+pub use reports::{ContinuousBackup, OperationProgress, Report, StoredData, StoredSnapshot, TakenBackup};
+#[doc(hidden)]
+pub use request::{Answer, MemberQuestion};
+pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
+pub use slow::{Cause, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
+pub use timeline::{Batch, Span, SpanKind, TIMELINE_SPANS_MAX, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
+#[doc(hidden)]
+pub use watch_cursor::WatchCursor;
+
+// Programs need none of these.
+#[doc(hidden)]
+pub use self::{
+    capacity::CapacityLimit,
+    close_reason::CloseReason,
+    command::{Command, CommandKind, EntryTimes, Envelope},
+    page_encodings::{PageEncodings, PageForm},
+    record::{Record, RecordMaker, RecordParts},
+    routine::{
+        Attribute, Instruction, InstructionFault, InstructionResult, NewEnd, Routine, RoutineCondition, RoutineResult,
+    },
+    run::{RUN_WRITES_MAX, RunAdmission, WriteRun},
+    simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite},
+    watch::{SetId, WatchSetCall, WatchSetPage},
+};
+#[doc(inline)]
+pub use crate::access::Credentials;
+#[doc(inline)]
+pub use crate::expiry::{LeaseCommand, LeaseResult, Lifetime, TimeLeft};
+#[doc(inline)]
+pub use crate::range::{KeyRange, Order, Scan, ScanContent, ScanPage};
+#[doc(inline)]
+pub use crate::record::Found;
+#[doc(inline)]
+pub use crate::transaction::{
+    Action, ActionResult, Comparison, Condition, Expected, Transaction, TransactionResult, Unmet,
+};
+#[doc(inline)]
+pub use crate::watch::{Change, ChangePage, Watch, WatchPoll};

@@ -1,0 +1,100 @@
+//! The members of the cluster, and changes of them.
+
+use bytes::Bytes;
+use raftkv_base::{InstanceId, LogIndex, NodeId};
+
+use super::convert::node_id;
+use super::frame::BadFrame;
+use super::generated::change_members::Kind;
+use super::generated::{self as proto};
+use crate::{MemberChange, MemberList, MemberRole, MemberStatus};
+
+pub fn change_to_proto(change: &MemberChange, force: bool) -> proto::ChangeMembers {
+    let asked = |kind: Kind, id: &NodeId| proto::ChangeMembers {
+        kind: kind.into(),
+        id: id.get(),
+        force,
+        ..proto::ChangeMembers::default()
+    };
+    match change {
+        MemberChange::Add { id, address } => {
+            proto::ChangeMembers { address: address.to_string(), ..asked(Kind::Add, id) }
+        }
+        MemberChange::Join { id, address, instance } => {
+            let instance = Bytes::copy_from_slice(&instance.0.to_be_bytes());
+            proto::ChangeMembers { address: address.to_string(), instance, ..asked(Kind::Add, id) }
+        }
+        MemberChange::Remove { id } => asked(Kind::Remove, id),
+        MemberChange::Replace { old, new, address } => {
+            let address = address.as_ref().map_or_else(String::new, |address| address.to_string());
+            proto::ChangeMembers { new_id: new.get(), address, ..asked(Kind::Replace, old) }
+        }
+        MemberChange::Promote { id } => asked(Kind::Promote, id),
+        MemberChange::Demote { id } => asked(Kind::Demote, id),
+        MemberChange::Move { id, address } => {
+            proto::ChangeMembers { address: address.to_string(), ..asked(Kind::Move, id) }
+        }
+    }
+}
+
+/// `None`: this version does not know the change.
+pub fn change_from_proto(asked: proto::ChangeMembers) -> Option<MemberChange> {
+    let (id, address) = (NodeId::new(asked.id)?, asked.address);
+    Some(match Kind::try_from(asked.kind).ok()? {
+        Kind::Unspecified => return None,
+        Kind::Add if asked.instance.is_empty() => MemberChange::Add { id, address: address.into() },
+        Kind::Add => {
+            let instance = InstanceId(u128::from_be_bytes(asked.instance[..].try_into().ok()?));
+            MemberChange::Join { id, address: address.into(), instance }
+        }
+        Kind::Remove => MemberChange::Remove { id },
+        Kind::Replace => {
+            let address = (!address.is_empty()).then(|| address.into());
+            MemberChange::Replace { old: id, new: NodeId::new(asked.new_id)?, address }
+        }
+        Kind::Promote => MemberChange::Promote { id },
+        Kind::Demote => MemberChange::Demote { id },
+        Kind::Move => MemberChange::Move { id, address: address.into() },
+    })
+}
+
+pub fn list_to_proto(list: &MemberList) -> proto::MemberList {
+    let member = |member: &MemberStatus| proto::MemberStatus {
+        id: member.id.get(),
+        address: member.address.to_string(),
+        role: match member.role {
+            MemberRole::Voter => proto::MemberRole::Voter,
+            MemberRole::Learner => proto::MemberRole::Learner,
+            MemberRole::Joining => proto::MemberRole::Joining,
+            MemberRole::Leaving => proto::MemberRole::Leaving,
+        }
+        .into(),
+        replaces: member.replaces.map_or(0, NodeId::get),
+        matched: member.matched.0,
+        problem: member.problem.clone(),
+    };
+    let members = list.members.iter().map(member).collect();
+    proto::MemberList { members, is_changing: list.is_changing, commit: list.commit.0 }
+}
+
+pub fn list_from_proto(list: proto::MemberList) -> Result<MemberList, BadFrame> {
+    let member = |member: proto::MemberStatus| {
+        let role = match proto::MemberRole::try_from(member.role) {
+            Ok(proto::MemberRole::Voter) => MemberRole::Voter,
+            Ok(proto::MemberRole::Joining) => MemberRole::Joining,
+            Ok(proto::MemberRole::Leaving) => MemberRole::Leaving,
+            // Of all roles, a later version most probably adds another one without a vote.
+            Ok(proto::MemberRole::Learner | proto::MemberRole::Unspecified) | Err(_) => MemberRole::Learner,
+        };
+        Ok(MemberStatus {
+            id: node_id("a member's id", member.id)?,
+            address: member.address.into(),
+            role,
+            replaces: NodeId::new(member.replaces),
+            matched: LogIndex(member.matched),
+            problem: member.problem,
+        })
+    };
+    let members = list.members.into_iter().map(member).collect::<Result<_, BadFrame>>()?;
+    Ok(MemberList { members, is_changing: list.is_changing, commit: LogIndex(list.commit) })
+}

@@ -1,0 +1,134 @@
+//! What the nodes exchange for Redis's clients, beyond routines: calls of scripts, and the cursors of scans.
+//!
+//! ```text
+//! call    | database, one byte | version of RESP, one byte | is a transaction, one byte | has a home, one byte | base |
+//!         | list of: key, revision | list of commands, each a list of words |
+//! cursor  | place of the key in its range, divided by 64, 21 bits | hash of the key, 32 bits |
+//! ```
+
+use bytes::Bytes;
+use raftkv_base::Revision;
+use raftkv_base::limits::{RESP_WORDS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
+
+use crate::access::limits::HOME_BYTES_MAX;
+use crate::packing::{Pack, Unpacker};
+use crate::{Error, ErrorCode, check_key};
+
+pub const DATABASES: u8 = 16;
+/// Each word takes this much memory besides its bytes.
+const WORD_OVERHEAD_BYTES: usize = size_of::<Bytes>();
+
+/// Commands of Redis that the leader's worker runs as one atomic step: a script, or a transaction that has one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScriptCall {
+    /// The whole source stands in place of the name of a script.
+    pub commands: Vec<Vec<Bytes>>,
+    /// The answer is that of `EXEC`. Otherwise there is one command.
+    pub is_transaction: bool,
+    /// The keys of `WATCH`, each with the revision of that time.
+    pub watched: Vec<(Bytes, Revision)>,
+    /// The user's home, or the prefix of Redis's clients. It comes before each key and each channel of `commands`.
+    pub base: Bytes,
+    pub has_home: bool,
+    pub database: u8,
+    pub is_resp3: bool,
+}
+
+impl ScriptCall {
+    fn words(&self) -> impl Iterator<Item = &Bytes> {
+        self.commands.iter().flatten().chain(self.watched.iter().map(|(key, _)| key))
+    }
+
+    pub fn cost_bytes(&self) -> usize {
+        self.base.len() + self.words().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>()
+    }
+
+    pub fn check(&self) -> Result<(), Error> {
+        let is_well_formed = self.database < DATABASES
+            && self.base.len() <= 2 * HOME_BYTES_MAX
+            && (self.is_transaction || self.commands.len() == 1)
+            && self.commands.iter().all(|words| !words.is_empty());
+        if !is_well_formed {
+            return Err(Error::new(ErrorCode::BadArguments, "the call of a script is malformed"));
+        }
+        self.watched.iter().try_for_each(|(key, _)| check_key(key))?;
+        for (count, what, limit) in [
+            (self.cost_bytes(), "bytes", TRANSACTION_BYTES_MAX),
+            (self.commands.len(), "commands", TRANSACTION_KEYS_MAX),
+            (self.watched.len(), "watched keys", TRANSACTION_KEYS_MAX),
+        ] {
+            if count > limit {
+                let message =
+                    format!("the script or its transaction has {count} {what}, the limit is {limit}; split it");
+                return Err(Error::new(ErrorCode::TransactionTooLarge, message));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(self.cost_bytes());
+        out.tag(self.database).tag(if self.is_resp3 { 3 } else { 2 });
+        out.tag(self.is_transaction.into()).tag(self.has_home.into()).sized(&self.base);
+        out.list(&self.watched, |out, (key, since)| out.sized(key).number(since.0));
+        out.list(&self.commands, |out, words| out.list(words, |out, word| out.sized(word)));
+        out.into()
+    }
+
+    /// The caller runs [`ScriptCall::check`].
+    pub fn decode(code: &[u8]) -> Option<ScriptCall> {
+        let mut from = Unpacker(code);
+        let words_left = std::cell::Cell::new(RESP_WORDS_MAX);
+        let command = |from: &mut Unpacker<'_>| {
+            from.list(words_left.get(), Unpacker::bytes).inspect(|words| words_left.update(|left| left - words.len()))
+        };
+        let call = ScriptCall {
+            database: from.tag()?,
+            is_resp3: from.tag().filter(|version| matches!(version, 2 | 3))? == 3,
+            is_transaction: from.flag()?,
+            has_home: from.flag()?,
+            base: from.bytes()?,
+            watched: from.list(TRANSACTION_KEYS_MAX, |from| Some((from.bytes()?, from.revision()?)))?,
+            commands: from.list(TRANSACTION_KEYS_MAX, command)?,
+        };
+        from.end(call)
+    }
+}
+
+/// Stands for the key with which a `SCAN` goes on. Any node can search for that key near its place. JavaScript holds 53 bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cursor(pub u64);
+
+impl Cursor {
+    /// The beginning of a scan, and its end.
+    pub const ZERO: Cursor = Cursor(0);
+    const PLACE_UNIT: usize = 64;
+    const PLACE_UNITS_MAX: usize = (1 << 21) - 1;
+
+    pub fn of(key: &[u8], place: usize) -> Cursor {
+        let units = (place / Cursor::PLACE_UNIT).min(Cursor::PLACE_UNITS_MAX);
+        Cursor((units as u64) << 32 | u64::from(Cursor::hash_of(key)))
+    }
+
+    pub fn place(self) -> usize {
+        ((self.0 >> 32) as usize).min(Cursor::PLACE_UNITS_MAX) * Cursor::PLACE_UNIT
+    }
+
+    pub fn may_stand_for(self, key: &[u8]) -> bool {
+        self.0 as u32 == Cursor::hash_of(key)
+    }
+
+    /// FNV-1a, and never 0. A logged scan depends on it.
+    fn hash_of(key: &[u8]) -> u32 {
+        key.iter().fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)).max(1)
+    }
+}
+
+/// Where a `SCAN` goes on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Resume {
+    /// This node has given out the cursor, and knows its key.
+    Key(Bytes),
+    /// If no key near its place fits the cursor, the scan begins again. Redis's clients expect duplicates.
+    Cursor(Cursor),
+}

@@ -1,0 +1,125 @@
+//! The answers to [`super::Request::Storage`] and [`super::Request::Report`]: facts about one node for its operator.
+
+use std::time::Duration;
+
+use raftkv_base::{LogIndex, Revision};
+
+/// The data that a node stores, and the space that they take.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredData {
+    /// The newest snapshot on the node's disk.
+    pub snapshot: Option<StoredSnapshot>,
+    /// The last image of all keys that a client has read from this node and stored.
+    pub backup: Option<TakenBackup>,
+    /// The size of the log: of all segments.
+    pub log_bytes: u64,
+    /// The free space on the disk that holds the data directory. `None`: the node does not know it.
+    pub disk_free: Option<u64>,
+    /// The size of this disk.
+    pub disk_total: Option<u64>,
+    /// The memory that the data take.
+    pub data_bytes: u64,
+    /// The memory that the data may take.
+    pub data_bytes_max: u64,
+    /// The time at which the node's certificate expires, in ms since 1970. `None`: the node has no TLS.
+    pub certificate_expires_ms: Option<u64>,
+    pub progress: OperationProgress,
+    /// `None`: no continuous backup has polled this node since the node's start.
+    pub continuous_backup: Option<ContinuousBackup>,
+}
+
+/// The service of a continuous backup, as one node knows it. The service polls one node at a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ContinuousBackup {
+    /// The time since the last poll.
+    pub since_poll: Duration,
+    /// The age of the latest moment that the service has stored.
+    pub lag: Duration,
+}
+
+impl ContinuousBackup {
+    /// A service polls at least once a second, and leaves a frozen node after 2 s.
+    const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+    #[doc(hidden)]
+    pub fn new(since_poll: Duration, lag: Duration) -> ContinuousBackup {
+        ContinuousBackup { since_poll, lag }
+    }
+
+    /// Whether the service has polled this node within the last seconds.
+    pub fn is_running(&self) -> bool {
+        self.since_poll < ContinuousBackup::POLL_PAUSE_MAX
+    }
+}
+
+/// How far each long operation of a node is, in percent. `None`: the operation does not run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OperationProgress {
+    /// The node writes a snapshot, and reads it back.
+    pub snapshot: Option<u32>,
+    /// A client reads an image of all keys. With several images, this is the one that is least far.
+    pub backup: Option<u32>,
+    /// The node gets its data from another node.
+    pub install: Option<u32>,
+    /// The node moves its data, so that the system gets unused memory back.
+    pub defragmentation: Option<u32>,
+}
+
+impl OperationProgress {
+    /// The name and the progress of each operation.
+    pub fn by_name(&self) -> [(&'static str, Option<u32>); 4] {
+        let OperationProgress { snapshot, backup, install, defragmentation } = *self;
+        [("snapshot", snapshot), ("backup", backup), ("install", install), ("defragmentation", defragmentation)]
+    }
+
+    /// The share of `total` that is `done`, in percent.
+    #[doc(hidden)]
+    pub fn percent(done: u64, total: u64) -> u32 {
+        (100 * u128::from(done.min(total)) / u128::from(total.max(1))) as u32
+    }
+}
+
+/// A snapshot on the disk of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredSnapshot {
+    /// The last log entry that the snapshot includes.
+    pub index: LogIndex,
+    pub revision: Revision,
+    pub keys: u64,
+    /// The size of the file.
+    pub bytes: u64,
+    /// The time at which the snapshot was taken, in ms since 1970.
+    pub taken_ms: u64,
+}
+
+/// An image of all keys that a client has stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TakenBackup {
+    /// The last log entry that the image includes.
+    pub index: LogIndex,
+    pub revision: Revision,
+    /// The time at which the client had stored the image, in ms since 1970.
+    pub ended_ms: u64,
+}
+
+impl TakenBackup {
+    #[doc(hidden)]
+    pub fn new(index: LogIndex, revision: Revision, ended_ms: u64) -> TakenBackup {
+        TakenBackup { index, revision, ended_ms }
+    }
+}
+
+/// Facts about a node for a support archive. They hold no keys, values or secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// Names and values: versions, settings, and facts about the machine.
+    pub facts: Vec<(String, String)>,
+    /// The last lines of the node's own log.
+    pub log: Vec<String>,
+}

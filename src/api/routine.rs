@@ -1,0 +1,609 @@
+//! Routines: the atomic steps into which a node translates the commands of Redis and etcd. `kv::routine` runs them.
+//!
+//! A routine differs from a [`Transaction`](super::Transaction) in these ways:
+//!
+//! - Its branches nest, and some conditions see the changes of earlier instructions.
+//! - An instruction can return an [`InstructionFault`] while the others take effect, as in Redis's `EXEC`.
+//! - A routine without a writing instruction is a read, and needs no log entry.
+//! - It is no part of the interface for programs.
+
+use bytes::Bytes;
+use raftkv_base::limits::{
+    ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, ENVELOPE_OPERATIONS_MAX,
+    ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES, LABELS_ENVELOPE_VERSION,
+    OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, REDIS_ENVELOPE_VERSION, REDIS_PREFIX_ENVELOPE_VERSION,
+    ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
+};
+use raftkv_base::{LeaseId, NodeId, Revision};
+
+use super::access::limits::ACCESS_BYTES_MAX;
+use super::access::{AccessChange, AccessQuery, AccessReport, PackAccess};
+use super::decimal::Decimal;
+use super::past::{PastAnswer, PastQuery};
+use super::redis::Resume;
+use super::survey::Survey;
+use super::{Comparison, KeyRange, Scan, ScanPage, Value};
+
+/// Each comment names the [`InstructionResult`], unless that is [`InstructionResult::Done`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Instruction {
+    /// Runs `then` if all conditions hold. Returns a branch.
+    If {
+        conditions: Vec<RoutineCondition>,
+        then: Vec<Instruction>,
+        otherwise: Vec<Instruction>,
+    },
+    /// Fails the whole routine with `bad_arguments` and this sentence.
+    Refuse(Bytes),
+    /// Returns the value, or nothing.
+    Get(Bytes),
+    /// Returns the length of the value, or nothing.
+    Length(Bytes),
+    /// Returns the remaining life of the key in ms, -1 for a permanent key, or nothing.
+    TimeLeft(Bytes),
+    /// Returns the number of all keys.
+    CountKeys,
+    /// Returns a page with all keys up to the scan's limit. With `at`, it reads that revision.
+    Scan {
+        scan: Box<Scan>,
+        at: Option<Revision>,
+    },
+    /// Returns the first page of a scan of any length. It sees no changes of this routine.
+    Page {
+        scan: Box<Scan>,
+        at: Option<Revision>,
+    },
+    Put {
+        key: Bytes,
+        value: Bytes,
+        end: NewEnd,
+    },
+    /// Writes the present value again, with another end. Returns 1, or 0 for an absent key.
+    Retime {
+        key: Bytes,
+        end: NewEnd,
+    },
+    /// Copies the value and its end. Another user's lease gives only its deadline. Returns 1, or 0 for an absent key.
+    Copy {
+        from: Bytes,
+        to: Bytes,
+    },
+    /// The same, and deletes `from`.
+    Move {
+        from: Bytes,
+        to: Bytes,
+    },
+    /// Overwrites the value from `offset` on, or appends to it. Zero bytes fill a gap. Returns the new length.
+    Splice {
+        key: Bytes,
+        offset: Option<u64>,
+        bytes: Bytes,
+    },
+    /// Returns the sum as a number.
+    Add {
+        key: Bytes,
+        amount: i64,
+    },
+    /// Returns the sum as a value.
+    AddDecimal {
+        key: Bytes,
+        amount: Decimal,
+    },
+    /// Returns the number of deleted keys.
+    Delete(Bytes),
+    /// Returns the number of deleted keys.
+    DeleteRange(KeyRange),
+    /// Begins a lease with an id of the client's choice, after the routine. Returns 1, or 0 if the id is taken.
+    Grant {
+        id: LeaseId,
+        ttl_ms: u64,
+    },
+    /// Returns the state of a live lease, or nothing.
+    Lease {
+        id: LeaseId,
+        with_keys: bool,
+    },
+    /// Returns the ids of all live leases.
+    Leases,
+    /// Drops a bounded part of the history before this revision, after the routine.
+    Trim(Revision),
+    // All later instructions need `ETCD_LEVEL`.
+    /// Deletes any number of keys, and returns their number. The node may need several turns for it.
+    Clear(KeyRange),
+    /// The leader keeps the history from the revision before this routine for some seconds, so that the caller can read it.
+    HoldHistory,
+    /// Fails the routine unless etcd's clients may read this revision.
+    RequireRevision(Revision),
+    /// Hides the revisions before this one from etcd's clients, and keeps the later ones. Fails unless it raises that bound.
+    Compact(Revision),
+    /// Moves a store from revision 0 to revision 1, at which etcd begins.
+    BeginRevisions,
+    /// Gives each live lease some time from `now_ms` on, once between two keep-alives. Only a new leader proposes it.
+    ExtendLeases {
+        now_ms: u64,
+    },
+    /// Notes the URL of a member's HTTP port. Only the leader proposes it.
+    NoteUrl {
+        node: NodeId,
+        url: Bytes,
+    },
+    // All later instructions need `ACCESS_LEVEL`.
+    /// Returns the number of keys in a range.
+    Count(KeyRange),
+    /// Does nothing, but needs the right to read the range. The caller reads it from the history afterwards.
+    RequireRead(KeyRange),
+    /// Returns a report only if it has failed. It must be the whole routine.
+    ChangeAccess(Box<AccessChange>),
+    /// Returns a report. It must be the whole routine.
+    DescribeAccess(Box<AccessQuery>),
+    // All later instructions need `REDIS_LEVEL`.
+    /// Does nothing, but needs the right to run scripts. The effects of each script begin with it.
+    BeginScript,
+    /// Passes the message to the subscribers at each node, after the routine. It makes no revision, and no state keeps it.
+    Publish {
+        channel: Bytes,
+        message: Bytes,
+    },
+    /// Returns a branch with one page of the scan's keys, and the number of the next [`Cursor`](super::redis::Cursor).
+    ScanOn {
+        scan: Box<Scan>,
+        from: Resume,
+    },
+    /// Returns an answer about the past. It must be the whole routine, and needs `LABELS_LEVEL`.
+    Recall(Box<PastQuery>),
+    /// Returns the survey of a prefix. It has the same restrictions.
+    Survey(Bytes),
+    /// Takes one part of a list of keys. The last part deletes all keys of the list, and returns their number. A part returns
+    /// nothing if the store has dropped the earlier parts. It must be the whole routine, and needs `KEY_LISTS_LEVEL`.
+    DeleteList(Box<ListPart>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListPart {
+    /// A random number that all parts of the list share.
+    pub list: u64,
+    /// The parts count from 0.
+    pub number: u64,
+    pub is_last: bool,
+    /// At least one key, in any order.
+    pub keys: Vec<Bytes>,
+}
+
+/// When a written key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewEnd {
+    Never,
+    Kept,
+    AfterMs(u64),
+    Lease(LeaseId),
+    /// In cluster time. It needs `REDIS_LEVEL`.
+    AtMs(u64),
+}
+
+/// The first three kinds see the earlier changes of the routine. The others see the state before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoutineCondition {
+    Exists(Bytes),
+    Absent(Bytes),
+    /// Compares the remaining life of an existing key. `None` stands for a permanent key, and is the longest life.
+    Life {
+        key: Bytes,
+        how: Comparison,
+        ms: Option<i64>,
+    },
+    /// No revision after `since` has changed the key. An absent key fails if the history no longer reaches back so far.
+    Unchanged {
+        key: Bytes,
+        since: Revision,
+    },
+    /// Compares each key of the range. An empty range has the number 0, and meets no condition on a value.
+    Each {
+        range: KeyRange,
+        how: Comparison,
+        attribute: Attribute,
+    },
+    // All later conditions need `REDIS_LEVEL`. A script's effects hold under the first three.
+    /// The key exists, and its value and its end have this hash.
+    Holds {
+        key: Bytes,
+        hash: u64,
+    },
+    /// The keys of the range, without their values, have this hash.
+    Lists {
+        range: KeyRange,
+        hash: u64,
+    },
+    Counts {
+        range: KeyRange,
+        keys: u64,
+    },
+    /// The cluster confines Redis's clients to this prefix, or with an empty one to none.
+    RedisPrefix(Bytes),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Attribute {
+    Value(Bytes),
+    Version(i64),
+    Created(i64),
+    Modified(i64),
+    Lease(i64),
+}
+
+/// The result of one instruction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InstructionResult {
+    Done,
+    Nothing,
+    Number(i64),
+    Value(Value),
+    /// The instruction has changed nothing.
+    Fault(InstructionFault),
+    Branch {
+        held: bool,
+        results: Vec<InstructionResult>,
+    },
+    /// `leases` has one element for each pair. The history has no leases, so a replaced version has none.
+    Page {
+        page: Box<ScanPage>,
+        leases: Vec<Option<LeaseId>>,
+    },
+    Lease {
+        left_ms: u64,
+        ttl_ms: u64,
+        keys: Vec<Bytes>,
+    },
+    Leases(Vec<LeaseId>),
+    Access(Box<AccessReport>),
+    Past(Box<PastAnswer>),
+    Survey(Box<Survey>),
+}
+
+/// The numbers are part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InstructionFault {
+    NoInteger = 0,
+    NoDecimal = 1,
+    Overflow = 2,
+    ValueTooLarge = 3,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoutineResult {
+    /// The revisions before and after the routine.
+    pub began: Revision,
+    pub revision: Revision,
+    /// The first readable revision after the routine.
+    pub oldest: Revision,
+    pub returned: InstructionResult,
+}
+
+impl InstructionResult {
+    /// Whether it is a branch whose conditions have held.
+    pub fn has_held(&self) -> bool {
+        matches!(self, InstructionResult::Branch { held: true, .. })
+    }
+
+    /// The most bytes that the keys, values and ids take in an answer.
+    pub fn read_bytes(&self) -> usize {
+        match self {
+            InstructionResult::Done
+            | InstructionResult::Nothing
+            | InstructionResult::Number(_)
+            | InstructionResult::Fault(_) => 0,
+            InstructionResult::Value(value) => value.len(),
+            InstructionResult::Branch { results, .. } => {
+                results.iter().map(|inner| inner.read_bytes() + FOUND_OVERHEAD_BYTES).sum()
+            }
+            InstructionResult::Page { page, .. } => page.cost_bytes(),
+            InstructionResult::Lease { keys, .. } => keys.iter().map(|key| key.len() + FOUND_OVERHEAD_BYTES).sum(),
+            InstructionResult::Leases(ids) => ids.len() * FOUND_OVERHEAD_BYTES,
+            InstructionResult::Access(report) => Vec::new().report(report).len(),
+            InstructionResult::Past(answer) => answer.cost_bytes(),
+            InstructionResult::Survey(survey) => survey.cost_bytes(),
+        }
+    }
+}
+
+/// Bytes of a client in an instruction or a condition. Each kind has its own limit.
+#[derive(Clone, Copy)]
+pub enum Operand<'a> {
+    Key(&'a Bytes),
+    Value(&'a Bytes),
+    Range(&'a KeyRange),
+}
+
+impl RoutineCondition {
+    pub fn operands<'a>(&'a self, visit: &mut impl FnMut(Operand<'a>)) {
+        match self {
+            RoutineCondition::Exists(key)
+            | RoutineCondition::Absent(key)
+            | RoutineCondition::Life { key, .. }
+            | RoutineCondition::Holds { key, .. }
+            | RoutineCondition::Unchanged { key, .. } => visit(Operand::Key(key)),
+            RoutineCondition::Lists { range, .. } | RoutineCondition::Counts { range, .. } => {
+                visit(Operand::Range(range))
+            }
+            RoutineCondition::RedisPrefix(prefix) => visit(Operand::Value(prefix)),
+            RoutineCondition::Each { range, attribute, .. } => {
+                visit(Operand::Range(range));
+                if let Attribute::Value(value) = attribute {
+                    visit(Operand::Value(value));
+                }
+            }
+        }
+    }
+}
+
+impl Instruction {
+    pub fn when(conditions: Vec<RoutineCondition>, then: Vec<Instruction>) -> Instruction {
+        Instruction::If { conditions, then, otherwise: Vec::new() }
+    }
+
+    /// As a whole routine, it reads only the revisions.
+    pub fn nothing() -> Instruction {
+        Instruction::all(Vec::new())
+    }
+
+    /// Runs the instructions in order.
+    pub fn all(instructions: Vec<Instruction>) -> Instruction {
+        Instruction::when(Vec::new(), instructions)
+    }
+
+    /// Visits this instruction and all in its branches, each with its depth.
+    fn walk<'a>(&'a self, depth: usize, visit: &mut impl FnMut(&'a Instruction, usize)) {
+        visit(self, depth);
+        if let Instruction::If { then, otherwise, .. } = self {
+            then.iter().chain(otherwise).for_each(|inner| inner.walk(depth + 1, visit));
+        }
+    }
+
+    /// Without those of its branches.
+    pub fn operands<'a>(&'a self, visit: &mut impl FnMut(Operand<'a>)) {
+        use Instruction::*;
+        match self {
+            If { conditions, .. } => conditions.iter().for_each(|condition| condition.operands(visit)),
+            Refuse(sentence) => visit(Operand::Value(sentence)),
+            Get(key) | Length(key) | TimeLeft(key) | Delete(key) => visit(Operand::Key(key)),
+            Retime { key, .. } | Add { key, .. } | AddDecimal { key, .. } => visit(Operand::Key(key)),
+            Put { key, value, .. } | Splice { key, bytes: value, .. } | Publish { channel: key, message: value } => {
+                [Operand::Key(key), Operand::Value(value)].into_iter().for_each(visit)
+            }
+            Copy { from, to } | Move { from, to } => [from, to].map(Operand::Key).into_iter().for_each(visit),
+            Scan { scan, .. } | Page { scan, .. } => visit(Operand::Range(&scan.range)),
+            ScanOn { scan, from } => {
+                visit(Operand::Range(&scan.range));
+                if let Resume::Key(key) = from {
+                    visit(Operand::Key(key));
+                }
+            }
+            DeleteRange(range) | Clear(range) | Count(range) | RequireRead(range) => visit(Operand::Range(range)),
+            Recall(query) => match &**query {
+                PastQuery::Versions { key, .. } => visit(Operand::Key(key)),
+                PastQuery::Differences { range, .. } => visit(Operand::Range(range)),
+                PastQuery::RevisionAt { .. } => {}
+            },
+            Survey(prefix) => visit(Operand::Value(prefix)),
+            DeleteList(part) => part.keys.iter().map(Operand::Key).for_each(visit),
+            NoteUrl { url, .. } => visit(Operand::Key(url)),
+            CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
+            HoldHistory | RequireRevision(_) | Compact(_) | BeginRevisions | ExtendLeases { .. } => {}
+            ChangeAccess(_) | DescribeAccess(_) | BeginScript => {}
+        }
+    }
+}
+
+impl From<AccessChange> for Instruction {
+    fn from(change: AccessChange) -> Instruction {
+        Instruction::ChangeAccess(Box::new(change))
+    }
+}
+
+impl From<AccessQuery> for Instruction {
+    fn from(query: AccessQuery) -> Instruction {
+        Instruction::DescribeAccess(Box::new(query))
+    }
+}
+
+impl From<PastQuery> for Instruction {
+    fn from(query: PastQuery) -> Instruction {
+        Instruction::Recall(Box::new(query))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Routine {
+    root: Instruction,
+    demands: Demands,
+}
+
+/// Upper bounds for the needs of a routine, whichever branches run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Demands {
+    pub writes: bool,
+    /// Only the leader's consensus thread knows the cluster time.
+    pub reads_time: bool,
+    /// Whether it may visit keys that it does not name.
+    pub scans: bool,
+    /// Instructions and conditions.
+    pub parts: usize,
+    pub depth: usize,
+    /// In a log entry.
+    pub cost_bytes: usize,
+    pub answer_bytes: usize,
+    /// New values whose size depends on stored ones.
+    pub copied_bytes: usize,
+    /// Whether the data may grow.
+    pub grows: bool,
+    /// Its work has no bound, so it needs a log entry of its own.
+    pub is_long: bool,
+    /// It changes or describes users, roles or quotas.
+    pub is_about_access: bool,
+    /// The lowest version of an envelope with its instructions and sizes. 0: any version with routines will do.
+    pub version: u32,
+}
+
+impl Demands {
+    fn add(&mut self, instruction: &Instruction) {
+        use Instruction::*;
+        self.parts += 1;
+        match instruction {
+            If { conditions, .. } => {
+                self.parts += conditions.len();
+                conditions.iter().for_each(|condition| self.add_condition(condition));
+            }
+            Get(_) => self.answer_bytes += VALUE_BYTES_MAX,
+            Scan { scan, .. } if scan.range.only_key().is_some() => {
+                self.answer_bytes += scan.range.bytes() + VALUE_BYTES_MAX
+            }
+            Scan { .. } | Page { .. } => self.answer_bytes += ROUTINE_ANSWER_BYTES_MAX,
+            TimeLeft(_) => self.reads_time = true,
+            Lease { .. } | Leases => {
+                (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX)
+            }
+            Retime { .. } | Copy { .. } | Move { .. } | Splice { .. } => {
+                (self.writes, self.grows) = (true, true);
+                self.copied_bytes = (self.copied_bytes + VALUE_BYTES_MAX).min(ROUTINE_STORED_BYTES_MAX);
+            }
+            Put { .. } | Add { .. } | AddDecimal { .. } => (self.writes, self.grows) = (true, true),
+            Delete(_) | DeleteRange(_) | Grant { .. } => self.writes = true,
+            Trim(_) => (self.writes, self.scans) = (true, true),
+            Clear(_) | ExtendLeases { .. } => {
+                (self.writes, self.is_long) = (true, true);
+                self.require(ETCD_ENVELOPE_VERSION);
+            }
+            Compact(_) | BeginRevisions | NoteUrl { .. } => {
+                self.writes = true;
+                self.require(ETCD_ENVELOPE_VERSION);
+            }
+            HoldHistory | RequireRevision(_) => self.require(ETCD_ENVELOPE_VERSION),
+            Count(_) | RequireRead(_) => self.require(CALLERS_ENVELOPE_VERSION),
+            ChangeAccess(change) => {
+                // A new quota must measure its keys, and a role may have many holders.
+                (self.writes, self.is_long) = (true, true);
+                self.cost_bytes += Vec::new().change(change).len();
+                self.require_access(matches!(**change, AccessChange::SetRedisPrefix(_)));
+            }
+            DescribeAccess(query) => {
+                self.scans = true;
+                self.answer_bytes += ACCESS_BYTES_MAX;
+                self.cost_bytes += Vec::new().query(query).len();
+                self.require_access(**query == AccessQuery::RedisPrefix);
+            }
+            BeginScript | Publish { .. } => {
+                self.writes = true;
+                self.require(REDIS_ENVELOPE_VERSION);
+            }
+            ScanOn { .. } => {
+                self.answer_bytes += ROUTINE_ANSWER_BYTES_MAX;
+                self.require(REDIS_ENVELOPE_VERSION);
+            }
+            Recall(_) | Survey(_) => {
+                (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX);
+                self.require(LABELS_ENVELOPE_VERSION);
+            }
+            DeleteList(part) => {
+                self.writes = true;
+                self.is_long = true;
+                self.parts += part.keys.len();
+                self.require(KEY_LISTS_ENVELOPE_VERSION);
+            }
+            Refuse(_) | Length(_) | CountKeys => {}
+        }
+        if let Put { end: NewEnd::AtMs(_), .. } | Retime { end: NewEnd::AtMs(_), .. } = instruction {
+            self.require(REDIS_ENVELOPE_VERSION);
+        }
+        self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
+        instruction.operands(&mut |operand| match operand {
+            Operand::Key(bytes) | Operand::Value(bytes) => {
+                self.cost_bytes += bytes.len();
+                if bytes.len() > OLD_VALUE_BYTES_MAX {
+                    self.require(ETCD_ENVELOPE_VERSION);
+                }
+            }
+            Operand::Range(range) => {
+                self.cost_bytes += range.bytes();
+                self.scans |= range.only_key().is_none();
+            }
+        });
+    }
+
+    fn add_condition(&mut self, condition: &RoutineCondition) {
+        use RoutineCondition::*;
+        match condition {
+            Life { .. } => self.reads_time = true,
+            Holds { .. } | Lists { .. } | Counts { .. } | RedisPrefix(_) => self.require(REDIS_ENVELOPE_VERSION),
+            Exists(_) | Absent(_) | Unchanged { .. } | Each { .. } => {}
+        }
+    }
+
+    fn require_access(&mut self, is_for_redis: bool) {
+        self.is_about_access = true;
+        self.require(if is_for_redis { REDIS_PREFIX_ENVELOPE_VERSION } else { ACCESS_ENVELOPE_VERSION });
+    }
+
+    fn require(&mut self, version: u32) {
+        self.version = self.version.max(version);
+    }
+
+    /// Whether any node and any thread can answer it from the applied state.
+    pub fn needs_only_store(&self) -> bool {
+        !self.writes && !self.reads_time
+    }
+
+    /// The share of an entry's limit on keys. A copy needs new memory and two hashes, so it counts four times.
+    pub fn keys(&self) -> usize {
+        if self.is_long {
+            return ENVELOPE_OPERATIONS_MAX;
+        }
+        let visited = if self.scans { TRANSACTION_KEYS_MAX } else { 0 };
+        (self.parts + visited + 4 * self.copied_bytes / KEY_WORK_BYTES).min(ENVELOPE_OPERATIONS_MAX)
+    }
+}
+
+impl Routine {
+    pub fn new(root: Instruction) -> Routine {
+        let mut demands = Demands::default();
+        root.walk(0, &mut |instruction, depth| {
+            demands.add(instruction);
+            demands.depth = demands.depth.max(depth);
+        });
+        demands.cost_bytes += demands.parts * COMMAND_OVERHEAD_BYTES;
+        if demands.cost_bytes > OLD_TRANSACTION_BYTES_MAX {
+            demands.require(ETCD_ENVELOPE_VERSION);
+        }
+        Routine { root, demands }
+    }
+
+    pub fn root(&self) -> &Instruction {
+        &self.root
+    }
+
+    pub fn demands(&self) -> &Demands {
+        &self.demands
+    }
+
+    /// Returns the first error of `check` for the operands of all branches.
+    pub fn try_each_operand<E>(&self, check: impl Fn(Operand<'_>) -> Result<(), E>) -> Result<(), E> {
+        let mut result = Ok(());
+        self.root.walk(0, &mut |instruction, _| {
+            instruction.operands(&mut |operand| {
+                if result.is_ok() {
+                    result = check(operand);
+                }
+            });
+        });
+        result
+    }
+
+    pub fn has_operand(&self, is_wanted: impl Fn(Operand<'_>) -> bool) -> bool {
+        self.try_each_operand(|operand| if is_wanted(operand) { Err(()) } else { Ok(()) }).is_err()
+    }
+
+    /// The instructions of all branches.
+    pub fn instructions(&self) -> Vec<&Instruction> {
+        let mut instructions = Vec::new();
+        self.root.walk(0, &mut |instruction, _| instructions.push(instruction));
+        instructions
+    }
+}

@@ -1,0 +1,73 @@
+//! Random slow requests, timelines and notes of peers.
+
+use std::time::Duration;
+
+use raftkv_base::{LogIndex, Moment, Random};
+
+use super::{any_node, bytes, flag, maybe, number, several, text};
+use crate::incident::{Incident, IncidentKind, PeerNote, SnapshotPhase};
+use crate::{Batch, Cause, SlowList, SlowRequest, Span, SpanKind, Timeline};
+
+fn time(random: &mut Random) -> Duration {
+    Duration::from_nanos(number(random))
+}
+
+fn one_of<T: Copy>(random: &mut Random, all: &[T]) -> T {
+    all[random.below(all.len() as u64) as usize]
+}
+
+pub fn timeline(random: &mut Random) -> Timeline {
+    let span = |random: &mut Random| Span {
+        node: any_node(random),
+        kind: one_of(random, &SpanKind::ALL),
+        peer: maybe(random, any_node),
+        start: time(random),
+        took: time(random),
+    };
+    Timeline {
+        took: time(random),
+        spans: several(random, span),
+        majority_by: maybe(random, any_node),
+        batch: maybe(random, |random| Batch { writes: number(random), bytes: number(random) }),
+    }
+}
+
+pub fn slow_list(random: &mut Random) -> SlowList {
+    let request = |random: &mut Random| SlowRequest {
+        number: number(random),
+        arrived_ms: number(random),
+        client: maybe(random, text),
+        user: maybe(random, text),
+        command: text(random),
+        key: maybe(random, |random| bytes(random, 0)),
+        is_key_cut: flag(random),
+        requests: random.next() as u32,
+        timeline: timeline(random),
+        cause: one_of(random, &Cause::ALL),
+        cause_node: maybe(random, any_node),
+        sentence: text(random),
+        is_settled: flag(random),
+    };
+    SlowList { id: any_node(random), threshold: maybe(random, time), requests: several(random, request) }
+}
+
+pub fn peer_note(random: &mut Random) -> PeerNote {
+    let incident = |random: &mut Random| Incident {
+        kind: one_of(random, &IncidentKind::ALL),
+        from: Moment(number(random)),
+        to: Moment(number(random)),
+        figure: number(random),
+    };
+    match random.below(7) {
+        0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
+        1 => PeerNote::Trace { id: random.next() },
+        2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
+        3 => PeerNote::Snapshot {
+            sent: Moment::ZERO,
+            phase: SnapshotPhase::Waiting { newest: LogIndex(number(random)) },
+        },
+        4 => PeerNote::Snapshot { sent: Moment::ZERO, phase: SnapshotPhase::Writing },
+        5 => PeerNote::SpaceAlarm { sent: Moment(number(random)), wanted_bytes: number(random) },
+        _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
+    }
+}

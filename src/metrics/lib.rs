@@ -1,0 +1,26 @@
+//! Measurements and counters of a node, without locks. `raftkv status --latency` shows the measured times.
+//!
+//! Each figure has one writer thread, and any thread may read it. The callers pass in the clock. The types of the
+//! answers are in `api` ([`raftkv_api::Latency`]), because clients read them too. `base` names the measured
+//! stages.
+//!
+//! | file | content |
+//! |---|---|
+//! | `stages` | the time that requests spend in each stage, by stage and follower |
+//! | `histogram` | the counts behind each stage |
+//! | `net`, `consensus` | the measurements of these two threads; the wal thread writes to `stages` directly |
+//! | `counters` | the net thread's counters |
+//! | `slow` | the evidence about slow requests, and their causes. It has a lock, which only slow things take |
+
+mod consensus;
+mod counters;
+mod histogram;
+mod net;
+pub mod slow;
+mod stages;
+
+pub use consensus::ConsensusMeter;
+pub use counters::NetCounters;
+pub use histogram::{BUCKET_BOUNDS_US, Buckets};
+pub use net::{NetMeter, Unwritten};
+pub use stages::Stages;

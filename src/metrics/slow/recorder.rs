@@ -1,0 +1,258 @@
+//! The incidents and sightings that the threads of a node share, in bounded memory.
+//!
+//! While nothing is slow, no request takes the lock. A holder of the lock only copies bounded data.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raftkv_api::incident::{Incident, IncidentKind, NOTE_INCIDENTS_MAX};
+use raftkv_api::{Cause, Timeline};
+use raftkv_base::{Moment, NodeId};
+
+use super::threshold::THRESHOLD_MIN;
+use super::{Evidence, Sighting};
+
+/// The incidents of all nodes together. A new one displaces the oldest.
+const INCIDENTS_MAX: usize = 4096;
+/// A lasting incident grows in place, if it is among this many last ones.
+const MERGED_INCIDENTS_MAX: usize = 16;
+/// Most sightings without a final cause. Further ones only count.
+const UNSETTLED_MAX: usize = 256;
+/// An incident of less than half of the threshold is no main cause by itself, so nobody notes it. The upper bound lets
+/// nodes with different thresholds explain each other's requests.
+const INCIDENT_MIN_NS: (u64, u64) = (1_000_000, 10_000_000);
+
+#[derive(Debug)]
+pub struct Recorder {
+    threshold_ns: AtomicU64,
+    incident_min_ns: AtomicU64,
+    /// The duration of the last write of a client, or 0.
+    last_write_ns: AtomicU64,
+    /// The start and the end of the last fsync.
+    last_fsync: [AtomicU64; 2],
+    /// Slow requests by their cause.
+    counts: [AtomicU64; Cause::ALL.len()],
+    recorded: Mutex<Recorded>,
+}
+
+#[derive(Debug, Default)]
+struct Recorded {
+    /// Each with its peer, or `None` for this node. All times are on this node's clock.
+    incidents: VecDeque<(Option<NodeId>, Incident)>,
+    /// The incidents of this node that its peers don't know yet.
+    untold: Vec<Incident>,
+    reporting_peers: BTreeMap<NodeId, Moment>,
+    unsettled: Vec<Unsettled>,
+    sightings: u64,
+    /// The part of consensus in each traced request whose answer is on its way to the net thread.
+    timelines: BTreeMap<u32, Timeline>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Unsettled {
+    pub number: u64,
+    pub sighting: Sighting,
+    /// The number of slow requests that get this sighting's cause in the counters.
+    pub weight: u64,
+}
+
+impl Default for Recorder {
+    fn default() -> Recorder {
+        let recorder = Recorder {
+            threshold_ns: AtomicU64::default(),
+            incident_min_ns: AtomicU64::default(),
+            last_write_ns: AtomicU64::default(),
+            last_fsync: Default::default(),
+            counts: Default::default(),
+            recorded: Mutex::default(),
+        };
+        recorder.set_threshold(THRESHOLD_MIN);
+        recorder
+    }
+}
+
+impl Recorder {
+    // ---- the threshold -------------------------------------------------------------------------------------
+
+    pub fn threshold(&self) -> Duration {
+        Duration::from_nanos(self.threshold_ns.load(Relaxed))
+    }
+
+    pub fn set_threshold(&self, threshold: Duration) {
+        let nanos = u64::try_from(threshold.as_nanos()).unwrap_or(u64::MAX);
+        self.threshold_ns.store(nanos, Relaxed);
+        self.incident_min_ns.store((nanos / 2).clamp(INCIDENT_MIN_NS.0, INCIDENT_MIN_NS.1), Relaxed);
+    }
+
+    pub fn take_last_write(&self) -> Option<Duration> {
+        Some(self.last_write_ns.swap(0, Relaxed)).filter(|nanos| *nanos > 0).map(Duration::from_nanos)
+    }
+
+    // ---- incidents -----------------------------------------------------------------------------------------
+
+    #[inline]
+    pub fn is_long(&self, from: Moment, to: Moment) -> bool {
+        to.0.saturating_sub(from.0) >= self.incident_min_ns.load(Relaxed)
+    }
+
+    #[inline]
+    pub fn note_if_long(&self, incident: Incident) {
+        if self.is_long(incident.from, incident.to) {
+            self.note(incident);
+        }
+    }
+
+    #[cold]
+    pub fn note(&self, incident: Incident) {
+        let mut recorded = self.recorded.lock();
+        recorded.add(None, incident);
+        // Each node judges an election by its own knowledge of the leader.
+        if incident.kind != IncidentKind::Election
+            && !recorded.untold.iter_mut().any(|earlier| extend(earlier, &incident))
+            && recorded.untold.len() < NOTE_INCIDENTS_MAX
+        {
+            recorded.untold.push(incident);
+        }
+    }
+
+    /// The old leader still leads, so the time without it since `from` was no election.
+    pub fn withdraw_election(&self, from: Moment) {
+        let is_withdrawn = |incident: &Incident| incident.kind == IncidentKind::Election && incident.from >= from;
+        self.recorded.lock().incidents.retain(|(_, incident)| !is_withdrawn(incident));
+    }
+
+    /// Only the wal thread may call this.
+    #[inline]
+    pub fn on_fsync(&self, from: Moment, to: Moment) {
+        self.last_fsync[0].store(from.0, Relaxed);
+        self.last_fsync[1].store(to.0, Relaxed);
+        self.note_if_long(Incident::new(IncidentKind::Fsync, from, to));
+    }
+
+    /// The start and the end may belong to different fsyncs. The start is then after the end.
+    pub fn last_fsync(&self) -> (Moment, Moment) {
+        (Moment(self.last_fsync[0].load(Relaxed)), Moment(self.last_fsync[1].load(Relaxed)))
+    }
+
+    pub fn take_untold(&self) -> Vec<Incident> {
+        std::mem::take(&mut self.recorded.lock().untold)
+    }
+
+    /// Takes the incidents that `peer` sent at `sent` on its clock. They move by the time that the note was on its way.
+    pub fn on_told(&self, peer: NodeId, now: Moment, sent: Moment, incidents: &[Incident]) {
+        let mut recorded = self.recorded.lock();
+        recorded.reporting_peers.entry(peer).or_insert(now);
+        for incident in incidents {
+            let (from, to) = (now - sent.since(incident.from), now - sent.since(incident.to));
+            recorded.add(Some(peer), Incident { from, to, ..*incident });
+        }
+    }
+
+    /// The next process of `peer` may be of an older version.
+    pub fn forget_peer(&self, peer: NodeId) {
+        self.recorded.lock().reporting_peers.remove(&peer);
+    }
+
+    /// The incidents that have ended after `since`. `id`: this node.
+    pub fn evidence(&self, id: NodeId, since: Moment) -> Evidence {
+        let recorded = self.recorded.lock();
+        let recent = recorded.incidents.iter().filter(|(_, incident)| incident.to >= since);
+        Evidence {
+            id,
+            incidents: recent.map(|(peer, incident)| (peer.unwrap_or(id), *incident)).collect(),
+            reporting_peers: recorded.reporting_peers.clone(),
+        }
+    }
+
+    // ---- sightings -----------------------------------------------------------------------------------------
+
+    /// A request has got its answer.
+    #[inline]
+    pub fn on_ended(&self, sighting: &Sighting) {
+        let took_ns = sighting.ended.0.saturating_sub(sighting.began.0);
+        if sighting.summary.is_write && sighting.leader.is_some() {
+            self.last_write_ns.store(took_ns, Relaxed);
+        }
+        if took_ns >= self.threshold_ns.load(Relaxed) {
+            self.add_sighting(sighting);
+        }
+    }
+
+    #[cold]
+    fn add_sighting(&self, sighting: &Sighting) {
+        let mut recorded = self.recorded.lock();
+        recorded.sightings += 1;
+        let new = Unsettled { number: recorded.sightings, sighting: *sighting, weight: sighting.requests.into() };
+        if recorded.unsettled.len() < UNSETTLED_MAX {
+            return recorded.unsettled.push(new);
+        }
+        let last = recorded.unsettled.last_mut().expect("the list is full");
+        let faster = if new.sighting.took() > last.sighting.took() { std::mem::replace(last, new) } else { new };
+        // Requests that were in progress together mostly share their cause. The slower one then stands for both.
+        if faster.sighting.began < last.sighting.ended && last.sighting.began < faster.sighting.ended {
+            last.weight += faster.weight;
+        } else {
+            self.count(Cause::Unknown, faster.weight);
+        }
+    }
+
+    pub fn unsettled(&self) -> Vec<Unsettled> {
+        self.recorded.lock().unsettled.clone()
+    }
+
+    /// Removes the sightings that have ended by `until`.
+    pub fn take_unsettled(&self, until: Moment) -> Vec<Unsettled> {
+        self.recorded.lock().unsettled.extract_if(.., |open| open.sighting.ended <= until).collect()
+    }
+
+    pub fn count(&self, cause: Cause, requests: u64) {
+        self.counts[cause as usize].fetch_add(requests, Relaxed);
+    }
+
+    /// The number of slow requests with this final cause since the start.
+    pub fn counted(&self, cause: Cause) -> u64 {
+        self.counts[cause as usize].load(Relaxed)
+    }
+
+    // ---- traces --------------------------------------------------------------------------------------------
+
+    /// The net thread takes the timeline when the answer to `flight` arrives.
+    pub fn put_timeline(&self, flight: u32, timeline: Timeline) {
+        self.recorded.lock().timelines.insert(flight, timeline);
+    }
+
+    pub fn take_timeline(&self, flight: u32) -> Option<Timeline> {
+        self.recorded.lock().timelines.remove(&flight)
+    }
+}
+
+impl Recorded {
+    fn add(&mut self, peer: Option<NodeId>, incident: Incident) {
+        let mut last = self.incidents.iter_mut().rev().take(MERGED_INCIDENTS_MAX);
+        if last.any(|(node, earlier)| *node == peer && extend(earlier, &incident)) {
+            return;
+        }
+        if self.incidents.len() == INCIDENTS_MAX {
+            self.incidents.pop_front();
+        }
+        self.incidents.push_back((peer, incident));
+    }
+}
+
+/// Returns whether `earlier` now covers `later`, because both describe one lasting state.
+fn extend(earlier: &mut Incident, later: &Incident) -> bool {
+    use IncidentKind::*;
+    let is_lasting = match later.kind {
+        Backlog | Election | LongCommand | WritingSnapshot | InstallingSnapshot => true,
+        Fsync | Pause | Commit | LargeEntry | Throttled => false,
+    };
+    let is_same = is_lasting && earlier.kind == later.kind && later.from <= earlier.to && earlier.from <= later.to;
+    if is_same {
+        earlier.from = earlier.from.min(later.from);
+        earlier.to = earlier.to.max(later.to);
+    }
+    is_same
+}

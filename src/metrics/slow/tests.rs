@@ -1,0 +1,200 @@
+//! Each case is a write at node 1 from 1000 ms to 1100 ms, unless the test changes it.
+
+use std::time::Duration;
+
+use raftkv_api::access::Caller;
+use raftkv_api::incident::IncidentKind::*;
+use raftkv_api::incident::{Incident, IncidentKind};
+use raftkv_api::testing::node;
+use raftkv_api::{
+    Action, Cause, Operation, Request, SLOW_KEY_BYTES_MAX, SpanKind, Transaction, Watch, WatchCursor, WriteRun,
+};
+use raftkv_base::Moment;
+
+use super::*;
+
+const MS: u64 = 1_000_000;
+const SETTLED: Moment = Moment(9000 * MS);
+
+/// A node, a kind, the start and the end in ms, and the figure.
+type Noted = (u32, IncidentKind, u64, u64, u64);
+
+fn put(key: &str) -> Request {
+    Request::Write(Operation::Put { key: key.to_string().into(), value: "secret".into() })
+}
+
+fn write() -> Sighting {
+    let summary = RequestSummary::of(&put("k")).unwrap();
+    let arrived = Sighting::new(summary, "127.0.0.1:9".parse().unwrap(), Caller::ANONYMOUS, Moment(1000 * MS));
+    Sighting { ready: Moment(1099 * MS), ended: Moment(1100 * MS), leader: Some(node(1)), ..arrived }
+}
+
+fn evidence(noted: &[Noted]) -> Evidence {
+    let incident = |&(id, kind, from, to, figure): &Noted| {
+        (node(id), Incident { kind, from: Moment(from * MS), to: Moment(to * MS), figure })
+    };
+    Evidence {
+        id: node(1),
+        incidents: noted.iter().map(incident).collect(),
+        reporting_peers: [(node(2), Moment(0)), (node(3), Moment(0))].into(),
+    }
+}
+
+fn blamed(sighting: &Sighting, noted: &[Noted]) -> (Cause, Option<u32>) {
+    let verdict = attribute(sighting, &evidence(noted), SETTLED);
+    (verdict.cause, verdict.node.map(|node| node.get()))
+}
+
+const WAITS_FOR_2: Noted = (1, Commit, 1001, 1098, 2);
+const UNKNOWN: (Cause, Option<u32>) = (Cause::Unknown, None);
+
+#[test]
+fn without_evidence_for_half_of_the_time_the_cause_is_unknown() {
+    assert_eq!(blamed(&write(), &[]), UNKNOWN);
+    assert_eq!(blamed(&write(), &[(1, Pause, 1000, 1049, 0)]), UNKNOWN);
+    assert_eq!(blamed(&write(), &[(1, Pause, 1000, 1050, 0)]), (Cause::Pause, Some(1)));
+    assert_eq!(blamed(&write(), &[(1, Pause, 500, 1010, 0), (1, Election, 1100, 1900, 0)]), UNKNOWN);
+}
+
+#[test]
+fn only_the_disk_that_the_majority_waited_for_is_blamed() {
+    let fsyncs = [WAITS_FOR_2, (1, Fsync, 1001, 1300, 0), (3, Fsync, 900, 1300, 0), (2, Fsync, 1002, 1097, 0)];
+    let verdict = attribute(&write(), &evidence(&fsyncs), SETTLED);
+    assert_eq!(verdict.sentence, "The request waited 95.0 ms for an fsync on node 2.");
+    assert_eq!(verdict.timeline.majority_by, Some(node(2)));
+    let fsync = verdict.timeline.spans.iter().find(|span| span.kind == SpanKind::Fsync).unwrap();
+    assert_eq!((fsync.node, fsync.start), (node(2), Duration::from_millis(2)));
+    assert_eq!(blamed(&write(), &fsyncs[1..]), UNKNOWN, "no commit was late");
+    let read = Sighting { summary: RequestSummary::NOTHING, ..write() };
+    assert_eq!(blamed(&read, &fsyncs), UNKNOWN, "a read waits for no disk");
+}
+
+#[test]
+fn a_link_is_blamed_only_if_the_far_node_would_have_reported_its_own_delay() {
+    assert_eq!(blamed(&write(), &[WAITS_FOR_2]), (Cause::Link, Some(2)));
+    assert_eq!(blamed(&write(), &[WAITS_FOR_2, (2, Pause, 990, 1096, 0)]), (Cause::Pause, Some(2)));
+    assert_eq!(blamed(&write(), &[WAITS_FOR_2, (2, Backlog, 1002, 1096, 0)]), UNKNOWN);
+    assert_eq!(blamed(&write(), &[(1, Commit, 1001, 1098, 1)]), UNKNOWN, "the leader has no link to itself");
+    let older = Evidence { reporting_peers: [(node(3), Moment(0))].into(), ..evidence(&[WAITS_FOR_2]) };
+    let started = Evidence { reporting_peers: [(node(2), Moment(900 * MS))].into(), ..older.clone() };
+    assert_eq!(attribute(&write(), &started, SETTLED).cause, Cause::Unknown);
+    assert_eq!(attribute(&write(), &older, SETTLED).cause, Cause::Unknown);
+    assert_eq!(attribute(&write(), &evidence(&[WAITS_FOR_2]), write().ended).cause, Cause::Unknown, "too early");
+    let short = Sighting { ready: Moment(1020 * MS), ended: Moment(1020 * MS), ..write() };
+    assert_eq!(blamed(&short, &[WAITS_FOR_2]), UNKNOWN, "a thread may have waited for a processor");
+}
+
+#[test]
+fn a_forwarded_request_gets_the_cause_that_the_leader_has_seen() {
+    let forwarded = Sighting { leader: Some(node(3)), ..write() };
+    let waits = (3, Commit, 1002, 1097, 2);
+    assert_eq!(blamed(&forwarded, &[waits, (2, Fsync, 1003, 1096, 0)]), (Cause::Fsync, Some(2)));
+    assert_eq!(blamed(&forwarded, &[waits]), (Cause::Link, Some(2)));
+    assert_eq!(blamed(&forwarded, &[(3, Pause, 990, 1096, 0)]), (Cause::Pause, Some(3)));
+    assert_eq!(blamed(&forwarded, &[]), (Cause::Link, Some(3)));
+    assert_eq!(blamed(&forwarded, &[(1, Election, 1090, 1095, 0)]), UNKNOWN);
+}
+
+#[test]
+fn a_pause_comes_before_the_waits_that_it_stretches() {
+    let stretched = [WAITS_FOR_2, (2, Fsync, 1002, 1097, 0), (1, Election, 1000, 1100, 0), (1, Pause, 1010, 1095, 0)];
+    assert_eq!(blamed(&write(), &stretched), (Cause::Pause, Some(1)));
+    assert_eq!(blamed(&write(), &stretched[..3]), (Cause::Election, None));
+    let unread = Sighting { is_unread: true, ..write() };
+    assert_eq!(blamed(&unread, &stretched), (Cause::Pause, Some(1)));
+    assert_eq!(blamed(&unread, &stretched[..3]), (Cause::SlowClient, None));
+}
+
+#[test]
+fn a_quota_takes_the_place_of_a_pause_that_it_explains() {
+    let pause = (1, Pause, 1010, 1095, 0);
+    assert_eq!(blamed(&write(), &[pause, (1, Throttled, 1050, 1150, 80 * MS)]), (Cause::ProcessorQuota, Some(1)));
+    assert_eq!(blamed(&write(), &[pause, (1, Throttled, 1050, 1150, 5 * MS)]), (Cause::Pause, Some(1)));
+    assert_eq!(blamed(&write(), &[pause, (3, Throttled, 1050, 1150, 80 * MS)]), (Cause::Pause, Some(1)));
+    assert_eq!(blamed(&write(), &[WAITS_FOR_2, (2, Throttled, 1050, 1150, 80 * MS)]), (Cause::ProcessorQuota, Some(2)));
+}
+
+#[test]
+fn a_snapshot_counts_only_where_the_request_has_waited() {
+    let (fsync, writing) = ((2, Fsync, 1002, 1097, 0), (2, WritingSnapshot, 0, 2000, 0));
+    assert_eq!(blamed(&write(), &[WAITS_FOR_2, fsync, writing]), (Cause::Snapshot, Some(2)));
+    assert_eq!(blamed(&write(), &[WAITS_FOR_2, fsync, (3, WritingSnapshot, 0, 2000, 0)]), (Cause::Fsync, Some(2)));
+    assert_eq!(blamed(&write(), &[(1, WritingSnapshot, 0, 2000, 0)]), UNKNOWN);
+    assert_eq!(blamed(&write(), &[WAITS_FOR_2, (2, InstallingSnapshot, 0, 1090, 0)]), (Cause::Snapshot, Some(2)));
+}
+
+#[test]
+fn a_large_entry_explains_only_the_time_that_its_size_can_take() {
+    let fsync = (2, Fsync, 1002, 1097, 0);
+    let after = |bytes| blamed(&write(), &[WAITS_FOR_2, fsync, (1, LargeEntry, 995, 1097, bytes)]);
+    assert_eq!(after(1_500_000), (Cause::LargeRequest, Some(1)));
+    assert_eq!(after(300_000), (Cause::Fsync, Some(2)));
+    let working = [WAITS_FOR_2, (1, Backlog, 1010, 1090, 0), (1, LargeEntry, 995, 1097, 300_000)];
+    assert_eq!(blamed(&write(), &working), (Cause::LargeRequest, Some(1)));
+    let large = (1, LargeEntry, 995, 1097, 1_500_000);
+    let short_pauses = [large, (1, Pause, 1000, 1030, 0), (1, Pause, 1050, 1080, 0)];
+    assert_eq!(blamed(&write(), &short_pauses), (Cause::LargeRequest, Some(1)));
+    assert_eq!(blamed(&write(), &[large, (1, Pause, 1020, 1080, 0)]), (Cause::Pause, Some(1)));
+}
+
+#[test]
+fn a_summary_has_the_first_key_and_leaves_out_requests_that_wait_on_purpose() {
+    let said = |request: Request| RequestSummary::of(&request).map(|it| (it.command, it.key().map(<[u8]>::to_vec)));
+    let mut run = WriteRun::default();
+    ["first", "second"].into_iter().for_each(|key| run.push(put(key)).unwrap());
+    assert_eq!(said(Request::Run(run.into())), Some(("put", Some(b"first".to_vec()))));
+    assert_eq!(said(Transaction::new().then(Action::delete("a")).into()), Some(("delete", Some(b"a".to_vec()))));
+    assert_eq!(said(Request::OpenSession), Some(("open a session", None)));
+    let poll = WatchCursor::new(Watch::prefix("a")).request(Duration::from_secs(1));
+    for waiting in [poll, Request::Transfer { to: None }, Request::Image { prefix: "".into() }] {
+        assert_eq!(said(waiting), None);
+    }
+    let long = RequestSummary::of(&put(&"k".repeat(SLOW_KEY_BYTES_MAX + 1))).unwrap();
+    assert_eq!((long.key().unwrap().len(), long.is_key_cut()), (SLOW_KEY_BYTES_MAX, true));
+}
+
+#[test]
+fn the_incidents_of_a_peer_move_to_the_own_clock_and_lasting_ones_merge() {
+    let recorder = Recorder::default();
+    for (sent, to) in [(510, 510), (520, 520)] {
+        let installing = Incident::new(InstallingSnapshot, Moment(500 * MS), Moment(to * MS));
+        recorder.on_told(node(2), Moment((sent + 7000) * MS), Moment(sent * MS), &[installing]);
+    }
+    let known = recorder.evidence(node(1), Moment::ZERO);
+    assert_eq!(known.incidents, evidence(&[(2, InstallingSnapshot, 7500, 7520, 0)]).incidents);
+    assert!(recorder.take_untold().is_empty(), "a node tells only its own incidents");
+}
+
+#[test]
+fn a_flood_of_slow_requests_is_counted_and_keeps_the_slowest() {
+    let recorder = Recorder::default();
+    for late_ms in (0..1000).chain([5000, 0]) {
+        recorder.on_ended(&Sighting { ended: Moment((1100 + late_ms) * MS), ..write() });
+    }
+    recorder.on_ended(&Sighting { ended: Moment(1009 * MS), ..write() });
+    let kept = recorder.take_unsettled(SETTLED);
+    assert!(kept.len() < 1000);
+    assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>(), 1002);
+    assert_eq!(kept.iter().map(|open| open.sighting.took()).max(), Some(Duration::from_millis(5100)));
+}
+
+#[test]
+fn in_a_flood_a_request_lends_its_cause_to_no_request_of_another_time() {
+    let recorder = Recorder::default();
+    for began_ms in (0..1000).map(|number| 100 * number) {
+        recorder.on_ended(&Sighting { began: Moment(began_ms * MS), ended: Moment((began_ms + 50) * MS), ..write() });
+    }
+    let kept = recorder.unsettled();
+    assert!(kept.len() < 1000 && kept.iter().all(|open| open.weight == 1));
+}
+
+#[test]
+fn the_threshold_follows_the_usual_write_and_not_a_burst() {
+    let mut threshold = AdaptiveThreshold::default();
+    (0..1000).for_each(|ms| threshold.on_write(Moment(ms * MS), Duration::from_millis(150)));
+    assert_eq!(threshold.get(), Duration::from_millis(10));
+    (1..=20).for_each(|second| threshold.on_write(Moment(second * 1000 * MS), Duration::from_millis(40)));
+    assert_eq!(threshold.get(), Duration::from_millis(200));
+    (21..=200).for_each(|second| threshold.on_write(Moment(second * 1000 * MS), Duration::from_micros(300)));
+    assert_eq!(threshold.get(), Duration::from_millis(10));
+}

@@ -1,0 +1,41 @@
+//! The inbox of an event loop.
+
+use raftkv_shared::events::ToNet;
+use raftkv_threads::InboxSender;
+
+use crate::loop_group::GroupLetter;
+use crate::peers::dial::Resolved;
+
+/// An item in the net thread's inbox.
+#[derive(Debug)]
+pub enum Letter {
+    Event(ToNet),
+    /// The result of looking up a peer's name.
+    Resolved(Resolved),
+    /// The node is about to stop. The module `sessions` describes the steps.
+    Drain,
+    /// From another loop of the same port.
+    FromGroup(GroupLetter),
+}
+
+/// The sending end of the net thread's inbox. Its waker ends the thread's poll.
+pub type Mailbox = InboxSender<Letter, mio::Waker>;
+
+/// Sends events from consensus and the wal to the net thread. One call wakes the thread once at most, and not at all
+/// while the thread is awake.
+pub trait Outbox: Send + Sync {
+    /// Takes all `events`, in their order. Never blocks.
+    fn send_all(&self, events: &mut Vec<ToNet>);
+}
+
+impl Outbox for Mailbox {
+    fn send_all(&self, events: &mut Vec<ToNet>) {
+        if events.is_empty() {
+            return;
+        }
+        for event in events.drain(..) {
+            self.put(Letter::Event(event));
+        }
+        self.ring();
+    }
+}

@@ -1,0 +1,115 @@
+//! The pauses between attempts to connect to a peer, and the look-up of its name.
+//!
+//! [`Backoff`] is pure. [`resolve`] starts a short-lived thread for each look-up. So a name server that does not answer
+//! delays the connection to one peer, but neither the loop nor the other peers.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use raftkv_base::{NodeId, Random};
+
+use crate::{Letter, Mailbox};
+
+/// The mean pause while a peer's process is missing. The process may return without its data, and must hear of its cluster
+/// before it serves a cluster of its own: see `PEERS_AWAITED` in `node/replica/members/wrong_cluster.rs`.
+const SHORT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause before the next attempt to connect. It doubles each time, from `min` to `max`. The real pause is a random
+/// time between half and one and a half of this value. Otherwise, nodes that lost each other at the same moment would
+/// always try again at the same moment.
+#[derive(Debug)]
+pub struct Backoff {
+    min: Duration,
+    max: Duration,
+    next: Duration,
+}
+
+impl Backoff {
+    pub fn new(min: Duration, max: Duration) -> Backoff {
+        Backoff { min, max, next: min }
+    }
+
+    /// Returns the pause for this attempt, and doubles the next one.
+    pub fn pause(&mut self, random: &mut Random) -> Duration {
+        let pause = self.next;
+        self.next = (pause * 2).min(self.max);
+        random.between(pause / 2, pause * 3 / 2)
+    }
+
+    /// Like [`Backoff::pause`], but about [`SHORT_PAUSE`] at most.
+    pub(crate) fn short_pause(&mut self, random: &mut Random) -> Duration {
+        self.pause(random).min(random.between(SHORT_PAUSE / 2, SHORT_PAUSE * 3 / 2))
+    }
+
+    /// Starts again from the shortest pause.
+    pub fn reset(&mut self) {
+        self.next = self.min;
+    }
+}
+
+/// The result of a look-up.
+#[derive(Debug)]
+pub struct Resolved {
+    pub peer: NodeId,
+    /// The number of the attempt that asked. A result for an earlier attempt is ignored.
+    pub dial: u64,
+    /// At least one address, or the reason why there is none.
+    pub addresses: Result<Vec<SocketAddr>, String>,
+}
+
+/// Looks up `address`, which has the form `HOST:PORT`. Each call sends exactly one result to the mailbox.
+pub fn resolve(peer: NodeId, dial: u64, address: &Arc<str>, mailbox: &Mailbox) {
+    // An IP address needs no look-up, and so no thread.
+    if let Ok(literal) = address.parse::<SocketAddr>() {
+        mailbox.send(Letter::Resolved(Resolved { peer, dial, addresses: Ok(vec![literal]) }));
+        return;
+    }
+    let (name, to_net) = (Arc::clone(address), mailbox.clone());
+    let look_up = move || {
+        let addresses = addresses_of(&name);
+        to_net.send(Letter::Resolved(Resolved { peer, dial, addresses }));
+    };
+    if let Err(error) = thread::Builder::new().name("resolve".into()).spawn(look_up) {
+        let addresses = Err(format!("no thread to look up {address}: {error}"));
+        mailbox.send(Letter::Resolved(Resolved { peer, dial, addresses }));
+    }
+}
+
+fn addresses_of(name: &str) -> Result<Vec<SocketAddr>, String> {
+    match name.to_socket_addrs() {
+        Ok(found) => {
+            let addresses: Vec<_> = found.collect();
+            if addresses.is_empty() { Err(format!("the name in {name} has no address")) } else { Ok(addresses) }
+        }
+        Err(error) => Err(format!("the name in {name} can't be resolved: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_doubles_to_its_bound_with_half_of_jitter_and_starts_over_after_success() {
+        let (min, max) = (Duration::from_millis(50), Duration::from_secs(1));
+        for seed in 0..100 {
+            let (mut backoff, mut random) = (Backoff::new(min, max), Random::new(seed));
+            for expected_ms in [50, 100, 200, 400, 800, 1000, 1000, 1000] {
+                let expected = Duration::from_millis(expected_ms);
+                let pause = backoff.pause(&mut random);
+                assert!((expected / 2..=expected * 3 / 2).contains(&pause), "seed {seed}: {pause:?} for {expected:?}");
+            }
+            backoff.reset();
+            assert!(backoff.pause(&mut random) <= min * 3 / 2, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_name_without_a_port_or_an_address_says_so() {
+        let why = addresses_of("localhost").unwrap_err();
+        assert!(why.contains("localhost can't be resolved"), "{why}");
+        assert!(!addresses_of("127.0.0.1:80").unwrap().is_empty());
+    }
+}

@@ -1,0 +1,611 @@
+//! Tests of client conversations without a socket: the order of answers, pages of listings, the end of a connection,
+//! and refused requests.
+
+mod runs;
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+use raftkv_api::{CloseReason, IfNotLeading, Operation, Outcome, Reply, Request};
+use raftkv_base::limits::{LINE_BYTES_MAX, SMALL_CLIENT_BYTES};
+use raftkv_base::{Random, Revision};
+
+use super::{Store, node_id, put_done, value};
+use crate::limits::Memory;
+use crate::{Admission, Asked, Conversation, NetLimits, OtherSide};
+
+struct Talk {
+    conversation: Conversation,
+    admission: Admission,
+    /// The requests that have no answer yet.
+    asked: Vec<Asked>,
+    closed: Option<CloseReason>,
+}
+
+fn talk_within(limits: NetLimits) -> Talk {
+    let admission = Admission::new(limits.requests_max);
+    Talk {
+        conversation: Conversation::new(node_id(1), Arc::new(limits), crate::resp_host(Default::default(), || 0), 0),
+        admission,
+        asked: Vec::new(),
+        closed: None,
+    }
+}
+
+fn talk() -> Talk {
+    talk_within(NetLimits::default())
+}
+
+impl Talk {
+    fn advance(&mut self) {
+        match self.conversation.advance(&mut self.admission, &mut self.asked) {
+            Ok(OtherSide::Client) => {}
+            Ok(OtherSide::Peer(hello)) => panic!("{hello:?} from a client"),
+            Err(reason) => self.closed = Some(reason),
+        }
+    }
+
+    fn says(&mut self, bytes: impl AsRef<[u8]>) -> &mut Talk {
+        self.conversation.on_bytes(bytes.as_ref());
+        self.advance();
+        self
+    }
+
+    fn ends(&mut self) {
+        self.conversation.on_end();
+        self.advance();
+    }
+
+    /// The requests without an answer, each as `verb key`.
+    fn asks(&self) -> Vec<String> {
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let name = |asked: &Asked| match &asked.request {
+            Request::Write(Operation::Put { key, .. }) => format!("put {}", text(key)),
+            Request::Write(Operation::Delete { key }) => format!("delete {}", text(key)),
+            Request::Writes(operations) => format!("{} writes", operations.len()),
+            Request::Scan { .. } => "scan".into(),
+            Request::Transaction(_) => "transaction".into(),
+            Request::Lease(_) | Request::LeaseTimeLeft(_) | Request::KeyTimeLeft(_) => "expiry".into(),
+            Request::Changes(_) => "poll".into(),
+            Request::OpenSession | Request::Once { .. } => "session".into(),
+            Request::Get { key, .. } | Request::GetAt { key, .. } => format!("get {}", text(key)),
+            Request::List { after, limit, .. } => {
+                format!("list {limit} after {}", after.as_ref().map_or("-".into(), text))
+            }
+            Request::Status => "status".into(),
+            Request::Scrub => "scrub".into(),
+            Request::Latency => "latency".into(),
+            Request::Snapshot { .. } => "snapshot".into(),
+            Request::Image { .. } | Request::ImageChunk { .. } | Request::WholeImage | Request::Log(_) => {
+                "image".into()
+            }
+            Request::Storage | Request::OfMember { .. } => "storage".into(),
+            Request::Routine(_) => "routine".into(),
+            Request::Slow(_) => "slow".into(),
+            Request::Trace(_) => "trace".into(),
+            Request::Report => "report".into(),
+            Request::ChangeMembers { .. } | Request::Members | Request::Transfer { .. } => "members".into(),
+            Request::Run(run) => format!("run of {}", run.len()),
+            other => format!("{other:?}"),
+        };
+        self.asked.iter().map(name).collect()
+    }
+
+    fn answer(&mut self, place: usize, reply: Reply) {
+        let asked = self.asked.remove(place);
+        self.admission.give_back(asked.admitted as usize);
+        self.conversation.on_reply(asked.sequence, reply, &self.admission);
+        self.advance();
+    }
+
+    /// Reads all answers that are ready.
+    fn hears(&mut self) -> String {
+        let output = self.conversation.requests().output();
+        let all = String::from_utf8(output.to_vec()).unwrap();
+        output.advance(all.len());
+        self.conversation.release_drained();
+        self.advance();
+        all
+    }
+}
+
+fn keys(keys: &[&str], more: bool) -> Reply {
+    let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect();
+    Reply { result: Ok(Outcome::Keys { revision: Revision(1), keys, more }), leader: None }
+}
+
+#[test]
+fn a_read_waits_for_earlier_writes_and_a_write_for_earlier_reads() {
+    let mut talk = talk();
+    talk.says("PUT a 1\nPUT b 2\nGET a\nGET b\nDELETE a\nSTATUS\n");
+    assert_eq!(talk.asks(), ["put a", "put b"], "writes go together");
+    talk.answer(1, put_done());
+    assert_eq!(talk.asks(), ["put a"], "one write is not answered yet");
+    talk.answer(0, put_done());
+    assert_eq!(talk.asks(), ["get a", "get b"], "reads go together");
+    talk.answer(0, value(&"1".into()));
+    assert_eq!(talk.asks(), ["get b"], "one read is not answered yet");
+    talk.answer(0, value(&"2".into()));
+    assert_eq!(talk.asks(), ["delete a"]);
+    let deleted = Outcome::Deleted { revision: Revision(2), existed: false };
+    talk.answer(0, Reply { result: Ok(deleted), leader: None });
+    assert_eq!(talk.asks(), ["status"], "a status is a read");
+    assert_eq!(talk.hears(), "OK\nOK\n1\n2\n(nil)\n");
+}
+
+fn large() -> Reply {
+    value(&"x".repeat(SMALL_CLIENT_BYTES).into())
+}
+
+#[test]
+fn where_memory_is_scarce_one_large_answer_is_held_at_a_time() {
+    let mut talk = talk();
+    talk.admission.set_memory(Memory::Scarce);
+    talk.says("GET a\nGET b\nGET c\n");
+    assert_eq!(talk.asks(), ["get a"], "the first answer may have the largest size");
+    talk.answer(0, large());
+    assert_eq!(talk.asks(), [""; 0], "the client has not read the first answer yet");
+    assert!(talk.hears().starts_with("xxx"));
+    assert_eq!(talk.asks(), ["get b"]);
+    talk.admission.set_memory(Memory::Free);
+    talk.advance();
+    assert_eq!(talk.asks(), ["get b", "get c"]);
+}
+
+#[test]
+fn where_memory_is_short_what_would_be_more_than_a_little_is_refused_and_no_write() {
+    let mut talk = talk();
+    talk.says("GET a\nGET b\nGET c\n");
+    talk.admission.set_memory(Memory::Short);
+    let half = value(&"x".repeat(SMALL_CLIENT_BYTES / 2).into());
+    talk.answer(2, half.clone());
+    talk.answer(1, half);
+    talk.answer(0, large());
+    let heard = talk.hears();
+    let lines: Vec<&str> = heard.lines().map(|line| &line[..9]).collect();
+    assert_eq!(lines, ["ERR busy ", "ERR busy ", "xxxxxxxxx"], "only the answer that came first fits the limit");
+    talk.says("PUT a 1\nSTATUS\n");
+    talk.answer(0, put_done());
+    assert_eq!(talk.hears(), "OK\n");
+}
+
+#[test]
+fn where_memory_is_short_a_listing_goes_on_in_small_pages() {
+    let mut talk = talk();
+    talk.admission.set_memory(Memory::Short);
+    talk.says("LIST\n");
+    assert_eq!(talk.asks(), ["list 64 after -"]);
+    let long: Vec<String> = (10..74).map(|number| format!("{number}{}", "k".repeat(4094))).collect();
+    talk.answer(0, keys(&long.iter().map(|key| &**key).collect::<Vec<_>>(), true));
+    assert_eq!(talk.hears(), long.join("\n") + "\n");
+    assert!(talk.asks()[0].starts_with("list 64 after 73k"), "{:?}", talk.asks());
+    talk.admission.set_memory(Memory::Free);
+    talk.answer(0, keys(&["z"], true));
+    assert_eq!(talk.asks(), ["list 1000 after z"]);
+}
+
+/// Each kind of read is linearizable by itself. But if both kinds ran at the same time, an earlier read could return a
+/// newer state than a later read.
+#[test]
+fn reads_by_any_node_and_reads_by_the_leader_wait_for_each_other() {
+    let mut talk = talk();
+    talk.says("PUT a 1\nANY GET a\nANY LIST LIMIT 1\nGET b\nGET c\nANY GET d\n");
+    assert_eq!(talk.asks(), ["put a"], "reads wait for earlier writes of their connection");
+    talk.answer(0, put_done());
+    assert_eq!(talk.asks(), ["get a", "list 1 after -"]);
+    assert!(talk.asked.iter().all(|asked| asked.if_not_leading == IfNotLeading::Read));
+    talk.answer(1, keys(&["a"], true));
+    assert_eq!(talk.asks(), ["get a"]);
+    talk.answer(0, value(&"1".into()));
+    assert_eq!(talk.asks(), ["get b", "get c"]);
+    assert!(talk.asked.iter().all(|asked| asked.if_not_leading == IfNotLeading::Forward));
+    talk.answer(0, value(&"2".into()));
+    assert_eq!(talk.asks(), ["get c"]);
+    talk.answer(0, value(&"3".into()));
+    assert_eq!(talk.asks(), ["get d"]);
+}
+
+#[test]
+fn answers_leave_in_the_order_of_the_requests_whatever_order_they_come_in() {
+    let mut talk = talk();
+    talk.says("GET a\nPING\nGET b\nFLY\nGET c\n");
+    talk.answer(2, value(&"3".into()));
+    talk.answer(1, value(&"2".into()));
+    assert_eq!(talk.hears(), "", "the first request has no answer yet");
+    talk.answer(0, value(&"1".into()));
+    let heard = talk.hears();
+    let lines: Vec<&str> = heard.lines().collect();
+    assert_eq!((lines[0], lines[1], lines[2], lines[4]), ("1", "PONG", "2", "3"));
+    assert!(lines[3].starts_with("ERR unknown_command"), "{}", lines[3]);
+}
+
+#[test]
+fn what_is_quoted_reaches_the_store_as_bytes_and_comes_back_quoted() {
+    let mut talk = talk();
+    talk.says("PUT \"a b\" \"\\x00\\n\"\r\n");
+    let Request::Write(Operation::Put { key, value: stored }) = talk.asked[0].request.clone() else { panic!() };
+    assert_eq!((&key[..], &stored[..]), (&b"a b"[..], &b"\x00\n"[..]));
+    talk.answer(0, put_done());
+    talk.says("GET \"a b\"\n");
+    talk.answer(0, value(&stored));
+    let heard = talk.hears();
+    assert!(heard.starts_with("OK\n\"") && heard.ends_with("\"\n"), "{heard:?}");
+}
+
+#[test]
+fn frames_are_answered_in_order_under_their_own_ids() {
+    let mut talk = talk();
+    let mut bytes = BytesMut::new();
+    for id in [7, 3, 9] {
+        let request = Request::Get { key: format!("k{id}").into(), revision: None };
+        raftkv_wire::encode_request(id, &request, IfNotLeading::Forward, &mut bytes);
+    }
+    for chunk in bytes.chunks(3) {
+        talk.says(chunk);
+    }
+    assert_eq!(talk.asks(), ["get k7", "get k3", "get k9"]);
+    for place in [2, 0, 0] {
+        let Request::Get { key, .. } = &talk.asked[place].request else { panic!() };
+        let reply = value(&key.clone());
+        talk.answer(place, reply);
+    }
+    let output = talk.conversation.requests().output();
+    let mut ids = Vec::new();
+    while let Some((id, reply)) = raftkv_wire::take_reply(output, &mut None).unwrap() {
+        assert_eq!(reply.result, value(&format!("k{id}").into()).result);
+        ids.push(id);
+    }
+    assert_eq!(ids, [7, 3, 9]);
+}
+
+#[test]
+fn a_listing_goes_page_by_page_and_no_write_passes_between_its_pages() {
+    let mut talk = talk_within(NetLimits { page_keys: 2, ..NetLimits::default() });
+    talk.says("LIST\nPUT z 1\nLIST LIMIT 3\n");
+    assert_eq!(talk.asks(), ["list 2 after -"]);
+    talk.answer(0, keys(&["a", "b"], true));
+    assert_eq!(talk.asks(), ["list 2 after b"]);
+    talk.answer(0, keys(&["c"], false));
+    assert_eq!(talk.asks(), ["put z"]);
+    talk.answer(0, put_done());
+    assert_eq!(talk.asks(), ["list 2 after -"]);
+    talk.answer(0, keys(&["a", "b"], true));
+    assert_eq!(talk.asks(), ["list 1 after b"], "the limit applies to all pages together");
+    talk.answer(0, keys(&["c"], true));
+    assert_eq!(talk.hears(), "a\nb\nc\nEND\nOK\na\nb\nc\nEND\n");
+    assert_eq!(talk.admission.requests(), 0);
+}
+
+#[test]
+fn a_page_is_asked_for_only_when_the_pages_before_it_were_taken() {
+    let mut talk = talk_within(NetLimits { page_keys: 2, encoded_bytes_target: 4, ..NetLimits::default() });
+    talk.says("LIST\nPING\n");
+    talk.answer(0, keys(&["aa", "bb"], true));
+    assert!(talk.asks().is_empty(), "the client has not read the first page yet");
+    assert_eq!(talk.hears(), "aa\nbb\n");
+    assert_eq!(talk.asks(), ["list 2 after bb"]);
+    let refused = Reply::refused(raftkv_api::ErrorCode::NoLeader, "nobody leads", None);
+    talk.answer(0, refused);
+    assert_eq!(talk.hears(), "ERR no_leader nobody leads\n", "the error replaces END");
+    assert_eq!(talk.hears(), "PONG\n");
+}
+
+#[test]
+fn a_page_without_keys_that_promises_more_ends_the_listing() {
+    let mut talk = talk();
+    talk.says("LIST\n");
+    talk.answer(0, keys(&[], true));
+    assert_eq!(talk.hears(), "END\n");
+}
+
+#[test]
+fn after_the_end_of_input_everything_asked_is_answered_also_a_last_line_without_its_end() {
+    let mut talk = talk();
+    talk.says("\r\n\nPUT a 1\nGET a");
+    talk.ends();
+    assert_eq!(talk.asks(), ["put a"]);
+    assert_eq!(talk.conversation.finished(), None);
+    talk.answer(0, put_done());
+    assert_eq!(talk.asks(), ["get a"]);
+    talk.answer(0, value(&"1".into()));
+    assert_eq!(talk.conversation.finished(), None, "the answers are not written yet");
+    assert_eq!(talk.hears(), "OK\n1\n");
+    assert_eq!(talk.conversation.finished(), Some(CloseReason::Finished));
+}
+
+/// The client may have died while it wrote the line. If `DELETE user12` is cut short, it names another key.
+#[test]
+fn a_write_without_its_line_end_is_refused() {
+    for cut in ["PUT doc BBB", "delete user1", "PUT a \"b\"\r"] {
+        let mut talk = talk();
+        talk.says(format!("GET a\n{cut}"));
+        talk.ends();
+        assert_eq!(talk.asks(), ["get a"], "{cut}");
+        talk.answer(0, value(&"1".into()));
+        assert!(talk.hears().starts_with("1\nERR bad_arguments the connection ended within this line"), "{cut}");
+        assert_eq!(talk.conversation.finished(), Some(CloseReason::Finished));
+    }
+}
+
+#[test]
+fn quit_answers_what_came_before_it_and_nothing_behind() {
+    let mut talk = talk();
+    talk.says("GET a\nQUIT\nPUT a 1\n").says("PUT a 2\n");
+    assert_eq!(talk.asks(), ["get a"]);
+    talk.answer(0, value(&"1".into()));
+    assert_eq!(talk.hears(), "1\n");
+    assert_eq!(talk.conversation.finished(), Some(CloseReason::Finished));
+}
+
+#[test]
+fn nothing_of_an_http_request_runs_not_even_what_came_with_it() {
+    let attacks = [
+        "POST /x HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nPUT a 1\r\n",
+        "PUT /a HTTP/1.1\r\nPUT a 1\r\n",
+        "GET /?a HTTP/1.0\nPUT a 1\n",
+        "POST \nPUT a 1\n",
+        "Host: x\nPUT a 1\n",
+        "OPTIONS * HTTP/1.1",
+        "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\u{8}\0\u{1}\0\0\0\u{1}\nPUT a 1\n",
+    ];
+    for attack in attacks {
+        for step in [1, 7, attack.len()] {
+            let mut talk = talk();
+            for chunk in attack.as_bytes().chunks(step) {
+                if talk.closed.is_none() {
+                    talk.says(chunk);
+                }
+            }
+            if talk.closed.is_none() {
+                talk.ends();
+            }
+            assert!(talk.asks().is_empty(), "{attack:?} ran {:?}", talk.asks());
+            assert!(talk.hears().starts_with("HTTP/1.1 400 Bad Request\r\n"), "{attack:?}");
+            assert_eq!(talk.conversation.finished(), Some(CloseReason::Http), "{attack:?}");
+        }
+    }
+}
+
+#[test]
+fn a_later_line_may_look_like_http() {
+    let mut talk = talk();
+    talk.says("PUT a 1\nPUT request GET /x HTTP/1.1\nPUT b 1\n");
+    assert_eq!(talk.asks(), ["put a", "put request", "put b"]);
+}
+
+#[test]
+fn a_line_that_never_ends_is_answered_and_ends_the_conversation() {
+    let mut talk = talk();
+    talk.says("PING\nPUT a ");
+    let chunk = [b'x'; 64 * 1024];
+    let mut sent = 0;
+    while talk.conversation.wants_input() {
+        talk.says(chunk);
+        sent += chunk.len();
+        assert!(sent <= LINE_BYTES_MAX + 2 * chunk.len());
+        assert!(talk.conversation.buffered_bytes() <= 3 * LINE_BYTES_MAX);
+    }
+    let heard = talk.hears();
+    assert!(heard.starts_with("PONG\nERR line_too_long "), "{heard}");
+    assert_eq!(talk.conversation.finished(), Some(CloseReason::LineTooLong));
+}
+
+#[test]
+fn the_longest_line_is_taken_and_one_byte_more_is_not() {
+    for (bytes, taken) in [(LINE_BYTES_MAX, true), (LINE_BYTES_MAX + 1, false)] {
+        let mut talk = talk();
+        let line = [&b"FLY "[..], &vec![b'x'; bytes - 4], b"\r\nPING\n"].concat();
+        talk.says(line);
+        let heard = talk.hears();
+        assert_eq!(heard.starts_with("ERR unknown_command"), taken, "{}", &heard[..60]);
+        assert_eq!(heard.ends_with("PONG\n"), taken);
+    }
+}
+
+#[test]
+fn above_the_bound_of_all_a_request_is_refused_in_its_order() {
+    let mut talk = talk_within(NetLimits { requests_max: 1, ..NetLimits::default() });
+    talk.says("GET a\nGET b\nLIST\nPUT c 1\n");
+    assert_eq!(talk.asks(), ["get a"]);
+    assert_eq!(talk.hears(), "");
+    talk.answer(0, value(&"1".into()));
+    let heard = talk.hears();
+    let lines: Vec<&str> = heard.lines().collect();
+    assert_eq!(lines[0], "1");
+    assert!(lines[1..].iter().all(|line| line.starts_with("ERR busy ")), "{heard}");
+    assert_eq!(lines.len(), 4);
+    talk.says("PUT c 1\n");
+    assert_eq!(talk.asks(), ["put c"], "a refused listing was never in flight");
+}
+
+#[test]
+fn a_full_connection_is_not_read_and_goes_on_when_it_is_answered() {
+    let mut talk = talk_within(NetLimits { connection_requests_max: 2, ..NetLimits::default() });
+    talk.says("GET a\nGET b\nGET c\nGET d\n");
+    assert_eq!(talk.asks(), ["get a", "get b"]);
+    assert!(!talk.conversation.wants_input());
+    assert_eq!(
+        talk.conversation.unit_begun(),
+        None,
+        "the node has not read the rest, so the client has no deadline for it"
+    );
+    talk.answer(1, value(&"2".into()));
+    assert!(!talk.conversation.wants_input(), "the first request still has no answer");
+    talk.answer(0, value(&"1".into()));
+    assert_eq!(talk.asks(), ["get c", "get d"]);
+    talk.answer(0, value(&"3".into()));
+    talk.answer(0, value(&"4".into()));
+    assert!(talk.conversation.wants_input());
+    assert_eq!(talk.hears(), "1\n2\n3\n4\n");
+}
+
+#[test]
+fn large_answers_slow_down_the_reads_that_ask_for_them() {
+    let bound = 1_000_000;
+    let mut talk = talk_within(NetLimits { connection_buffered_bytes_max: bound, ..NetLimits::default() });
+    for _ in 0..500 {
+        talk.says("GET a\n");
+    }
+    let large = Bytes::from(vec![b'x'; 100_000]);
+    let mut answered = 0;
+    while !talk.asked.is_empty() {
+        assert!(talk.asked.len() * large.len() <= bound + large.len(), "{} reads in flight", talk.asked.len());
+        talk.answer(0, value(&large));
+        answered += 1;
+        talk.hears();
+    }
+    assert_eq!(answered, 500);
+    for _ in 0..500 {
+        talk.says("GET a\n");
+    }
+    while talk.asked.len() < 400 {
+        talk.answer(0, value(&"small".into()));
+        talk.hears();
+    }
+}
+
+#[test]
+fn a_read_that_waits_for_room_goes_when_the_answers_before_it_were_taken() {
+    let mut talk = talk_within(NetLimits { connection_buffered_bytes_max: 1000, ..NetLimits::default() });
+    talk.says("GET a\nGET b\n");
+    assert_eq!(talk.asks(), ["get a"], "the size of the answers is not known yet");
+    talk.answer(0, value(&Bytes::from(vec![b'x'; 900])));
+    assert!(talk.asks().is_empty(), "the client has not read the first answer yet");
+    let output = talk.conversation.requests().output();
+    output.advance(output.len());
+    assert!(talk.conversation.requests().has_work(&talk.admission));
+    talk.advance();
+    assert_eq!(talk.asks(), ["get b"]);
+}
+
+#[test]
+fn buffers_of_an_idle_connection_are_given_back() {
+    let mut talk = talk();
+    let line = format!("PUT a {}\n", "x".repeat(900_000));
+    talk.says(line);
+    talk.answer(0, put_done());
+    talk.says("GET a\n");
+    talk.answer(0, value(&Bytes::from(vec![b'x'; 900_000])));
+    talk.hears();
+    assert!(talk.conversation.buffered_bytes() <= 16 * 1024, "{} bytes", talk.conversation.buffered_bytes());
+    // The buffer is also free of memory that `buffered_bytes` does not count.
+    assert!(!talk.conversation.requests().output().try_reclaim(16 * 1024));
+}
+
+#[test]
+fn an_idle_connection_keeps_no_room_for_as_many_requests_as_it_once_had() {
+    let mut talk = talk();
+    talk.says("PUT a x\n".repeat(1000));
+    assert!(
+        talk.conversation.buffered_bytes() > 100 * 1024,
+        "the room is counted: {}",
+        talk.conversation.buffered_bytes()
+    );
+    while !talk.asked.is_empty() {
+        talk.answer(0, put_done());
+    }
+    talk.hears();
+    assert!(talk.conversation.buffered_bytes() <= 16 * 1024, "{} bytes", talk.conversation.buffered_bytes());
+}
+
+/// One client sends its requests in random pieces without waiting, and gets its answers in a random order. It must read
+/// the same text as a client that waits for each answer.
+#[test]
+fn pipelining_changes_nothing_that_a_client_can_see() {
+    for seed in 0..200 {
+        let mut random = Random::new(seed);
+        let line = |random: &mut Random| match random.below(6) {
+            0 | 1 => format!("PUT k{} {}\n", random.below(4), random.below(100)),
+            2 => format!("DELETE k{}\n", random.below(4)),
+            3 => "LIST\n".to_string(),
+            4 => "PING\n".to_string(),
+            _ => format!("GET k{}\n", random.below(4)),
+        };
+        let script: Vec<String> = (0..40).map(|_| line(&mut random)).collect();
+        let limits = NetLimits {
+            connection_requests_max: 1 + random.below(20) as usize,
+            page_keys: 1 + random.below(3) as usize,
+            encoded_bytes_target: 1 + random.below(30) as usize,
+            ..NetLimits::default()
+        };
+
+        let (mut one_by_one, mut store, mut expected) = (talk_within(limits.clone()), Store::default(), String::new());
+        for line in &script {
+            one_by_one.says(line);
+            while !one_by_one.asked.is_empty() || one_by_one.conversation.has_output() {
+                if !one_by_one.asked.is_empty() {
+                    let reply = store.answer(one_by_one.asked[0].request.clone());
+                    one_by_one.answer(0, reply);
+                }
+                expected += &one_by_one.hears();
+            }
+        }
+
+        let (mut piped, mut store, mut heard) = (talk_within(limits), Store::default(), String::new());
+        let mut input = script.concat().into_bytes();
+        // The requests take effect in the order in which the conversation hands them over. The answers come in any
+        // order.
+        let mut replies: Vec<(u64, Reply)> = Vec::new();
+        loop {
+            for asked in piped.asked.drain(..) {
+                replies.push((asked.sequence, store.answer(asked.request)));
+            }
+            match random.below(3) {
+                0 if !input.is_empty() && piped.conversation.wants_input() => {
+                    let length = 1 + random.below(30.min(input.len() as u64)) as usize;
+                    let chunk: Vec<u8> = input.drain(..length).collect();
+                    piped.says(chunk);
+                }
+                1 if !replies.is_empty() => {
+                    let (sequence, reply) = replies.remove(random.below(replies.len() as u64) as usize);
+                    piped.admission.give_back(1);
+                    piped.conversation.on_reply(sequence, reply, &piped.admission);
+                    piped.advance();
+                }
+                _ => heard += &piped.hears(),
+            }
+            let quiet = !piped.conversation.has_output() && piped.asked.is_empty() && replies.is_empty();
+            if input.is_empty() && quiet && !piped.conversation.requests().has_work(&piped.admission) {
+                break;
+            }
+        }
+        assert_eq!(heard, expected, "seed {seed}");
+        assert_eq!(piped.admission.requests(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_connection_has_a_bounded_number_of_copying_commands_in_flight() {
+    let mut talk = talk();
+    talk.says("*3\r\n$6\r\nAPPEND\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(100));
+    assert_eq!(talk.asked.len(), 43, "the largest copies take 64 MiB");
+    talk.answer(0, Reply::refused(raftkv_api::ErrorCode::Busy, "try again", None));
+    assert_eq!((talk.asked.len(), talk.asked[42].sequence), (43, 43));
+}
+
+#[test]
+fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_caused() {
+    use raftkv_api::ErrorCode::{NoLeader, ShuttingDown, Timeout};
+    for code in [ShuttingDown, NoLeader, Timeout] {
+        let mut talk = talk();
+        let get = "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
+        talk.says([get, get, "*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"].concat());
+        if code != ShuttingDown {
+            talk.conversation.on_node_stopping();
+        }
+        talk.answer(1, Reply::refused(code, "", None));
+        talk.answer(0, value(&"v".into()));
+        assert_eq!(talk.conversation.finished(), None, "an answer is unwritten");
+        assert_eq!(talk.hears(), "$1\r\nv\r\n");
+        assert_eq!((talk.conversation.finished(), talk.asked.len()), (Some(CloseReason::Stopping), 0));
+        assert_eq!(talk.admission.requests(), talk.conversation.undispatched());
+    }
+}
+
+#[test]
+fn a_client_of_redis_learns_of_an_unknown_outcome_at_a_stop() {
+    let mut talk = talk();
+    talk.says("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").conversation.on_node_stopping();
+    talk.answer(0, Reply::refused(raftkv_api::ErrorCode::OutcomeUnknown, "", None));
+    assert!(talk.hears().starts_with("-ERR outcome_unknown"));
+}

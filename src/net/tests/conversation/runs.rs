@@ -1,0 +1,116 @@
+//! Consecutive writes travel as a run, and the client notices nothing of it.
+
+use raftkv_api::{Error, ErrorCode, RUN_WRITES_MAX};
+use raftkv_base::limits::RUNS_LEVEL;
+
+use super::*;
+
+/// A conversation in lines, after its first line.
+fn joining(limits: NetLimits) -> Talk {
+    let mut talk = talk_within(limits);
+    talk.conversation.on_level(RUNS_LEVEL);
+    assert_eq!(talk.says("PING\n").hears(), "PONG\n");
+    talk
+}
+
+fn results(results: Vec<Result<Outcome, Error>>) -> Reply {
+    Reply { result: Ok(Outcome::Run(results)), leader: None }
+}
+
+fn puts_done(count: usize) -> Reply {
+    results(vec![put_done().result; count])
+}
+
+#[test]
+fn a_run_ends_at_a_read_or_at_an_answer_of_the_protocol() {
+    let mut talk = joining(NetLimits::default());
+    talk.says("PUT a 1\nDELETE b\nTTL 9s PUT c 1\nPING\nPUT d 1\nGET a\nPUT e 1\nPUT f 1\n");
+    assert_eq!(talk.asks(), ["run of 3", "run of 1"]);
+    talk.answer(1, puts_done(1));
+    let absent = Ok(Outcome::Deleted { revision: Revision(2), existed: false });
+    talk.answer(0, results(vec![put_done().result, absent, Err(Error::new(ErrorCode::NoSpace, "full"))]));
+    assert_eq!(talk.asks(), ["get a"]);
+    talk.answer(0, value(&"1".into()));
+    assert_eq!(talk.asks(), ["run of 2"]);
+    talk.answer(0, puts_done(2));
+    assert_eq!(talk.hears(), "OK\n(nil)\nERR no_space full\nPONG\nOK\n1\nOK\nOK\n");
+    assert_eq!(talk.admission.requests(), 0);
+}
+
+#[test]
+fn a_cluster_with_an_older_member_gets_no_run() {
+    let mut talk = joining(NetLimits::default());
+    talk.conversation.on_level(RUNS_LEVEL - 1);
+    assert_eq!(talk.says("PUT a 1\nPUT b 1\n").asks(), ["put a", "put b"]);
+}
+
+#[test]
+fn an_error_for_a_run_and_an_answer_of_another_length_hold_for_each_write() {
+    for (reply, start) in [
+        (Reply::refused(ErrorCode::NoLeader, "none", None), "ERR no_leader"),
+        (puts_done(3), "ERR outcome_unknown"),
+        (put_done(), "ERR outcome_unknown"),
+    ] {
+        let mut talk = joining(NetLimits::default());
+        talk.says("PUT a 1\nPUT b 1\n").answer(0, reply);
+        let heard = talk.hears();
+        assert_eq!(heard.lines().map(|line| line.starts_with(start)).collect::<Vec<_>>(), [true; 2], "{heard}");
+    }
+}
+
+#[test]
+fn each_write_of_a_run_counts_against_the_limits_on_requests() {
+    let mut talk = joining(NetLimits { requests_max: 3, ..NetLimits::default() });
+    assert_eq!(talk.says("PUT a 1\n".repeat(4)).asks(), ["run of 3"]);
+    talk.answer(0, puts_done(3));
+    assert!(talk.hears().starts_with("OK\nOK\nOK\nERR busy"));
+
+    let mut talk = joining(NetLimits { connection_requests_max: RUN_WRITES_MAX + 2, ..NetLimits::default() });
+    assert_eq!(talk.says("PUT a 1\n".repeat(RUN_WRITES_MAX + 5)).asks(), ["run of 256", "run of 2"]);
+    assert!(!talk.conversation.wants_input());
+    talk.answer(0, puts_done(RUN_WRITES_MAX));
+    assert_eq!(talk.asks(), ["run of 2", "run of 3"]);
+}
+
+#[test]
+fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
+    let mut talk = talk_within(NetLimits { requests_max: 4, ..NetLimits::default() });
+    talk.conversation.on_level(RUNS_LEVEL);
+    talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
+    assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
+    assert_eq!(talk.asked[0].requests, 129, "the metrics count each write");
+    talk.answer(0, puts_done(129));
+    assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
+}
+
+#[test]
+fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_older_member() {
+    let mut talk = talk_within(NetLimits { requests_max: 4, ..NetLimits::default() });
+    talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
+    assert_eq!((talk.asks().len(), talk.admission.requests()), (129, 3));
+    (0..129).for_each(|_| talk.answer(0, put_done()));
+    assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
+}
+
+#[test]
+fn a_waiting_run_is_given_back_when_its_connection_closes() {
+    let mut talk = joining(NetLimits::default());
+    talk.says("GET a\nPUT a 1\nPUT b 1\n").says("PUT c 1\n");
+    assert_eq!((talk.admission.requests(), talk.conversation.undispatched()), (4, 3));
+}
+
+#[test]
+fn a_write_that_arrives_in_parts_joins_the_run_and_leaves_no_trace_in_the_protocol() {
+    let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
+    for (greeting, write, ping, answers) in [
+        ("PING\n", "PUT key value\n", "PING\n", "PONG\nOK\nPONG\n"),
+        ("", set, "*1\r\n$4\r\nPING\r\n", "+OK\r\n+PONG\r\n"),
+    ] {
+        for cut in 1..write.len() {
+            let mut talk = talk();
+            talk.conversation.on_level(RUNS_LEVEL);
+            talk.says(greeting).says(&write[..cut]).says([&write[cut..], ping].concat()).answer(0, puts_done(1));
+            assert_eq!(talk.hears(), answers, "cut at {cut}");
+        }
+    }
+}

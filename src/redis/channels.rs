@@ -1,0 +1,349 @@
+//! The subscriptions at one node, and the receivers of each notice.
+//!
+//! A subscription lies below the *base* of its client, like a key: see `databases`. Two kinds of names get the node's own notices.
+//! The names that begin with `__key` get the changes of keys. [`SWITCH_MASTER`] gets the changes of the leader, and nothing else.
+//!
+//! The numbers for `PUBLISH` and `PUBSUB` include the subscribers of the peers: see `counts`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use bytes::Bytes;
+use raftkv_wire::subscribers::{CountReport, Kind, Topic};
+
+use super::counts::{BaseCounts, ChangedTopics, CountCursor, PeerCounts, page_of};
+use super::databases::database_of;
+use super::glob::{Glob, Matcher};
+use super::sentinel::{SWITCH_MASTER, is_sentinel_event};
+
+const KEY_EVENTS: &[u8] = b"__key";
+/// Each message is compared with each pattern of its base, in one step. With the longest channel, that can take 25 ms.
+pub const PATTERNS_MAX: usize = 1024;
+/// One user must leave room for the others.
+pub const USER_PATTERNS_MAX: usize = 256;
+
+/// Something that has happened in the cluster. All nodes have the first two kinds in the same order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    Message {
+        channel: Bytes,
+        message: Bytes,
+    },
+    Key {
+        key: Bytes,
+        event: &'static str,
+    },
+    /// The text of Sentinel's message.
+    Leader(Bytes),
+    /// This node has missed notices, or can't expect further ones. Its subscribers must connect again.
+    Gap,
+    /// The same, only for the changes of keys.
+    GapInKeys,
+}
+
+impl Notice {
+    pub fn held_bytes(&self) -> usize {
+        let content = match self {
+            Notice::Message { channel, message } => channel.len() + message.len(),
+            Notice::Key { key: text, .. } | Notice::Leader(text) => text.len(),
+            Notice::Gap | Notice::GapInKeys => 0,
+        };
+        content + size_of::<Notice>()
+    }
+}
+
+/// One notice for one subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery<'a> {
+    pub pattern: Option<&'a Bytes>,
+    matcher: Option<&'a Matcher>,
+    pub channel: &'a [u8],
+    pub message: &'a [u8],
+}
+
+impl Delivery<'_> {
+    /// The subscription has needed no right, so a missing right only leaves this notice out.
+    pub fn is_filtered(&self) -> bool {
+        is_open_to_all(self.pattern.map_or(self.channel, |pattern| pattern), self.matcher)
+    }
+}
+
+/// Whether each user may subscribe to `name`, because it gets the node's own notices. A pattern comes with its `matcher`.
+pub fn is_open_to_all(name: &[u8], matcher: Option<&Matcher>) -> bool {
+    is_for_keys(name) || is_sentinel_event(name) || matcher.is_some_and(|matcher| matcher.matches(SWITCH_MASTER))
+}
+
+fn is_for_keys(name: &[u8]) -> bool {
+    name.starts_with(KEY_EVENTS)
+}
+
+/// The user and the whole base at the time of a subscription.
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub user: String,
+    pub base: Bytes,
+}
+
+/// The subscriptions below one base. Each has its connections.
+#[derive(Debug, Default)]
+struct Subscriptions {
+    channels: BTreeMap<Bytes, BTreeSet<u64>>,
+    patterns: BTreeMap<Bytes, (Box<Matcher>, BTreeSet<u64>)>,
+}
+
+impl Subscriptions {
+    /// The names after `last`, or all names. The channels come first.
+    fn names_after(&self, last: Option<&Topic>) -> impl Iterator<Item = (Kind, &Bytes)> {
+        let bounds =
+            |kind| (last.filter(|last| last.kind == kind).map_or(Unbounded, |last| Excluded(&last.name)), Unbounded);
+        let has_channels_left = last.is_none_or(|last| last.kind == Kind::Channel);
+        let channels = self.channels.range::<Bytes, _>(bounds(Kind::Channel)).take_while(move |_| has_channels_left);
+        let patterns = self.patterns.range::<Bytes, _>(bounds(Kind::Pattern));
+        channels.map(|(name, _)| (Kind::Channel, name)).chain(patterns.map(|(name, _)| (Kind::Pattern, name)))
+    }
+
+    fn deliver(
+        &self,
+        channel: &[u8],
+        message: &[u8],
+        is_wanted: fn(&[u8]) -> bool,
+        to: &mut impl FnMut(u64, &Delivery<'_>),
+    ) {
+        let delivery = Delivery { pattern: None, matcher: None, channel, message };
+        self.channels.get(channel).into_iter().flatten().for_each(|connection| to(*connection, &delivery));
+        for (pattern, (matcher, connections)) in &self.patterns {
+            if is_wanted(pattern) && matcher.matches(channel) {
+                let delivery = Delivery { pattern: Some(pattern), matcher: Some(matcher), ..delivery };
+                connections.iter().for_each(|connection| to(*connection, &delivery));
+            }
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Channels {
+    by_base: BTreeMap<Bytes, Subscriptions>,
+    patterns: usize,
+    /// For each user: the number of its connections with each pattern.
+    of_users: BTreeMap<String, BTreeMap<Bytes, usize>>,
+    /// The subscriptions of all connections: to the changes of keys, and to messages.
+    for_keys: usize,
+    for_messages: usize,
+    changed: ChangedTopics,
+    peers: PeerCounts,
+}
+
+impl Channels {
+    pub fn is_empty(&self) -> bool {
+        self.by_base.is_empty()
+    }
+
+    pub fn wants_keys(&self) -> bool {
+        self.for_keys > 0
+    }
+
+    pub fn wants_messages(&self) -> bool {
+        self.for_messages > 0
+    }
+
+    /// Whether a connection of `user` may subscribe to `patterns`. An empty name stands for no user.
+    pub(super) fn has_room_for(&self, user: &str, base: &[u8], patterns: &[Bytes]) -> bool {
+        let (of_base, of_user) = (self.by_base.get(base), self.of_users.get(user));
+        let new = patterns.iter().filter(|name| of_base.is_none_or(|own| !own.patterns.contains_key(*name)));
+        let new_for_user = patterns.iter().filter(|name| of_user.is_none_or(|own| !own.contains_key(*name)));
+        self.patterns + new.count() <= PATTERNS_MAX
+            && (user.is_empty() || of_user.map_or(0, BTreeMap::len) + new_for_user.count() <= USER_PATTERNS_MAX)
+    }
+
+    /// An upper bound for the bytes that the search for the receivers of one name compares.
+    pub fn work_bytes(&self, name: &[u8]) -> usize {
+        self.by_base.len() + self.patterns * name.len()
+    }
+
+    /// The same for [`Channels::receivers`].
+    pub fn counting_bytes(&self, channel: &[u8]) -> usize {
+        self.work_bytes(channel) + self.peers.work_bytes(channel)
+    }
+
+    pub fn peers_mut(&mut self) -> &mut PeerCounts {
+        &mut self.peers
+    }
+
+    /// Whether this node has numbers to report, or must notice the silence of a peer.
+    pub fn needs_rounds(&self) -> bool {
+        !(self.is_empty() && self.changed.is_empty() && self.peers.is_empty())
+    }
+
+    /// The part of this round's reports that all links share.
+    pub fn take_changes(&mut self) -> CountReport {
+        let page = self.changed.take_page();
+        CountReport {
+            is_first: page.is_none(),
+            counts: page.into_iter().flatten().map(|topic| self.counted(topic)).collect(),
+        }
+    }
+
+    /// This round's report for the link with `cursor`. An empty report shows that this node's subscribers still count.
+    pub fn report(&self, changes: &CountReport, cursor: &mut CountCursor) -> Option<CountReport> {
+        if changes.is_first {
+            *cursor = CountCursor::default();
+        }
+        let mut report = changes.clone();
+        if !cursor.is_complete {
+            report.is_first = cursor.after.is_none();
+            let page = self.page_after(cursor.after.as_ref());
+            *cursor = CountCursor { after: page.last().cloned(), is_complete: page.is_empty() };
+            report.counts.extend(page.into_iter().map(|topic| self.counted(topic)));
+        }
+        (!self.is_empty() || report != CountReport::default()).then_some(report)
+    }
+
+    fn page_after(&self, last: Option<&Topic>) -> Vec<Topic> {
+        let first_base = last.map(|last| last.base.clone()).unwrap_or_default();
+        page_of(self.by_base.range(first_base..).flat_map(|(base, own)| {
+            let names = own.names_after(last.filter(|last| last.base == base));
+            names.map(|(kind, name)| Topic { base: base.clone(), kind, name: name.clone() })
+        }))
+    }
+
+    fn counted(&self, topic: Topic) -> (Topic, u32) {
+        let connections = self.by_base.get(&topic.base).and_then(|own| match topic.kind {
+            Kind::Channel => own.channels.get(&topic.name),
+            Kind::Pattern => own.patterns.get(&topic.name).map(|(_, connections)| connections),
+        });
+        (topic, connections.map_or(0, BTreeSet::len) as u32)
+    }
+
+    fn counter_of(&mut self, name: &[u8]) -> Option<&mut usize> {
+        (name != SWITCH_MASTER).then_some(if is_for_keys(name) { &mut self.for_keys } else { &mut self.for_messages })
+    }
+
+    /// The connection does not have this subscription yet. A pattern has been checked.
+    pub(super) fn add(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
+        self.counter_of(name).into_iter().for_each(|count| *count += 1);
+        self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
+        if kind == Kind::Pattern {
+            *self.of_users.entry(user.clone()).or_default().entry(name.clone()).or_default() += 1;
+        }
+        let subscriptions = self.by_base.entry(base.clone()).or_default();
+        let connections = match kind {
+            Kind::Channel => subscriptions.channels.entry(name.clone()).or_default(),
+            Kind::Pattern => {
+                let new = || {
+                    self.patterns += 1;
+                    (Box::new(Glob::new(name).expect("it has been checked").matcher()), BTreeSet::new())
+                };
+                &mut subscriptions.patterns.entry(name.clone()).or_insert_with(new).1
+            }
+        };
+        connections.insert(connection);
+    }
+
+    /// The reverse of [`Channels::add`].
+    pub(super) fn remove(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
+        self.counter_of(name).into_iter().for_each(|count| *count -= 1);
+        self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
+        if kind == Kind::Pattern {
+            self.forget_pattern_of(user, name);
+        }
+        let Subscriptions { channels, patterns } = self.by_base.get_mut(base).expect("it has the subscription");
+        let was_last = |connections: &mut BTreeSet<u64>| connections.remove(&connection) && connections.is_empty();
+        if kind == Kind::Channel && channels.get_mut(name).is_some_and(was_last) {
+            channels.remove(name);
+        } else if kind == Kind::Pattern && patterns.get_mut(name).is_some_and(|(_, connections)| was_last(connections))
+        {
+            patterns.remove(name);
+            self.patterns -= 1;
+        }
+        if channels.is_empty() && patterns.is_empty() {
+            self.by_base.remove(base);
+        }
+    }
+
+    fn forget_pattern_of(&mut self, user: &str, pattern: &Bytes) {
+        let own = self.of_users.get_mut(user).expect("the user has the pattern");
+        let connections = own.get_mut(pattern).expect("the user has the pattern");
+        *connections -= 1;
+        if *connections == 0 {
+            own.remove(pattern);
+        }
+        if own.is_empty() {
+            self.of_users.remove(user);
+        }
+    }
+
+    /// A channel comes once for each node that has it.
+    pub(super) fn channels_of(&self, base: &[u8]) -> impl Iterator<Item = &Bytes> {
+        let own = self.by_base.get(base).into_iter().flat_map(|own| own.channels.keys());
+        own.chain(self.peers.of_base(base).flat_map(BaseCounts::channels))
+    }
+
+    pub(super) fn subscribers_of(&self, base: &[u8], channel: &[u8]) -> usize {
+        let own = self.by_base.get(base).and_then(|own| own.channels.get(channel)).map_or(0, BTreeSet::len);
+        own + self.peers.of_base(base).map(|counts| counts.by_name(channel)).sum::<usize>()
+    }
+
+    pub(super) fn patterns_of(&self, base: &[u8]) -> usize {
+        let own = self.by_base.get(base).into_iter().flat_map(|own| own.patterns.keys());
+        BTreeSet::from_iter(own.chain(self.peers.of_base(base).flat_map(BaseCounts::patterns))).len()
+    }
+
+    /// The connections that must end after `notice`. The same one may come several times.
+    pub fn lost_by(&self, notice: &Notice) -> Vec<u64> {
+        let is_lost = match notice {
+            Notice::Gap => |name: &Bytes| !is_sentinel_event(name),
+            Notice::GapInKeys => |name: &Bytes| is_for_keys(name),
+            Notice::Message { .. } | Notice::Key { .. } | Notice::Leader(_) => return Vec::new(),
+        };
+        let all = self.by_base.values().flat_map(|Subscriptions { channels, patterns }| {
+            channels.iter().chain(patterns.iter().map(|(name, (_, connections))| (name, connections)))
+        });
+        all.filter(|(name, _)| is_lost(name)).flat_map(|(_, connections)| connections).copied().collect()
+    }
+
+    pub fn receivers(&self, channel: &[u8]) -> usize {
+        let of_peers = self.peers.above(channel).filter(|(_, name)| *name != SWITCH_MASTER);
+        let mut count = of_peers.map(|(counts, name)| counts.by_name(name) + counts.by_patterns(name)).sum();
+        self.deliver_message(channel, &[], &mut |_, _| count += 1);
+        count
+    }
+
+    /// Like [`Channels::receivers`], without the work for patterns.
+    pub fn receivers_by_name(&self, channel: &[u8]) -> usize {
+        let own = self.above(channel).filter_map(|(own, name)| own.channels.get(name)).map(BTreeSet::len);
+        own.chain(self.peers.above(channel).map(|(counts, name)| counts.by_name(name))).sum()
+    }
+
+    /// Calls `to` with the connection of each subscription that gets `notice`.
+    pub fn deliver(&self, notice: &Notice, to: &mut impl FnMut(u64, &Delivery<'_>)) {
+        match notice {
+            Notice::Message { channel, message } => self.deliver_message(channel, message, to),
+            Notice::Key { key, event } => {
+                for (subscriptions, key) in self.above(key) {
+                    let Some((database, key)) = database_of(key) else { continue };
+                    let [space, kind] =
+                        ["space", "event"].map(|view| format!("__key{view}@{database}__:").into_bytes());
+                    subscriptions.deliver(&[&space, key].concat(), event.as_bytes(), is_for_keys, to);
+                    subscriptions.deliver(&[&kind, event.as_bytes()].concat(), key, is_for_keys, to);
+                }
+            }
+            Notice::Leader(text) => {
+                self.by_base.values().for_each(|own| own.deliver(SWITCH_MASTER, text, |_| true, to))
+            }
+            Notice::Gap | Notice::GapInKeys => {}
+        }
+    }
+
+    fn deliver_message(&self, channel: &[u8], message: &[u8], to: &mut impl FnMut(u64, &Delivery<'_>)) {
+        for (subscriptions, channel) in self.above(channel).filter(|(_, channel)| *channel != SWITCH_MASTER) {
+            subscriptions.deliver(channel, message, |_| true, to);
+        }
+    }
+
+    /// The subscriptions of each base of `name`, with the rest of the name.
+    fn above<'n>(&self, name: &'n [u8]) -> impl Iterator<Item = (&Subscriptions, &'n [u8])> {
+        self.by_base
+            .iter()
+            .filter_map(move |(base, subscriptions)| Some((subscriptions, name.strip_prefix(&base[..])?)))
+    }
+}

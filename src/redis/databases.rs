@@ -1,0 +1,266 @@
+//! Redis's databases, and the prefix that confines its clients.
+//!
+//! ```text
+//! database 0        | base | key |
+//! the mark                 | FF x 12 | 00 redis |
+//! database 1 to 15  | base | FF x 12 | redis/ | number | / | key |
+//! ```
+//!
+//! The *base* is the user's home, the prefix of Redis's clients, or empty. The reserved bytes sort after all other keys, so database 0
+//! is one range. It ends before the *mark*.
+//!
+//! Without a base, a program of an older version may have its own keys there. So the first `SELECT` puts the mark as a key, unless it
+//! finds such keys. Until then, database 0 has all keys. The mark is an ordinary key, so backups and exports keep it.
+
+use bytes::Bytes;
+use raftkv_api::access::Home;
+use raftkv_api::redis::DATABASES;
+use raftkv_api::{
+    Error, ErrorCode, Instruction, InstructionResult, KeyRange, NewEnd, Order, Outcome, Request, RoutineCondition, Scan,
+};
+use raftkv_base::limits::REDIS_LEVEL;
+
+use super::host::PlanHost;
+use super::plan::{CommandPlan, Planned, Reach, Shape};
+use super::value::RespValue;
+use super::words::{RespCall, integer, keyword};
+use super::{Awaited, Reaction, Resp};
+
+const RESERVED: [u8; 12] = [0xff; 12];
+pub const MARK: Bytes = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\0redis");
+/// A refused `SELECT` names this many keys.
+const NAMED_KEYS_MAX: u64 = 3;
+const OCCUPIED: &str =
+    "the databases 1 to 15 need the keys that begin with twelve bytes FF, and a program has stored its own there";
+
+/// The keys that a client's commands name.
+#[derive(Clone, Debug, Default)]
+pub struct Scope {
+    /// A connection leaves the user's home out, because its session adds that.
+    pub base: Home,
+    pub has_home: bool,
+    pub database: u8,
+    /// The last `SELECT` was refused. Some clients go on as if it had succeeded.
+    pub has_refused_select: bool,
+}
+
+fn prefix_of(database: u8) -> Home {
+    if database == 0 {
+        Home::default()
+    } else {
+        Home([&RESERVED, format!("redis/{database}/").as_bytes()].concat().into())
+    }
+}
+
+impl Scope {
+    /// Whether there is a base. The databases then need no mark.
+    pub fn is_confined(&self) -> bool {
+        self.has_home || !self.base.is_none()
+    }
+
+    /// Comes before each key of the database.
+    pub fn prefix(&self) -> Home {
+        let mut prefix = prefix_of(self.database);
+        self.base.enter_key(&mut prefix.0);
+        prefix
+    }
+
+    /// Gives the plan's keys their prefix.
+    pub fn place(&self, mut plan: CommandPlan) -> CommandPlan {
+        let prefix = if plan.reach == Reach::Database { self.prefix() } else { self.base.clone() };
+        if !prefix.is_none() {
+            prefix.enter_instruction(&mut plan.instruction);
+            plan.shape = plan.shape.within(prefix);
+        }
+        plan
+    }
+
+    /// The keys of a database below the base. `has_mark`: the other databases exist.
+    pub fn range_of(database: u8, has_mark: bool) -> KeyRange {
+        let all = KeyRange::prefix(prefix_of(database).0);
+        if database == 0 && has_mark { all.before(&MARK, Order::Ascending) } else { all }
+    }
+}
+
+/// The database of a key below the base, and its name there. `None`: it is the mark.
+pub fn database_of(key: &[u8]) -> Option<(u8, &[u8])> {
+    if !key.starts_with(&RESERVED) {
+        return Some((0, key));
+    }
+    let of_other = (1..DATABASES).find_map(|database| Some((database, key.strip_prefix(&prefix_of(database).0[..])?)));
+    of_other.or((key != MARK).then_some((0, key)))
+}
+
+pub fn parse_number(word: &[u8]) -> Result<u8, RespValue> {
+    let number = u8::try_from(integer(word)?).ok().filter(|number| *number < DATABASES);
+    number.ok_or_else(|| RespValue::error("DB index is out of range"))
+}
+
+fn require_level(level: u32) -> Result<(), RespValue> {
+    let message = "the databases 1 to 15 need this version on all members, and a node that has caught up";
+    if level >= REDIS_LEVEL { Ok(()) } else { Err((&Error::new(ErrorCode::UpgradeNeeded, message)).into()) }
+}
+
+/// The plan of a command that works on a `range` of the database.
+pub fn over_range(call: RespCall, range: KeyRange, shape: Shape, work: impl Fn(KeyRange) -> Instruction) -> Planned {
+    let may_reach_mark = range.end.as_ref().is_none_or(|end| *end > MARK);
+    if call.scope.database > 0 || call.host.level() < REDIS_LEVEL || !may_reach_mark {
+        return shape.of(work(range));
+    }
+    let own = work(range.clone().before(&MARK, Order::Ascending));
+    if call.scope.is_confined() {
+        return shape.of(own);
+    }
+    Shape::Last(Box::new(shape)).of(if_marked(vec![own], vec![work(range)]))
+}
+
+fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruction {
+    Instruction::If { conditions: vec![RoutineCondition::Exists(MARK)], then, otherwise }
+}
+
+/// Puts the mark, unless it exists or its place is taken.
+fn claim(if_taken: Instruction) -> Instruction {
+    let put = Instruction::If {
+        conditions: vec![RoutineCondition::Counts { range: KeyRange::prefix(RESERVED), keys: 0 }],
+        then: vec![Instruction::Put { key: MARK, value: Bytes::new(), end: NewEnd::Never }],
+        otherwise: vec![if_taken],
+    };
+    if_marked(Vec::new(), vec![put])
+}
+
+/// The plan of a command that names its keys with [`key_in`], and may write into `database`.
+pub fn across(call: RespCall, database: u8, shape: Shape, instruction: Instruction) -> Planned {
+    if database > 0 {
+        require_level(call.host.level())?;
+    }
+    if database == 0 || database == call.scope.database || call.scope.is_confined() {
+        return Ok(CommandPlan { instruction, shape, reach: Reach::Base });
+    }
+    let instruction = Instruction::all(vec![claim(Instruction::Refuse(OCCUPIED.into())), instruction]);
+    Ok(CommandPlan { instruction, shape: Shape::Last(Box::new(shape)), reach: Reach::Base })
+}
+
+pub fn key_in(database: u8, mut key: Bytes) -> Bytes {
+    prefix_of(database).enter_key(&mut key);
+    key
+}
+
+pub fn move_key(call: RespCall) -> Planned {
+    let target = parse_number(&call.word(1))?;
+    if target == call.scope.database {
+        return Err(RespValue::error("source and destination objects are the same"));
+    }
+    let (from, to) = (key_in(call.scope.database, call.key()), key_in(target, call.key()));
+    let moving = Instruction::when(vec![RoutineCondition::Absent(to.clone())], vec![Instruction::Move { from, to }]);
+    across(call, target, Shape::Count, moving)
+}
+
+pub fn dbsize(call: RespCall) -> Planned {
+    if call.host.level() < REDIS_LEVEL {
+        return Shape::Plain.of(Instruction::CountKeys);
+    }
+    over_range(call, KeyRange::default(), Shape::Plain, Instruction::Count)
+}
+
+/// The mark stays, because other connections go on in their databases.
+pub fn flush(call: RespCall) -> Planned {
+    if call.arguments.len() > 1 || call.arguments.iter().any(|mode| !matches!(keyword(mode).as_str(), "sync" | "async"))
+    {
+        return Err(RespValue::syntax_error());
+    }
+    if call.scope.has_refused_select {
+        return Err(RespValue::error(
+            "the last SELECT was refused, so this may be the wrong database; send SELECT again",
+        ));
+    }
+    let (all, is_all) = (KeyRange::default(), call.name == "flushall");
+    if !call.scope.is_confined() && (is_all || call.scope.database == 0) {
+        call.host.warn_of_flush();
+    }
+    if call.host.level() < REDIS_LEVEL {
+        return Shape::Flushed.of(Instruction::DeleteRange(all));
+    }
+    let clear = if is_all && call.scope.is_confined() {
+        Instruction::Clear(all)
+    } else if is_all || (call.scope.database == 0 && !call.scope.is_confined()) {
+        let others = is_all.then(|| all.clone().after(&MARK, Order::Ascending));
+        let ranges = [Scope::range_of(0, true)].into_iter().chain(others);
+        if_marked(ranges.map(Instruction::Clear).collect(), vec![Instruction::Clear(all)])
+    } else {
+        Instruction::Clear(Scope::range_of(call.scope.database, true))
+    };
+    // A node that lags must not flush by an old prefix.
+    let is_current = (!call.scope.has_home).then(|| RoutineCondition::RedisPrefix(call.scope.base.0.clone()));
+    let outdated = RespValue::error("the prefix of Redis's clients has just changed; nothing was deleted; try again");
+    let instruction = Instruction::when(Vec::from_iter(is_current), vec![clear]);
+    Ok(CommandPlan { instruction, shape: Shape::either(RespValue::OK, outdated), reach: Reach::Base })
+}
+
+/// A `SELECT` within a transaction or a script. Returns the new database too.
+pub fn plan_select(call: RespCall) -> Result<(CommandPlan, u8), RespValue> {
+    let database = parse_number(&call.word(0))?;
+    Ok((across(call, database, Shape::Fixed(RespValue::OK), Instruction::nothing())?, database))
+}
+
+/// A `SELECT` by itself. It writes only if the mark is absent.
+#[derive(Clone, Copy, Debug)]
+pub struct Selection {
+    database: u8,
+    is_claiming: bool,
+}
+
+pub fn select(resp: &mut Resp, word: &[u8]) -> Reaction {
+    let database = parse_number(word)?;
+    resp.scope.has_refused_select = true;
+    // A node that has just started doesn't know the level yet. It does after a read.
+    if database == 0 || (resp.scope.is_confined() && resp.host.level() >= REDIS_LEVEL) {
+        resp.use_database(database);
+        return Ok(resp.say(&RespValue::OK));
+    }
+    resp.ask(if_marked(Vec::new(), Vec::new()).into(), Awaited::Selection(Selection { database, is_claiming: false }))
+}
+
+impl Selection {
+    /// `None`: the connection has the next step as its follow-up.
+    pub fn advance(self, resp: &mut Resp, outcome: &Outcome) -> Result<Option<RespValue>, RespValue> {
+        let Outcome::Routine(result) = outcome else { return Err(RespValue::unexpected()) };
+        let InstructionResult::Branch { held: has_mark, results } = &result.returned else {
+            return Err(RespValue::unexpected());
+        };
+        if resp.scope.is_confined() {
+            require_level(resp.host.level())?;
+        } else if !has_mark && !self.is_claiming {
+            let scan = Box::new(Scan::keys(KeyRange::prefix(RESERVED)).limit(NAMED_KEYS_MAX));
+            let request = claim(Instruction::Scan { scan, at: None }).into();
+            resp.follow_up = Some((request, Awaited::Selection(Selection { is_claiming: true, ..self })));
+            return Ok(None);
+        }
+        if let [InstructionResult::Branch { results, .. }] = &results[..]
+            && let [InstructionResult::Page { page, .. }] = &results[..]
+        {
+            let names = page.pairs.iter().map(|(key, _)| format!("\"{}\"", key.escape_ascii()));
+            let more = if page.next.is_some() { " and more" } else { "" };
+            return Err(RespValue::error(format_args!(
+                "{OCCUPIED}: {}{more}; rename them",
+                Vec::from_iter(names).join(", ")
+            )));
+        }
+        resp.use_database(self.database);
+        Ok(Some(RespValue::OK))
+    }
+}
+
+impl Resp {
+    pub(super) fn use_database(&mut self, database: u8) {
+        self.scope.database = database;
+        self.scope.has_refused_select = false;
+        self.update_plainness();
+    }
+
+    pub(super) fn below_base(&self, mut instruction: Instruction) -> Request {
+        if !self.scope.base.is_none() {
+            self.scope.base.enter_instruction(&mut instruction);
+        }
+        instruction.into()
+    }
+}

@@ -1,0 +1,151 @@
+//! `DEL` and `UNLINK` of many keys, outside a transaction. Caches clear themselves in this way.
+//!
+//! The connection sends the keys in parts, one after the other. Each part is an ordinary request, so no thread works long on it.
+//! The last part deletes all keys at one revision: see `raftkv_kv`'s `key_lists`.
+
+use bytes::Bytes;
+use raftkv_api::access::Home;
+use raftkv_api::routine::ListPart;
+use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Outcome, Request};
+use raftkv_base::limits::{
+    KEY_LISTS_LEVEL, ROUTINE_PARTS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
+};
+
+use super::host::RespHost;
+use super::plan::Shape;
+use super::value::RespValue;
+use super::words::held_bytes;
+use super::{Awaited, Reaction, Resp};
+
+/// The limits of the command on the wire. The keys with their prefixes have the same limit on bytes.
+pub const DELETION_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub const DELETION_WORDS_MAX: usize = 256 * 1024;
+/// The delete of so few keys stays within the limits of a transaction, even with the largest values.
+const FEW_KEYS: usize = TRANSACTION_REPLACED_BYTES_MAX / VALUE_BYTES_MAX;
+const PART_KEYS_MAX: usize = 8192;
+const PART_BYTES_MAX: usize = 1024 * 1024;
+/// How often a command begins again because the cluster has dropped its parts. Reached: `busy`.
+const RESTARTS_MAX: u32 = 3;
+
+pub fn is_deletion(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"del") || name.eq_ignore_ascii_case(b"unlink")
+}
+
+/// Whether the command needs [`run`]. A cluster with older members deletes as many keys as their version does.
+#[inline]
+pub fn needs_list(name: &str, keys: usize, node: &dyn RespHost) -> bool {
+    if keys <= FEW_KEYS || !is_deletion(name.as_bytes()) {
+        return false;
+    }
+    let level = if keys <= TRANSACTION_KEYS_MAX { node.level_at_least() } else { node.level() };
+    level >= KEY_LISTS_LEVEL || keys >= ROUTINE_PARTS_MAX
+}
+
+#[inline(never)]
+pub fn run(resp: &mut Resp, keys: &[Bytes]) -> Reaction {
+    let prefix = resp.scope.prefix();
+    let prefix_bytes = prefix.0.len() + resp.host.standing.identity.home.0.len();
+    let bytes: usize = keys.iter().map(|key| prefix_bytes + key.len()).sum();
+    if bytes > DELETION_BYTES_MAX {
+        let message = format!(
+            "the keys have {bytes} bytes with their prefixes, the limit is {DELETION_BYTES_MAX}; split the command"
+        );
+        return Err((&Error::new(ErrorCode::TransactionTooLarge, message)).into());
+    }
+    let mut deletion = Deletion {
+        keys: keys.to_vec(),
+        held_bytes: held_bytes(keys),
+        prefix,
+        prefix_bytes,
+        attempt: Attempt::new(resp),
+        restarts: 0,
+    };
+    let request = deletion.next_part();
+    // A single part does not pause the pipeline.
+    let awaited =
+        if deletion.is_sent() { Awaited::Shaped(Shape::Plain) } else { Awaited::Deletion(Box::new(deletion)) };
+    resp.ask(request, awaited)
+}
+
+#[derive(Debug)]
+pub struct Deletion {
+    keys: Vec<Bytes>,
+    held_bytes: usize,
+    prefix: Home,
+    /// With the user's home, which the connection adds later.
+    prefix_bytes: usize,
+    attempt: Attempt,
+    restarts: u32,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    list: u64,
+    sent_parts: u64,
+    sent_keys: usize,
+}
+
+impl Attempt {
+    fn new(resp: &Resp) -> Attempt {
+        Attempt { list: resp.host.node.random_below(usize::MAX) as u64, sent_parts: 0, sent_keys: 0 }
+    }
+}
+
+impl Deletion {
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    fn is_sent(&self) -> bool {
+        self.attempt.sent_keys == self.keys.len()
+    }
+
+    fn next_part(&mut self) -> Request {
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        for mut key in self.keys[self.attempt.sent_keys..].iter().take(PART_KEYS_MAX).cloned() {
+            bytes += self.prefix_bytes + key.len();
+            self.prefix.enter_key(&mut key);
+            keys.push(key);
+            if bytes >= PART_BYTES_MAX {
+                break;
+            }
+        }
+        self.attempt.sent_keys += keys.len();
+        let part = ListPart { list: self.attempt.list, number: self.attempt.sent_parts, is_last: self.is_sent(), keys };
+        self.attempt.sent_parts += 1;
+        Instruction::DeleteList(Box::new(part)).into()
+    }
+
+    /// Takes the result of a part. Returns the command's answer, or `None` if another part follows.
+    pub fn advance(
+        mut self: Box<Self>,
+        resp: &mut Resp,
+        result: &Result<Outcome, Error>,
+    ) -> Result<Option<RespValue>, RespValue> {
+        match result {
+            Ok(Outcome::Routine(result)) => match result.returned {
+                InstructionResult::Number(deleted) => return Ok(Some(RespValue::Integer(deleted))),
+                InstructionResult::Done => {}
+                _ => self.restart(resp)?,
+            },
+            Ok(_) => return Err(RespValue::unexpected()),
+            // Only the last part deletes keys.
+            Err(error) if error.code == ErrorCode::OutcomeUnknown && !self.is_sent() => self.restart(resp)?,
+            Err(error) => return Err(error.into()),
+        }
+        resp.follow_up = Some((self.next_part(), Awaited::Deletion(self)));
+        Ok(None)
+    }
+
+    fn restart(&mut self, resp: &Resp) -> Result<(), RespValue> {
+        if self.restarts == RESTARTS_MAX {
+            let message = "other large deletes, elections or changes of the users have interrupted the command; nothing was \
+                           deleted; try again";
+            return Err((&Error::new(ErrorCode::Busy, message)).into());
+        }
+        self.restarts += 1;
+        self.attempt = Attempt::new(resp);
+        Ok(())
+    }
+}

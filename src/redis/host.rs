@@ -1,0 +1,110 @@
+//! What Redis's protocol needs from its node.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftkv_api::KeyRange;
+use raftkv_api::access::Caller;
+use raftkv_api::redis::Cursor;
+use raftkv_wire::protocol::UserStanding;
+
+use super::channels::Channels;
+
+/// What the plan of a command needs, on a connection or in a script.
+pub trait PlanHost {
+    /// The time of day, for the commands that name a date.
+    fn unix_ms(&self) -> i64;
+    fn random_below(&self, bound: usize) -> usize;
+    /// All members can read this feature level.
+    fn level(&self) -> u32;
+    /// Notes that a scan goes on with `key`. `previous` is the scan's last cursor.
+    fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor);
+    fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes>;
+    /// The number of subscriptions in the cluster that get a message of `channel`.
+    fn receivers(&self, channel: &[u8]) -> usize;
+    /// A client flushes the keys of all protocols.
+    fn warn_of_flush(&self);
+}
+
+/// The services of the node that all its connections share.
+pub trait RespHost: PlanHost + fmt::Debug + Send + Sync {
+    /// Counts a new connection, and returns its id.
+    fn add_client(&self) -> i64;
+    fn remove_client(&self);
+    fn cluster_name(&self) -> &str;
+    /// The applied feature level. [`PlanHost::level`] may be too high until the node has caught up.
+    fn level_at_least(&self) -> u32;
+    fn script(&self, name: &[u8]) -> Option<Bytes>;
+    fn keep_script(&self, name: String, source: Bytes);
+    fn forget_scripts(&self);
+    fn with_channels(&self, work: &mut dyn FnMut(&mut Channels));
+    /// `None`: the caller may not monitor the node.
+    fn figures(&self, caller: Caller) -> Option<NodeFigures>;
+    /// The keys in `range`, and those among them that will expire. The numbers may lag.
+    fn count(&self, range: &KeyRange) -> (usize, usize);
+}
+
+/// For `INFO`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeFigures {
+    pub data_bytes: u64,
+    pub history_bytes: u64,
+    /// The open connections in Redis's protocol, and all since the start.
+    pub clients: u64,
+    pub clients_total: u64,
+    /// The reads and writes of all clients at this port.
+    pub requests_total: u64,
+}
+
+/// The node's services for the user of one connection. A cursor tells the place of a key, so it serves only its own user.
+#[derive(Debug)]
+pub struct HostOfUser {
+    pub node: Arc<dyn RespHost>,
+    pub standing: UserStanding,
+}
+
+impl HostOfUser {
+    pub fn needs_login(&self) -> bool {
+        let caller = self.standing.identity.caller;
+        self.standing.is_enforced && (caller.is_anonymous() || caller == Caller::FAILED)
+    }
+
+    /// No name has a zero byte.
+    fn owner(&self) -> Vec<u8> {
+        [self.standing.identity.user.as_bytes(), &[0]].concat()
+    }
+}
+
+impl PlanHost for HostOfUser {
+    fn unix_ms(&self) -> i64 {
+        self.node.unix_ms()
+    }
+
+    fn random_below(&self, bound: usize) -> usize {
+        self.node.random_below(bound)
+    }
+
+    fn level(&self) -> u32 {
+        self.node.level()
+    }
+
+    fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor) {
+        self.node.keep_cursor(cursor, &[&self.owner(), key].concat(), previous);
+    }
+
+    fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes> {
+        let (owned, owner) = (self.node.key_of_cursor(cursor)?, self.owner());
+        owned.starts_with(&owner).then(|| owned.slice(owner.len()..))
+    }
+
+    fn receivers(&self, channel: &[u8]) -> usize {
+        self.node.receivers(&[&self.standing.identity.home.0, channel].concat())
+    }
+
+    fn warn_of_flush(&self) {
+        if !self.needs_login() {
+            self.node.warn_of_flush();
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The plans of the commands for keys of any type, and for all keys.
+
+use bytes::Bytes;
+use raftkv_api::redis::{Cursor, Resume};
+use raftkv_api::{Instruction, KeyRange, Order, RoutineCondition, Scan};
+use raftkv_base::limits::{REDIS_LEVEL, RESP_SCAN_KEYS_MAX};
+
+use super::databases::{across, key_in, over_range, parse_number};
+use super::glob::Glob;
+use super::plan::{Planned, Shape};
+use super::value::RespValue;
+use super::words::{RespCall, integer, keyword, shown};
+
+/// The default of `COUNT`, as in Redis.
+const SCAN_KEYS: u64 = 10;
+
+/// A branch that holds if the key exists.
+pub fn existence(key: &Bytes) -> Instruction {
+    Instruction::when(vec![RoutineCondition::Exists(key.clone())], Vec::new())
+}
+
+pub fn exists(call: RespCall) -> Planned {
+    Shape::Count.of(Instruction::all(call.arguments.iter().map(existence).collect()))
+}
+
+pub fn type_of(call: RespCall) -> Planned {
+    Shape::either(RespValue::Simple("string"), RespValue::Simple("none")).of(existence(&call.key()))
+}
+
+pub fn del(call: RespCall) -> Planned {
+    match call.arguments {
+        [key] => Shape::Plain.of(Instruction::Delete(key.clone())),
+        keys => Shape::Count.of(Instruction::all(keys.iter().cloned().map(Instruction::Delete).collect())),
+    }
+}
+
+fn moving(call: RespCall) -> Vec<Instruction> {
+    let (from, to) = (call.key(), call.word(1));
+    if from == to { Vec::new() } else { vec![Instruction::Move { from, to }] }
+}
+
+pub fn rename(call: RespCall) -> Planned {
+    Shape::either(RespValue::OK, RespValue::error("no such key"))
+        .of(Instruction::when(vec![RoutineCondition::Exists(call.key())], moving(call)))
+}
+
+pub fn renamenx(call: RespCall) -> Planned {
+    let unless_taken = Instruction::when(vec![RoutineCondition::Absent(call.word(1))], moving(call));
+    Shape::Renamed.of(Instruction::when(vec![RoutineCondition::Exists(call.key())], vec![unless_taken]))
+}
+
+pub fn copy(call: RespCall) -> Planned {
+    let (mut options, mut target, mut replaces) = (call.arguments[2..].iter(), call.scope.database, false);
+    while let Some(option) = options.next() {
+        match keyword(option).as_str() {
+            "replace" => replaces = true,
+            "db" => target = parse_number(options.next().ok_or_else(RespValue::syntax_error)?)?,
+            _ => return Err(RespValue::syntax_error()),
+        }
+    }
+    let (from, to) = (key_in(call.scope.database, call.key()), key_in(target, call.word(1)));
+    if from == to {
+        return Err(RespValue::error("source and destination objects are the same"));
+    }
+    let conditions = Vec::from_iter((!replaces).then(|| RoutineCondition::Absent(to.clone())));
+    across(call, target, Shape::Count, Instruction::when(conditions, vec![Instruction::Copy { from, to }]))
+}
+
+fn listing(range: KeyRange, limit: u64) -> Instruction {
+    Instruction::Scan { scan: Box::new(Scan::keys(range).limit(limit)), at: None }
+}
+
+pub fn keys(call: RespCall) -> Planned {
+    let glob = Glob::new(&call.key())?;
+    over_range(call, glob.range(), Shape::Keys(glob), |range| listing(range, 0))
+}
+
+pub fn scan(call: RespCall) -> Planned {
+    let cursor = Cursor(shown(&call.key()).parse().map_err(|_| RespValue::error("invalid cursor"))?);
+    let (mut pattern, mut count, mut wants_strings) = (&b"*"[..], SCAN_KEYS, true);
+    for option in call.arguments[1..].chunks(2) {
+        match (keyword(&option[0]).as_str(), option.get(1)) {
+            ("match", Some(word)) => pattern = word,
+            ("count", Some(word)) if integer(word)? > 0 => {
+                count = integer(word)?.unsigned_abs().min(RESP_SCAN_KEYS_MAX)
+            }
+            ("type", Some(word)) => wants_strings = keyword(word) == "string",
+            _ => return Err(RespValue::syntax_error()),
+        }
+    }
+    let (glob, known) = (Glob::new(pattern)?, call.host.key_of_cursor(cursor));
+    let range = glob.range();
+    let shape = Shape::Scanned { cursor, glob: wants_strings.then_some(glob) };
+    if call.host.level() >= REDIS_LEVEL {
+        let from = known.map_or(Resume::Cursor(cursor), Resume::Key);
+        let scan_on =
+            |range| Instruction::ScanOn { scan: Box::new(Scan::keys(range).limit(count)), from: from.clone() };
+        return over_range(call, range, shape, scan_on);
+    }
+    if known.is_none() && cursor != Cursor::ZERO {
+        return Err(RespValue::error(
+            "invalid cursor: this node has not given it, or has forgotten it; begin again with 0",
+        ));
+    }
+    shape.of(listing(range.starting_at(&known.unwrap_or_default(), Order::Ascending), count))
+}
+
+pub fn randomkey(call: RespCall) -> Planned {
+    over_range(call, KeyRange::default(), Shape::RandomKey, |range| listing(range, RESP_SCAN_KEYS_MAX))
+}

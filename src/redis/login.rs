@@ -1,0 +1,151 @@
+//! The commands that begin or end a login, and the user of the connection.
+//!
+//! While the cluster has never had a user, the node answers like a Redis without a password. Only consensus can know that, so it sees
+//! each login. Clients recognize the sentences here.
+
+use bytes::Bytes;
+use raftkv_api::{Credentials, Outcome, Request};
+
+use super::connection::check_name;
+use super::server::REDIS_VERSION;
+use super::value::{RespValue, RespVersion};
+use super::words::{integer, keyword, shown};
+use super::{Awaited, Reaction, Resp};
+
+const DEFAULT_USER: &str = "default";
+
+#[derive(Debug)]
+pub struct PendingLogin {
+    /// The error if authentication is off, and the user is unknown.
+    if_ignored: Option<RespValue>,
+    then: Sequel,
+}
+
+/// What follows a successful login.
+#[derive(Debug)]
+enum Sequel {
+    Say(RespValue),
+    Hello { version: RespVersion, name: Option<Option<Bytes>> },
+}
+
+impl PendingLogin {
+    pub fn finish(self, resp: &mut Resp, outcome: &Outcome) -> Result<RespValue, RespValue> {
+        match (self.if_ignored, outcome) {
+            (Some(error), Outcome::LoggedIn(identity)) if identity.caller.is_anonymous() => Err(error),
+            _ => Ok(self.then.run(resp)),
+        }
+    }
+}
+
+impl Sequel {
+    fn run(self, resp: &mut Resp) -> RespValue {
+        let (version, name) = match self {
+            Sequel::Say(answer) => return answer,
+            Sequel::Hello { version, name } => (version, name),
+        };
+        resp.version = version;
+        if let Some(name) = name {
+            resp.name = name;
+        }
+        RespValue::Map(vec![
+            ("server", RespValue::bulk("redis")),
+            ("version", RespValue::bulk(REDIS_VERSION)),
+            ("proto", RespValue::Integer(version as i64)),
+            ("id", RespValue::Integer(resp.id)),
+            ("mode", RespValue::bulk("standalone")),
+            ("role", RespValue::bulk("master")),
+            ("modules", RespValue::Array(Vec::new())),
+        ])
+    }
+}
+
+fn finish_now(resp: &mut Resp, then: Sequel) -> Reaction {
+    let answer = then.run(resp);
+    Ok(resp.say(&answer))
+}
+
+fn log_in(resp: &mut Resp, user: Option<&Bytes>, password: &Bytes, then: Sequel) -> Reaction {
+    let if_ignored = match user {
+        None => Some(RespValue::error(
+            "AUTH <password> called without any password configured for the default user. Are you sure your configuration \
+             is correct?",
+        )),
+        Some(user) => (user != DEFAULT_USER).then(RespValue::wrong_password),
+    };
+    // An empty name would end the login.
+    let user = user.filter(|user| !user.is_empty()).map_or(DEFAULT_USER.into(), |user| String::from_utf8_lossy(user));
+    let request = Request::Login(Box::new(Credentials::password(user, password)));
+    resp.ask(request, Awaited::Login(Box::new(PendingLogin { if_ignored, then })))
+}
+
+/// Refuses a client that needs a login. The node may only lack the user of a certificate, so consensus decides for such a client.
+pub fn refuse_stranger(resp: &mut Resp, refusal: RespValue) -> Reaction {
+    if !resp.host.standing.has_certificate {
+        return Err(refusal);
+    }
+    resp.ask(Request::Status, Awaited::Login(Box::new(PendingLogin { if_ignored: None, then: Sequel::Say(refusal) })))
+}
+
+pub fn auth(resp: &mut Resp, arguments: &[Bytes]) -> Reaction {
+    match arguments {
+        [password] => log_in(resp, None, password, Sequel::Say(RespValue::OK)),
+        [user, password] => log_in(resp, Some(user), password, Sequel::Say(RespValue::OK)),
+        _ => Err(RespValue::syntax_error()),
+    }
+}
+
+pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> Reaction {
+    let version = match arguments.first().map(|word| integer(word)) {
+        None => resp.version,
+        Some(Ok(2)) => RespVersion::Two,
+        Some(Ok(3)) => RespVersion::Three,
+        Some(Ok(_)) => return Err(RespValue::Error("NOPROTO unsupported protocol version".into())),
+        Some(Err(_)) => return Err(RespValue::error("Protocol version is not an integer or out of range")),
+    };
+    let (mut options, mut login, mut name) = (arguments.get(1..).unwrap_or_default(), None, None);
+    while let [option, values @ ..] = options {
+        options = match (keyword(option).as_str(), values) {
+            ("auth", [user, password, rest @ ..]) => {
+                login = Some((user, password));
+                rest
+            }
+            ("setname", [new, rest @ ..]) => {
+                name = Some(check_name(new)?);
+                rest
+            }
+            _ => return Err(RespValue::error(format_args!("Syntax error in HELLO option '{}'", shown(option)))),
+        };
+    }
+    match login {
+        Some((user, password)) => log_in(resp, Some(user), password, Sequel::Hello { version, name }),
+        None if resp.host.needs_login() => refuse_stranger(resp, RespValue::Error(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option \
+             can be used to authenticate the client and select the RESP protocol version at the same time"
+                .into(),
+        )),
+        None => finish_now(resp, Sequel::Hello { version, name }),
+    }
+}
+
+pub fn reset(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+    (resp.name, resp.version, resp.multi) = Default::default();
+    resp.unsubscribe_all();
+    resp.use_database(0);
+    let then = Sequel::Say(RespValue::Simple("RESET"));
+    if resp.host.standing.identity.caller.is_anonymous() {
+        return finish_now(resp, then);
+    }
+    let request = Request::Login(Box::new(Credentials::token("")));
+    resp.ask(request, Awaited::Login(Box::new(PendingLogin { if_ignored: None, then })))
+}
+
+pub fn acl(resp: &mut Resp, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
+    match (keyword(&arguments[0]).as_str(), arguments.len()) {
+        ("whoami", 1) => {
+            let user = &resp.host.standing.identity.user;
+            Ok(RespValue::bulk(if user.is_empty() { DEFAULT_USER } else { user }.to_string()))
+        }
+        ("whoami", _) => Err(RespValue::wrong_arity("acl|whoami")),
+        _ => Err(RespValue::error("ACL has only the subcommand WHOAMI; raftkv user and raftkv role manage the users")),
+    }
+}

@@ -1,0 +1,166 @@
+//! Transactions. `WATCH` reads the revision, and `EXEC` checks that no later revision has changed a watched key.
+//!
+//! | state | command | next state |
+//! |---|---|---|
+//! | closed | `MULTI` | open |
+//! | open | a command for the store | open, with the command in the queue |
+//! | open | an unknown command, wrong arity, or a full queue | spoiled |
+//! | open, spoiled | `EXEC`, `DISCARD`, `RESET` | closed, without watched keys; only an open queue runs |
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use bytes::Bytes;
+use raftkv_api::{Error, ErrorCode, Instruction, Outcome, Request, RoutineCondition, check_key};
+use raftkv_base::Revision;
+use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
+
+use super::plan::Shape;
+use super::table::{self, Handler, RespCommand};
+use super::value::RespValue;
+use super::words::held_bytes;
+use super::{Awaited, Reaction, Resp, scripts};
+
+/// A command with its arguments.
+pub type Queued = (&'static RespCommand, Vec<Bytes>);
+
+#[derive(Debug, Default)]
+pub struct Multi {
+    queue: Option<Vec<Queued>>,
+    is_spoiled: bool,
+    watched: BTreeMap<Bytes, Revision>,
+    /// A client may ignore the error of a `WATCH` in a pipeline. Its transaction must not run unguarded.
+    has_failed_watch: bool,
+    /// Memory of the queue and of the watched keys.
+    bytes: usize,
+}
+
+impl Multi {
+    pub fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the answer to a command that the table has refused with `error`.
+    pub fn on_wrong_command(&mut self, name: &[u8], error: RespValue) -> RespValue {
+        if name.eq_ignore_ascii_case(b"exec") {
+            take(self);
+            return RespValue::Error(
+                "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command".into(),
+            );
+        }
+        self.spoil(error)
+    }
+
+    fn spoil(&mut self, error: RespValue) -> RespValue {
+        self.is_spoiled |= self.is_open();
+        error
+    }
+
+    pub fn queue(&mut self, command: &'static RespCommand, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
+        match command.handler {
+            Handler::Read(_) | Handler::Write(_) | Handler::Select | Handler::Scripting => {
+                self.push(command, arguments)
+            }
+            _ => Err(self.spoil(RespValue::error("Command not allowed inside a transaction"))),
+        }
+    }
+
+    fn push(&mut self, command: &'static RespCommand, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
+        let count = self.queue.as_ref().map_or(0, Vec::len) + 1;
+        self.check_room(count, "commands", arguments, "split it, or send a pipeline without MULTI")
+            .map_err(|error| self.spoil(error))?;
+        self.bytes += held_bytes(arguments);
+        self.queue.get_or_insert_default().push((command, arguments.to_vec()));
+        Ok(RespValue::Simple("QUEUED"))
+    }
+
+    /// `EXEC` checks the exact size. This check only bounds the memory until then.
+    fn check_room(&self, count: usize, counted: &str, words: &[Bytes], way_out: &str) -> Result<(), RespValue> {
+        let message = if count > TRANSACTION_KEYS_MAX {
+            format!("a transaction has at most {TRANSACTION_KEYS_MAX} {counted}; {way_out}")
+        } else if self.bytes + held_bytes(words) > 2 * TRANSACTION_BYTES_MAX {
+            format!("a transaction has at most {TRANSACTION_BYTES_MAX} bytes; {way_out}")
+        } else {
+            return Ok(());
+        };
+        Err((&Error::new(ErrorCode::TransactionTooLarge, message)).into())
+    }
+
+    pub fn on_watched(
+        &mut self,
+        keys: Vec<Bytes>,
+        outcome: Result<&Outcome, RespValue>,
+    ) -> Result<RespValue, RespValue> {
+        self.add_watched(keys, outcome).map(|()| RespValue::OK).inspect_err(|_| self.has_failed_watch = true)
+    }
+
+    fn add_watched(&mut self, mut keys: Vec<Bytes>, outcome: Result<&Outcome, RespValue>) -> Result<(), RespValue> {
+        let Outcome::Routine(result) = outcome? else { return Err(RespValue::unexpected()) };
+        keys.iter().try_for_each(|key| check_key(key)).map_err(|error| RespValue::from(&error))?;
+        keys.retain(|key| !self.watched.contains_key(key));
+        self.check_room(self.watched.len() + keys.len(), "watched keys", &keys, "watch fewer keys")?;
+        self.bytes += held_bytes(&keys);
+        self.watched.extend(keys.into_iter().map(|key| (key, result.revision)));
+        Ok(())
+    }
+}
+
+pub fn begin(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+    if resp.multi.is_open() {
+        return Err(RespValue::error("MULTI calls can not be nested"));
+    }
+    resp.multi.queue = Some(Vec::new());
+    Ok(resp.say(&RespValue::OK))
+}
+
+pub fn discard(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+    resp.multi.queue.take().ok_or_else(|| RespValue::error("DISCARD without MULTI"))?;
+    unwatch(resp, &[])
+}
+
+pub fn watch(resp: &mut Resp, keys: &[Bytes]) -> Reaction {
+    if resp.multi.is_open() {
+        return Err(RespValue::error("WATCH inside MULTI is not allowed"));
+    }
+    let (prefix, mut keys) = (resp.scope.prefix(), keys.to_vec());
+    keys.iter_mut().for_each(|key| prefix.enter_key(key));
+    resp.ask(Instruction::nothing().into(), Awaited::Watch(keys))
+}
+
+pub fn unwatch(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+    if resp.multi.is_open() {
+        let (_, command) = table::named(b"unwatch").expect("the table has it");
+        return resp.multi.push(command, &[]).map(|queued| resp.say(&queued));
+    }
+    resp.multi = Multi::default();
+    Ok(resp.say(&RespValue::OK))
+}
+
+pub fn exec(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+    let queue = resp.multi.queue.take().ok_or_else(|| RespValue::error("EXEC without MULTI"))?;
+    let Multi { is_spoiled, watched, has_failed_watch, .. } = take(&mut resp.multi);
+    if is_spoiled || has_failed_watch {
+        return Err(RespValue::Error("EXECABORT Transaction discarded because of previous errors.".into()));
+    }
+    if queue.iter().any(|(command, _)| matches!(command.handler, Handler::Scripting)) {
+        return scripts::run_transaction(resp, queue, watched.into_iter().collect());
+    }
+    let mut scope = resp.scope.clone();
+    let plans = queue.iter().map(|(command, arguments)| {
+        command.plan(arguments, &resp.host, &mut scope).expect("each queued command has a plan")
+    });
+    let (instructions, shapes) = plans.map(|plan| (plan.instruction, plan.shape)).unzip();
+    let conditions = watched.into_iter().map(|(key, since)| RoutineCondition::Unchanged { key, since }).collect();
+    let request = Request::from(Instruction::when(conditions, instructions));
+    if let Err(Error { code: code @ ErrorCode::TransactionTooLarge, message }) = request.check() {
+        return Err((&Error::new(code, format!("{message}, or send a pipeline without MULTI"))).into());
+    }
+    if scope.database == resp.scope.database {
+        return resp.ask(request, Awaited::Shaped(Shape::Exec(shapes)));
+    }
+    resp.ask(request, Awaited::Moving(Box::new(Shape::Exec(shapes)), scope.database))
+}

@@ -1,0 +1,227 @@
+//! The plan of a command, and the way from its result to Redis's answer.
+
+use bytes::Bytes;
+use raftkv_api::access::Home;
+use raftkv_api::redis::Cursor;
+use raftkv_api::{Instruction, InstructionFault, InstructionResult, Outcome, ScanPage};
+use raftkv_base::limits::VALUE_BYTES_MAX;
+
+use super::expiry::TimeForm;
+use super::glob::Glob;
+use super::host::PlanHost;
+use super::value::RespValue;
+
+pub struct CommandPlan {
+    pub instruction: Instruction,
+    pub shape: Shape,
+    pub reach: Reach,
+}
+
+/// The prefix that the keys of a plan still lack: see `databases`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    Database,
+    Base,
+}
+
+/// The error is the answer to wrong arguments.
+pub type Planned = Result<CommandPlan, RespValue>;
+
+impl CommandPlan {
+    /// A command that needs no store.
+    pub fn fixed(answer: RespValue) -> CommandPlan {
+        CommandPlan { instruction: Instruction::nothing(), shape: Shape::Fixed(answer), reach: Reach::Base }
+    }
+}
+
+/// How a [`InstructionResult`] becomes an answer.
+#[derive(Debug)]
+pub enum Shape {
+    Fixed(RespValue),
+    /// The result itself. A branch is an array.
+    Plain,
+    /// The first answer if the conditions of the branch held, and otherwise the second.
+    Either(Box<[RespValue; 2]>),
+    /// The first result of a branch.
+    First,
+    /// The number of results that are 1, or branches that held.
+    Count,
+    /// An absent key has the length 0.
+    Length,
+    /// A part of the value, with the indexes of `GETRANGE`.
+    Slice(i64, i64),
+    Time(TimeForm),
+    /// Like `Count`, but an absent key is an error.
+    Renamed,
+    Keys(Glob),
+    /// With `None`, no key matches.
+    Scanned {
+        cursor: Cursor,
+        glob: Option<Glob>,
+    },
+    RandomKey,
+    /// `OK`. A flush in a cluster with older members may need several steps.
+    Flushed,
+    /// The number of subscriptions in the cluster.
+    Published(Bytes),
+    /// The inner shape gets the last result of a branch.
+    Last(Box<Shape>),
+    /// The inner shape gets the keys without this prefix.
+    Within(Home, Box<Shape>),
+    /// One shape for each command of a transaction.
+    Exec(Vec<Shape>),
+}
+
+impl Shape {
+    pub fn of(self, instruction: Instruction) -> Planned {
+        Ok(CommandPlan { instruction, shape: self, reach: Reach::Database })
+    }
+
+    pub fn either(held: RespValue, otherwise: RespValue) -> Shape {
+        Shape::Either(Box::new([held, otherwise]))
+    }
+
+    /// 1 if the conditions held, and otherwise 0.
+    pub fn flag() -> Shape {
+        Shape::either(RespValue::Integer(1), RespValue::Integer(0))
+    }
+
+    /// The shape without its wrappers.
+    pub fn innermost(&self) -> &Shape {
+        if let Shape::Last(inner) | Shape::Within(_, inner) = self { inner.innermost() } else { self }
+    }
+
+    /// The shape after the keys of its plan have got `prefix`.
+    pub fn within(self, prefix: Home) -> Shape {
+        match self.innermost() {
+            Shape::Keys(_) | Shape::Scanned { .. } | Shape::RandomKey => Shape::Within(prefix, Box::new(self)),
+            Shape::Published(channel) => Shape::Published([&prefix.0[..], channel].concat().into()),
+            _ => self,
+        }
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        match self {
+            Shape::Fixed(RespValue::Bulk(value)) => value.len(),
+            Shape::Fixed(RespValue::Error(sentence)) => sentence.len(),
+            Shape::Either(answers) => size_of_val(&**answers),
+            Shape::Keys(glob) | Shape::Scanned { glob: Some(glob), .. } => glob.held_bytes(),
+            Shape::Published(channel) => channel.len(),
+            Shape::Last(inner) | Shape::Within(_, inner) => size_of::<Shape>() + inner.held_bytes(),
+            Shape::Exec(shapes) => shapes.iter().map(Shape::held_bytes).sum::<usize>() + size_of_val(&shapes[..]),
+            _ => 0,
+        }
+    }
+
+    pub fn of_outcome(&self, outcome: &Outcome, host: &dyn PlanHost) -> RespValue {
+        match outcome {
+            Outcome::Value { found: Some(found), .. } => {
+                self.answer(&InstructionResult::Value(found.value.clone()), host)
+            }
+            Outcome::Value { found: None, .. } => self.answer(&InstructionResult::Nothing, host),
+            Outcome::Put { .. } => RespValue::OK,
+            Outcome::Deleted { existed, .. } => RespValue::Integer((*existed).into()),
+            Outcome::Routine(result) => self.answer(&result.returned, host),
+            _ => RespValue::unexpected(),
+        }
+    }
+
+    pub fn answer(&self, returned: &InstructionResult, host: &dyn PlanHost) -> RespValue {
+        use RespValue::{Array, Integer, Nil};
+        match (self, returned) {
+            (Shape::Fixed(answer), _) => answer.clone(),
+            (Shape::Flushed, _) => RespValue::OK,
+            (Shape::Published(channel), _) => Integer(host.receivers(channel) as i64),
+            (Shape::Last(inner), InstructionResult::Branch { results, .. }) => {
+                results.last().map_or_else(RespValue::unexpected, |last| inner.answer(last, host))
+            }
+            (Shape::Within(prefix, inner), _) => {
+                let mut returned = returned.clone();
+                prefix.leave_instruction(&mut returned);
+                inner.answer(&returned, host)
+            }
+            (Shape::Either(answers), InstructionResult::Branch { held, .. }) => answers[usize::from(!held)].clone(),
+            (Shape::First, InstructionResult::Branch { results, .. }) => results.first().map_or(Nil, plain),
+            (Shape::Renamed, InstructionResult::Branch { held: false, .. }) => RespValue::error("no such key"),
+            (Shape::Count | Shape::Renamed, InstructionResult::Branch { results, .. }) => Integer(
+                results
+                    .iter()
+                    .filter(|inner| {
+                        matches!(inner, InstructionResult::Number(1) | InstructionResult::Branch { held: true, .. })
+                    })
+                    .count() as i64,
+            ),
+            (Shape::Length, InstructionResult::Nothing) => Integer(0),
+            (Shape::Slice(..), InstructionResult::Nothing) => RespValue::bulk(""),
+            (Shape::Slice(start, end), InstructionResult::Value(value)) => RespValue::bulk(slice(value, *start, *end)),
+            (Shape::Time(_), InstructionResult::Nothing) => Integer(-2),
+            (Shape::Time(form), InstructionResult::Number(left_ms @ 0..)) => Integer(form.show(*left_ms, host)),
+            (Shape::Keys(glob), InstructionResult::Page { page, .. }) => matching(page, Some(glob)),
+            (Shape::Scanned { cursor, glob }, _) => scanned(returned, *cursor, glob.as_ref(), host),
+            (Shape::RandomKey, InstructionResult::Page { page, .. }) => page
+                .pairs
+                .get(host.random_below(page.pairs.len().max(1)))
+                .map_or(Nil, |(key, _)| RespValue::bulk(key.clone())),
+            (Shape::Exec(_), InstructionResult::Branch { held: false, .. }) => RespValue::NilArray,
+            (Shape::Exec(shapes), InstructionResult::Branch { results, .. }) => {
+                Array(shapes.iter().zip(results).map(|(shape, inner)| shape.answer(inner, host)).collect())
+            }
+            _ => plain(returned),
+        }
+    }
+}
+
+fn plain(returned: &InstructionResult) -> RespValue {
+    match returned {
+        InstructionResult::Done => RespValue::OK,
+        InstructionResult::Nothing => RespValue::Nil,
+        InstructionResult::Number(number) => RespValue::Integer(*number),
+        InstructionResult::Value(value) => RespValue::Bulk(value.clone()),
+        InstructionResult::Branch { results, .. } => RespValue::Array(results.iter().map(plain).collect()),
+        InstructionResult::Fault(InstructionFault::NoInteger) => RespValue::no_integer(),
+        InstructionResult::Fault(InstructionFault::NoDecimal) => RespValue::no_float(),
+        InstructionResult::Fault(InstructionFault::Overflow) => {
+            RespValue::error("increment or decrement would overflow")
+        }
+        InstructionResult::Fault(InstructionFault::ValueTooLarge) => {
+            RespValue::error(format_args!("string exceeds maximum allowed size ({VALUE_BYTES_MAX} bytes)"))
+        }
+        InstructionResult::Page { .. }
+        | InstructionResult::Lease { .. }
+        | InstructionResult::Leases(_)
+        | InstructionResult::Past(_)
+        | InstructionResult::Survey(_)
+        | InstructionResult::Access(_) => RespValue::unexpected(),
+    }
+}
+
+/// A cluster with older members gives only the page. Its cursor then holds only at this node.
+fn scanned(returned: &InstructionResult, previous: Cursor, glob: Option<&Glob>, host: &dyn PlanHost) -> RespValue {
+    use InstructionResult::{Branch, Number, Page};
+    let parts = if let Branch { results, .. } = returned { &results[..] } else { std::slice::from_ref(returned) };
+    let (page, next) = match parts {
+        [Page { page, .. }, Number(next)] => (page, Cursor(next.cast_unsigned())),
+        [Page { page, .. }] => (page, page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::of(key, 0))),
+        _ => return RespValue::unexpected(),
+    };
+    if let Some(key) = &page.next {
+        host.keep_cursor(next, key, previous);
+    }
+    RespValue::Array(vec![RespValue::bulk(next.0.to_string()), matching(page, glob)])
+}
+
+fn matching(page: &ScanPage, glob: Option<&Glob>) -> RespValue {
+    RespValue::Array(
+        glob.into_iter().flat_map(|glob| glob.keys_in(page)).map(Bytes::clone).map(RespValue::bulk).collect(),
+    )
+}
+
+/// A negative index counts from the end. Both indexes belong to the slice.
+fn slice(value: &[u8], start: i64, end: i64) -> &[u8] {
+    if end < start && start < 0 {
+        return &[];
+    }
+    let [start, end] =
+        [start, end].map(|index| if index < 0 { index + value.len() as i64 } else { index }.max(0) as usize);
+    value.get(start..value.len().min(end + 1)).unwrap_or_default()
+}

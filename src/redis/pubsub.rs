@@ -1,0 +1,225 @@
+//! The commands of Pub/Sub, and the subscriptions of one connection. `channels` has those of the node.
+//!
+//! A message passes through the log, so all nodes have the messages in one order. A subscription first waits like a read. So it gets no
+//! message that was acknowledged before, and its right is judged by the latest rules. A channel needs the rights of the key with its name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_api::{Instruction, KeyRange};
+use raftkv_base::limits::KEY_BYTES_MAX;
+use raftkv_wire::subscribers::Kind;
+
+use super::channels::{Channels, PATTERNS_MAX, Place, USER_PATTERNS_MAX, is_open_to_all};
+use super::glob::Glob;
+use super::plan::{CommandPlan, Planned, Reach, Shape};
+use super::sentinel::is_sentinel_event;
+use super::table::{Report, unknown_subcommand};
+use super::value::{RespValue, RespVersion, write_bulk};
+use super::words::{RespCall, keyword};
+use super::{Awaited, Reaction, Resp};
+
+const SUBSCRIPTIONS_MAX: usize = 65_536;
+/// The memory of a subscription without its name, here and in [`Channels`].
+const OVERHEAD_BYTES: usize = 256;
+/// `PUBSUB CHANNELS` looks at all channels in one step.
+const LISTED_BYTES_MAX: usize = 1024 * 1024;
+const SUBSCRIBED_BYTES_MAX: usize = SUBSCRIPTIONS_MAX * OVERHEAD_BYTES;
+
+#[derive(Debug, Default)]
+pub struct Subscribed {
+    places: BTreeMap<(Kind, Bytes), Arc<Place>>,
+    pub bytes: usize,
+}
+
+impl Subscribed {
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+}
+
+pub fn publish(call: RespCall) -> Planned {
+    let instruction = Instruction::Publish { channel: call.word(0), message: call.word(1) };
+    Ok(CommandPlan { instruction, shape: Shape::Published(call.word(0)), reach: Reach::Base })
+}
+
+fn confirmation(command: &'static str, kind: Kind, name: Option<&Bytes>, count: usize) -> RespValue {
+    let command = if kind == Kind::Pattern { format!("p{command}") } else { command.to_string() };
+    let name = name.map_or(RespValue::Nil, |name| RespValue::bulk(name.clone()));
+    RespValue::Push(vec![RespValue::bulk(command), name, RespValue::Integer(count as i64)])
+}
+
+fn too_many_patterns() -> RespValue {
+    RespValue::error(format_args!(
+        "a node has at most {PATTERNS_MAX} different patterns, and {USER_PATTERNS_MAX} of one user; use SUBSCRIBE"
+    ))
+}
+
+pub fn subscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
+    // Each pattern below needs a matcher, which is slow to build.
+    if kind == Kind::Pattern && names.len() > PATTERNS_MAX {
+        return Err(too_many_patterns());
+    }
+    let mut ranges = Vec::new();
+    for name in names {
+        if name.len() > KEY_BYTES_MAX {
+            return Err(RespValue::error(format_args!(
+                "the name has {} bytes, the limit is {KEY_BYTES_MAX}",
+                name.len()
+            )));
+        }
+        let glob = (kind == Kind::Pattern).then(|| Glob::new(name)).transpose()?;
+        if !is_open_to_all(name, glob.as_ref().map(Glob::matcher).as_ref()) {
+            ranges.push(glob.map_or_else(|| KeyRange::key(name), |glob| glob.range()));
+        }
+    }
+    // A client of Sentinel subscribes also while the cluster has no leader.
+    if kind == Kind::Channel && names.iter().all(|name| is_sentinel_event(name)) {
+        return resp.add_subscriptions(kind, names).map(|answer| resp.say(&answer));
+    }
+    let request = resp.below_base(Instruction::all(ranges.into_iter().map(Instruction::RequireRead).collect()));
+    resp.ask(request, Awaited::Subscription(kind, names.to_vec()))
+}
+
+pub fn unsubscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
+    let all = resp.subscribed.places.keys().filter(|(own, _)| *own == kind).map(|(_, name)| name.clone());
+    let names = if names.is_empty() { all.collect() } else { names.to_vec() };
+    let mut answers = Vec::new();
+    for name in &names {
+        resp.remove_subscription(kind, name);
+        answers.push(confirmation("unsubscribe", kind, Some(name), resp.subscribed.places.len()));
+    }
+    if answers.is_empty() {
+        answers.push(confirmation("unsubscribe", kind, None, resp.subscribed.places.len()));
+    }
+    Ok(resp.say(&RespValue::Several(answers)))
+}
+
+/// `PUBSUB` tells of the subscriptions of all nodes below the client's base. So it needs the right to read all of them.
+pub fn ask(resp: &mut Resp, _: Kind, arguments: &[Bytes]) -> Reaction {
+    let request = resp.below_base(Instruction::RequireRead(KeyRange::default()));
+    resp.ask(request, Awaited::Report(describe, arguments.to_vec()))
+}
+
+fn describe(Report { resp, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+    let (base, subcommand) = (resp.whole_base(), keyword(&arguments[0]));
+    match (subcommand.as_str(), &arguments[1..]) {
+        ("channels", pattern @ ([] | [_])) => {
+            let matcher = Glob::new(pattern.first().map_or(b"*", |pattern| pattern))?.matcher();
+            let list = |all: &mut Channels| {
+                let (mut names, mut bytes) = (Vec::new(), 0);
+                let mut seen = BTreeSet::new();
+                for name in all.channels_of(&base).filter(|name| seen.insert(*name)) {
+                    bytes += name.len() + size_of::<RespValue>();
+                    if bytes > LISTED_BYTES_MAX {
+                        return None;
+                    }
+                    names.extend(matcher.matches(name).then(|| RespValue::bulk(name.clone())));
+                }
+                Some(RespValue::Array(names))
+            };
+            resp.with_channels(list).ok_or_else(|| {
+                RespValue::error(format_args!(
+                    "the channels take more than {LISTED_BYTES_MAX} bytes, which is the limit of a list; use NUMSUB"
+                ))
+            })
+        }
+        ("numsub", names) => {
+            let count = |name: &Bytes| resp.with_channels(|all| all.subscribers_of(&base, name)) as i64;
+            let pairs = names.iter().flat_map(|name| [RespValue::bulk(name.clone()), RespValue::Integer(count(name))]);
+            Ok(RespValue::Array(pairs.collect()))
+        }
+        ("numpat", []) => Ok(RespValue::Integer(resp.with_channels(|all| all.patterns_of(&base)) as i64)),
+        ("channels" | "numpat", _) => Err(RespValue::wrong_arity(&format!("pubsub|{subcommand}"))),
+        _ => Err(unknown_subcommand(&arguments[0])),
+    }
+}
+
+/// In RESP 2, a subscriber can't tell an answer from a message. So it may use only a few commands. `None`: the command runs as usual.
+pub fn answer_to_subscriber(name: &str, arguments: &[Bytes]) -> Option<RespValue> {
+    match (name, arguments) {
+        ("subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" | "quit" | "reset", _) | ("ping", [_, _, ..]) => {
+            None
+        }
+        ("ping", _) => {
+            let message = arguments.first().cloned().unwrap_or_default();
+            Some(RespValue::Array(vec![RespValue::bulk("pong"), RespValue::bulk(message)]))
+        }
+        _ => Some(RespValue::error(format_args!(
+            "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        ))),
+    }
+}
+
+pub fn write_delivery(
+    pattern: Option<&Bytes>,
+    channel: &[u8],
+    message: &[u8],
+    version: RespVersion,
+    out: &mut BytesMut,
+) {
+    out.extend_from_slice(if version == RespVersion::Three { b">" } else { b"*" });
+    match pattern {
+        Some(pattern) => {
+            out.extend_from_slice(b"4\r\n$8\r\npmessage\r\n");
+            write_bulk(pattern, out);
+        }
+        None => out.extend_from_slice(b"3\r\n$7\r\nmessage\r\n"),
+    }
+    write_bulk(channel, out);
+    write_bulk(message, out);
+}
+
+impl Resp {
+    /// The base with the user's home.
+    pub(super) fn whole_base(&self) -> Bytes {
+        let mut base = self.scope.base.0.clone();
+        self.host.standing.identity.home.enter_key(&mut base);
+        base
+    }
+
+    pub(super) fn with_channels<T: Default>(&self, mut work: impl FnMut(&mut Channels) -> T) -> T {
+        let mut result = T::default();
+        self.host.node.with_channels(&mut |channels| result = work(channels));
+        result
+    }
+
+    pub(super) fn add_subscriptions(&mut self, kind: Kind, names: &[Bytes]) -> Result<RespValue, RespValue> {
+        if self.subscribed.bytes + names.iter().map(|name| name.len() + OVERHEAD_BYTES).sum::<usize>()
+            > SUBSCRIBED_BYTES_MAX
+        {
+            return Err(RespValue::error(format_args!(
+                "the subscriptions of a connection have at most {SUBSCRIBED_BYTES_MAX} bytes, and each counts {OVERHEAD_BYTES} more than \
+                 its name; use a pattern"
+            )));
+        }
+        let place = Arc::new(Place { user: self.host.standing.identity.user.clone(), base: self.whole_base() });
+        if kind == Kind::Pattern && !self.with_channels(|all| all.has_room_for(&place.user, &place.base, names)) {
+            return Err(too_many_patterns());
+        }
+        let mut answers = Vec::new();
+        for name in names {
+            self.remove_subscription(kind, name);
+            self.with_channels(|all| all.add(self.connection, &place, kind, name));
+            self.subscribed.places.insert((kind, name.clone()), Arc::clone(&place));
+            self.subscribed.bytes += name.len() + OVERHEAD_BYTES;
+            answers.push(confirmation("subscribe", kind, Some(name), self.subscribed.places.len()));
+        }
+        self.update_plainness();
+        Ok(RespValue::Several(answers))
+    }
+
+    fn remove_subscription(&mut self, kind: Kind, name: &Bytes) {
+        let Some(place) = self.subscribed.places.remove(&(kind, name.clone())) else { return };
+        self.subscribed.bytes -= name.len() + OVERHEAD_BYTES;
+        self.with_channels(|all| all.remove(self.connection, &place, kind, name));
+        self.update_plainness();
+    }
+
+    pub(super) fn unsubscribe_all(&mut self) {
+        while let Some((kind, name)) = self.subscribed.places.keys().next().cloned() {
+            self.remove_subscription(kind, &name);
+        }
+    }
+}

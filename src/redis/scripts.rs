@@ -1,0 +1,138 @@
+//! The connection's side of scripts: it turns the commands into a [`ScriptCall`] for the leader. `script_run` has the leader's side.
+//!
+//! Each node keeps the scripts that its own clients have loaded, and sends the whole source with each call. So the leader needs no
+//! loaded script, and a client that comes to another node gets `NOSCRIPT` there.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_api::redis::ScriptCall;
+use raftkv_api::{Outcome, Request};
+use raftkv_base::Revision;
+
+use super::databases::parse_number;
+use super::interpreter::sha1_hex;
+use super::multi::Queued;
+use super::script_run::FIXED;
+use super::table::{Handler, RespCommand, unknown_subcommand};
+use super::value::{RespValue, RespVersion};
+use super::words::keyword;
+use super::{Awaited, Reaction, Resp};
+
+const COMPILE_ERROR: &[u8] = b"-ERR Error compiling";
+
+/// What a call changes at the connection's node, after it has run.
+#[derive(Debug, Default)]
+pub struct PendingCall {
+    is_transaction: bool,
+    forgets_scripts: bool,
+    /// The scripts to keep, with their names.
+    loaded: Vec<(String, Bytes)>,
+    database: u8,
+}
+
+impl PendingCall {
+    pub fn held_bytes(&self) -> usize {
+        size_of::<PendingCall>() + self.loaded.iter().map(|(name, source)| name.len() + source.len()).sum::<usize>()
+    }
+
+    fn source_of(&self, name: &[u8], resp: &Resp) -> Option<Bytes> {
+        let name = name.to_ascii_lowercase();
+        let own = self.loaded.iter().find(|(own, _)| own.as_bytes() == name).map(|(_, source)| source.clone());
+        own.or_else(|| resp.host.node.script(&name).filter(|_| !self.forgets_scripts))
+    }
+
+    fn load(&mut self, source: &Bytes) {
+        self.loaded.push((sha1_hex(source), source.clone()));
+    }
+
+    /// The words for the leader. The error is the answer of a command that needs no leader.
+    fn prepare(&mut self, resp: &Resp, command: &RespCommand, arguments: &[Bytes]) -> Result<Vec<Bytes>, RespValue> {
+        let words = |name: &'static str, first: Option<&Bytes>| {
+            [name.into()].into_iter().chain(first.cloned()).chain(arguments.iter().skip(1).cloned()).collect()
+        };
+        match command.name {
+            "evalsha" | "evalsha_ro" => {
+                let unknown = || RespValue::Error("NOSCRIPT No matching script. Please use EVAL.".into());
+                let source = self.source_of(&arguments[0], resp).ok_or_else(unknown)?;
+                return Ok(words(if command.name == "evalsha" { "eval" } else { "eval_ro" }, Some(&source)));
+            }
+            "eval" | "eval_ro" => self.load(&arguments[0]),
+            "script" => self.prepare_subcommand(resp, arguments)?,
+            _ if matches!(command.handler, Handler::Select) => {
+                self.database = parse_number(&arguments[0])?;
+            }
+            _ => {}
+        }
+        Ok(words(command.name, arguments.first()))
+    }
+
+    /// The leader checks the source of `LOAD`, and the right for `LOAD` and `FLUSH`.
+    fn prepare_subcommand(&mut self, resp: &Resp, arguments: &[Bytes]) -> Result<(), RespValue> {
+        let subcommand = keyword(&arguments[0]);
+        match (subcommand.as_str(), &arguments[1..]) {
+            ("load", [source]) => self.load(source),
+            ("flush", modes)
+                if modes.len() <= 1 && modes.iter().all(|mode| ["sync", "async"].contains(&&*keyword(mode))) =>
+            {
+                self.forgets_scripts = true;
+                self.loaded.clear();
+            }
+            ("flush", _) => return Err(RespValue::error("SCRIPT FLUSH only support SYNC|ASYNC option")),
+            ("exists", names @ [_, ..]) => {
+                let flag = |name: &Bytes| RespValue::Integer(self.source_of(name, resp).is_some().into());
+                return Err(RespValue::Array(names.iter().map(flag).collect()));
+            }
+            // Each script ends by itself.
+            ("kill", []) => return Err(RespValue::Error("NOTBUSY No scripts in execution right now.".into())),
+            ("load" | "exists" | "kill", _) => return Err(RespValue::wrong_arity(&format!("script|{subcommand}"))),
+            _ => return Err(unknown_subcommand(&arguments[0])),
+        }
+        Ok(())
+    }
+
+    pub fn finish(self, resp: &mut Resp, outcome: &Outcome, out: &mut BytesMut) -> Result<(), RespValue> {
+        let Outcome::Script(answer) = outcome else { return Err(RespValue::unexpected()) };
+        out.extend_from_slice(answer);
+        let is_aborted_transaction = self.is_transaction && (answer == "*-1\r\n" || answer == "_\r\n");
+        if answer.starts_with(COMPILE_ERROR) || is_aborted_transaction {
+            return Ok(());
+        }
+        if self.forgets_scripts {
+            resp.host.node.forget_scripts();
+        }
+        self.loaded.into_iter().for_each(|(name, source)| resp.host.node.keep_script(name, source));
+        if self.database != resp.scope.database {
+            resp.use_database(self.database);
+        }
+        Ok(())
+    }
+}
+
+pub fn run(resp: &mut Resp, command: &RespCommand, arguments: &[Bytes]) -> Reaction {
+    let mut pending = PendingCall { database: resp.scope.database, ..PendingCall::default() };
+    let commands = vec![pending.prepare(resp, command, arguments)?];
+    send(resp, pending, commands, Vec::new())
+}
+
+pub fn run_transaction(resp: &mut Resp, queue: Vec<Queued>, watched: Vec<(Bytes, Revision)>) -> Reaction {
+    let mut pending = PendingCall { database: resp.scope.database, is_transaction: true, ..PendingCall::default() };
+    let fixed = |answer: RespValue| vec![FIXED, answer.encoded(resp.version).freeze()];
+    let commands =
+        queue.iter().map(|(command, arguments)| pending.prepare(resp, command, arguments).unwrap_or_else(fixed));
+    let commands = commands.collect();
+    send(resp, pending, commands, watched)
+}
+
+fn send(resp: &mut Resp, pending: PendingCall, commands: Vec<Vec<Bytes>>, watched: Vec<(Bytes, Revision)>) -> Reaction {
+    let call = ScriptCall {
+        commands,
+        is_transaction: pending.is_transaction,
+        watched,
+        base: resp.scope.base.0.clone(),
+        has_home: resp.scope.has_home,
+        database: resp.scope.database,
+        is_resp3: resp.version == RespVersion::Three,
+    };
+    resp.ask(Request::Script(Arc::new(call)), Awaited::Script(Box::new(pending)))
+}

@@ -1,0 +1,91 @@
+//! Keeps a change out of the log if nobody could log in with the role root after it.
+//!
+//! The leader decides by its applied state. Two changes that each leave a login can remove the last one together, so the leader
+//! remembers such changes until it has applied them.
+
+use raftkv_api::access::{AccessChange, AccessMode, Caller};
+use raftkv_api::{Error, ErrorCode};
+use raftkv_auth::{ROOT, may_lock_out};
+use raftkv_base::LogIndex;
+
+use crate::Replica;
+use crate::requests::in_progress::Waiter;
+
+/// Most such changes that wait to be applied. Further ones get `busy`.
+const UNAPPLIED_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct UnappliedChange {
+    change: AccessChange,
+    waiter: Waiter,
+    /// No later entry holds the change. `None`: it may not be in the log yet.
+    index_max: Option<LogIndex>,
+}
+
+fn refusal_of(change: &AccessChange) -> Error {
+    let cause = match change {
+        AccessChange::SetMode(_) => "root has no password and no token",
+        _ => "this change removes root's last way to log in",
+    };
+    let message = format!(
+        "{cause}, so nobody could act as root afterwards; first run raftkv user password root or raftkv user token add root \
+         LABEL, or log in with root's certificate"
+    );
+    Error::new(ErrorCode::BadArguments, message)
+}
+
+fn gives_root_a_secret(change: &AccessChange) -> bool {
+    matches!(change, AccessChange::AddToken { user, .. } | AccessChange::SetPassword { user, hash: Some(_) } if user == ROOT)
+}
+
+fn not_applied_yet() -> Error {
+    Error::new(ErrorCode::Busy, "the leader has not applied the earlier changes of users yet; try again in a moment")
+}
+
+impl Replica {
+    /// The caller admits `change` if this succeeds. The program of an embedded cluster needs no login.
+    pub(super) fn check_lockout(&mut self, waiter: Waiter, change: &AccessChange) -> Result<(), Error> {
+        if !(may_lock_out(change) || gives_root_a_secret(change)) || waiter.caller() == Caller::NODE {
+            return Ok(());
+        }
+        self.forget_applied_changes();
+        if !self.has_applied_own_entry() || self.access.unapplied.len() >= UNAPPLIED_MAX {
+            return Err(not_applied_yet());
+        }
+        if self.locks_out(waiter.caller(), &[change]) {
+            return Err(refusal_of(change));
+        }
+        let together: Vec<_> = self.access.unapplied.iter().map(|earlier| &earlier.change).chain([change]).collect();
+        if self.locks_out(waiter.caller(), &together) {
+            return Err(not_applied_yet());
+        }
+        self.access.unapplied.push(UnappliedChange { change: change.clone(), waiter, index_max: None });
+        Ok(())
+    }
+
+    fn locks_out(&self, caller: Caller, changes: &[&AccessChange]) -> bool {
+        let access = self.served.access();
+        if !access.has_root() || access.keeps_root_login(caller, changes) {
+            return false;
+        }
+        if access.keeps_root_login(caller, &[]) {
+            return access.mode() != AccessMode::Off
+                || changes.iter().any(|change| matches!(change, AccessChange::SetMode(_)));
+        }
+        // With TLS, root may have nothing but a certificate from the beginning.
+        let expects_login = self.access.settings.certifies_peers
+            || self.access.unapplied.iter().any(|earlier| gives_root_a_secret(&earlier.change));
+        changes.contains(&&AccessChange::SetMode(AccessMode::On)) && !expects_login
+    }
+
+    pub(super) fn forget_applied_changes(&mut self) {
+        if self.access.unapplied.is_empty() {
+            return;
+        }
+        let last = self.raft.view().last;
+        self.access.unapplied.retain_mut(|earlier| {
+            let is_admitted = self.admitted.writes.iter().any(|(_, waiter, _)| *waiter == earlier.waiter);
+            is_admitted || last.min(*earlier.index_max.get_or_insert(last)) > self.applied
+        });
+    }
+}

@@ -1,0 +1,61 @@
+//! The work that the replica passes to the background thread, and the results.
+
+use bytes::Bytes;
+use raftkv_api::access::Caller;
+use raftkv_api::{Error, Outcome, SlowCommand, StoredData};
+use raftkv_base::LogIndex;
+use raftkv_disk::SnapshotAbout;
+use raftkv_kv::Frozen;
+
+use super::log_pages::LogRead;
+
+/// A client's request that only the background thread can answer.
+#[derive(Debug)]
+pub enum NodeRequest {
+    Image(Box<ImageStart>),
+    ImageChunk {
+        image: u64,
+        chunk: u32,
+    },
+    Log(LogRead),
+    /// With the figures that consensus knows.
+    Storage(Box<StoredData>),
+    Report,
+    Slow {
+        command: SlowCommand,
+        caller: Caller,
+    },
+}
+
+/// Everything that an image needs at its beginning.
+#[derive(Debug)]
+pub struct ImageStart {
+    /// The image has only keys with this prefix.
+    pub prefix: Bytes,
+    pub state: FrozenState,
+    /// See [`View::bytes`](raftkv_kv::View::bytes).
+    pub data_bytes: u64,
+}
+
+/// A copy of the state for a snapshot.
+#[derive(Debug)]
+pub struct FrozenState {
+    pub about: SnapshotAbout,
+    pub records: Frozen,
+}
+
+/// The answer for the clients that wait for a snapshot.
+#[derive(Debug)]
+pub struct EndedSnapshot {
+    /// The last entry that the snapshot includes.
+    pub index: LogIndex,
+    pub result: Result<Outcome, Error>,
+}
+
+impl EndedSnapshot {
+    pub fn of(about: &SnapshotAbout, bytes: u64) -> EndedSnapshot {
+        let SnapshotAbout { revision, records: keys, .. } = *about;
+        let index = about.last.index;
+        EndedSnapshot { index, result: Ok(Outcome::Snapshot { revision, index, bytes, keys }) }
+    }
+}

@@ -1,0 +1,54 @@
+//! Puts the URLs of the members' HTTP ports into the state. etcd's clients replace their endpoints with the list of members, so
+//! the list must also name the port of a member that is down.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftkv_api::{CommandKind, Instruction, Routine};
+use raftkv_base::limits::{ETCD_LEVEL, KEY_BYTES_MAX};
+use raftkv_base::{LogIndex, Moment, NodeId, Term};
+
+use crate::{Effects, Replica};
+
+#[derive(Debug, Default)]
+pub struct Urls {
+    /// The last announcement of each node with an HTTP port.
+    announced: BTreeMap<NodeId, Bytes>,
+    /// The last entry that this node has proposed. The next one waits until that entry is applied.
+    proposed: (Term, LogIndex),
+}
+
+impl Urls {
+    pub fn on_announced(&mut self, node: NodeId, url: String) {
+        if (1..=KEY_BYTES_MAX).contains(&url.len()) {
+            self.announced.insert(node, url.into());
+        }
+    }
+}
+
+impl Replica {
+    pub fn maybe_note_urls(&mut self, now: Moment, effects: &mut Effects) {
+        if self.urls.announced.is_empty() || self.level() < ETCD_LEVEL || !self.knows_time() {
+            return;
+        }
+        if self.urls.proposed > (self.raft.term_and_leader().0, self.applied) {
+            return;
+        }
+        let members = self.raft.view().members;
+        let store = self.served.store();
+        let is_news = |(node, url): &(&NodeId, &Bytes)| {
+            members.get(**node).is_some() && store.view().url_of(**node) != Some(*url)
+        };
+        let news = self.urls.announced.iter().filter(is_news);
+        let notes: Vec<_> = news.map(|(node, url)| Instruction::NoteUrl { node: *node, url: url.clone() }).collect();
+        drop(store);
+        if notes.is_empty() {
+            return;
+        }
+        let routine = Arc::new(Routine::new(Instruction::all(notes)));
+        if let Ok(proposed) = self.propose_own(now, CommandKind::Routine(routine), effects) {
+            self.urls.proposed = (proposed.term, proposed.index);
+        }
+    }
+}

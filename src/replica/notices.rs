@@ -1,0 +1,82 @@
+//! Finds the notices for the subscribers of Redis's channels at this node. A node without subscribers takes none of these steps.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftkv_base::limits::ELECTION_TAKES_MAX;
+use raftkv_base::{Moment, Revision};
+use raftkv_kv::View;
+use raftkv_redis::{Notice, switch_messages};
+use raftkv_shared::events::ToNet;
+
+use super::writes::apply::AppliedEntry;
+use super::{Effects, Replica};
+
+/// An entry with more changes, such as a large flush, would stall this thread.
+const ENTRY_CHANGES_MAX: usize = 32 * 1024;
+
+fn send(notices: Vec<Notice>, effects: &mut Effects) {
+    if !notices.is_empty() {
+        effects.net.push(ToNet::Notices(notices));
+    }
+}
+
+/// The changes after the revision `before`, from the history that watches read too.
+fn changes_of_keys(view: View<'_>, before: Revision, deletion: &'static str) -> Vec<Notice> {
+    if view.oldest_revision() > before {
+        return vec![Notice::GapInKeys];
+    }
+    let notices = view.changes_from(before.next(), &[]).take(ENTRY_CHANGES_MAX + 1).map(|change| Notice::Key {
+        key: Bytes::copy_from_slice(change.key),
+        event: if view.is_put(change, &mut 0) { "set" } else { deletion },
+    });
+    let notices = Vec::from_iter(notices);
+    if notices.len() > ENTRY_CHANGES_MAX { vec![Notice::GapInKeys] } else { notices }
+}
+
+impl Replica {
+    /// `view` is the state after the entry, and `before` the revision before it.
+    pub(super) fn notice_entry(
+        &self,
+        view: View<'_>,
+        before: Revision,
+        applied: &mut AppliedEntry,
+        effects: &mut Effects,
+    ) {
+        if self.served.redis.wants_keys() && view.revision() > before {
+            send(changes_of_keys(view, before, if applied.is_expiry { "expired" } else { "del" }), effects);
+        }
+        if self.served.redis.wants_messages() || self.served.redis.wants_keys() {
+            let messages = applied.messages.drain(..).map(|(channel, message)| Notice::Message { channel, message });
+            send(messages.collect(), effects);
+        }
+    }
+
+    pub fn notice_gap(&self, effects: &mut Effects) {
+        if self.served.redis.has_subscribers() {
+            send(vec![Notice::Gap], effects);
+        }
+    }
+
+    pub(super) fn tend_subscribers(&self, now: Moment, effects: &mut Effects) {
+        if self.served.redis.begin_round(now) {
+            effects.net.push(ToNet::ExchangeCounts);
+        }
+        // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
+        if self.leaderless_since.is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX) {
+            self.notice_gap(effects);
+        }
+    }
+
+    /// A leader is known, which may be another one.
+    pub(super) fn notice_leader(&mut self, effects: &mut Effects) {
+        let Some(leader) = self.leader() else { return };
+        let old = self.master_address.replace(Arc::clone(&leader.address));
+        if let Some(old) = old.filter(|old| *old != leader.address && self.served.redis.has_subscribers()) {
+            send(
+                switch_messages(&self.cluster_name, &old, &leader.address).into_iter().map(Notice::Leader).collect(),
+                effects,
+            );
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Transactions, sessions and trims on their way through a leader's log.
+
+use raftkv_api::{Action, Expected, KeyRange};
+use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, WRITES_MAX};
+
+use super::*;
+use crate::{HistoryBudget, MemoryUse};
+
+fn create() -> Request {
+    Action::put("k", "v").into_request(vec![Expected::Absent])
+}
+
+fn are_committed(effects: &Effects) -> Vec<bool> {
+    let is_committed = |(_, reply): (u64, &Reply)| match &reply.result {
+        Ok(Outcome::Transaction(result)) => result.is_committed(),
+        Ok(Outcome::Put { .. }) => true,
+        other => panic!("{other:?}"),
+    };
+    replies(effects).into_iter().map(is_committed).collect()
+}
+
+#[test]
+fn a_condition_sees_the_writes_that_were_not_applied_when_it_arrived() {
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    rig.ask(create());
+    rig.ask(create());
+    assert_eq!(are_committed(&commit(&mut rig)), [true, false]);
+}
+
+#[test]
+fn a_cluster_with_an_older_member_takes_only_plain_writes() {
+    let mut rig = leader_at(TRANSACTIONS_LEVEL - 1);
+    for request in [create(), Request::OpenSession] {
+        let effects = rig.ask(request);
+        let error = replies(&effects)[0].1.result.clone().unwrap_err();
+        assert!(error.code == ErrorCode::UpgradeNeeded && error.message.contains("node 5"), "{error}");
+    }
+    let entry = rig.ask(put()).raft.persists[0].entries[0].clone();
+    assert_eq!(raftkv_wire::decode_envelope(entry.data).unwrap().version, 1);
+    assert!(rig.replica.store().view().history().is_none(), "the older member keeps none either");
+}
+
+#[test]
+fn writes_wait_in_their_order_until_a_new_leader_knows_the_level() {
+    let mut rig = Rig::start(0);
+    rig.win([(2, false), (3, false)]);
+    (2..=5).for_each(|peer| drop(rig.on_net(link_up_with(peer, TRANSACTIONS_LEVEL, 0))));
+    for request in [create(), put()] {
+        let effects = rig.ask(request);
+        assert!(effects.raft.persists.is_empty() && replies(&effects).is_empty());
+    }
+    commit(&mut rig);
+    rig.tick();
+    assert_eq!(are_committed(&commit(&mut rig)), [true, true]);
+}
+
+#[test]
+fn the_history_shrinks_only_when_the_leaders_entry_is_applied() {
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
+    (0..3).for_each(|_| drop(rig.ask(put())));
+    commit(&mut rig);
+    let last = rig.replica.view().last;
+    (0..2).for_each(|_| drop(rig.tick()));
+    assert_eq!((rig.replica.store().view().oldest_revision(), rig.replica.view().last), (Revision(0), last.next()));
+    commit(&mut rig);
+    assert_eq!(rig.replica.store().view().oldest_revision(), Revision(3));
+}
+
+#[test]
+fn many_committed_ranges_are_applied_in_several_turns() {
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    let put = |at| Operation::Put { key: format!("{}/{at}", at % 5).into(), value: "".into() };
+    for list in (0..5 * TRANSACTION_KEYS_MAX).map(put).collect::<Vec<_>>().chunks(WRITES_MAX) {
+        rig.ask(Request::Writes(list.to_vec()));
+    }
+    commit(&mut rig);
+    for prefix in 0..5 {
+        rig.ask(Action::DeleteRange(KeyRange::prefix(prefix.to_string())).into_request(Vec::new()));
+    }
+    assert_eq!(are_committed(&commit(&mut rig)), [true; 2]);
+    assert!(rig.replica.has_more_to_apply());
+    assert_eq!([(); 3].map(|()| are_committed(&rig.tick()).len()), [2, 1, 0]);
+    assert!(rig.replica.store().view().is_empty());
+}
+
+#[test]
+fn a_leader_that_does_not_learn_the_level_ends_the_wait() {
+    let mut rig = Rig::start(0);
+    rig.win([(2, false), (3, false)]);
+    rig.ask(create());
+    rig.now = rig.now + limits::LEADER_AWAITED_MAX;
+    assert_eq!(code(replies(&rig.turn(|_, _, _| {}))[0].1), Some(ErrorCode::Busy));
+    rig.on_disk(DiskEvent::Space(Space::Exhausted));
+    assert_eq!(code(replies(&rig.ask(create()))[0].1), Some(ErrorCode::NoSpace));
+}
+
+#[test]
+fn the_history_gives_way_to_the_data_and_transactions_keep_the_budget() {
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    rig.replica = rig.replica.limited(Some(100_000));
+    rig.ask(Request::Writes(vec![Operation::Put { key: "k".into(), value: "v".into() }; 1000]));
+    commit(&mut rig);
+    let history_bytes = |rig: &mut Rig| {
+        rig.tick();
+        commit(rig);
+        rig.replica.store().view().history().unwrap().bytes()
+    };
+    assert!((14_000..=15_000).contains(&history_bytes(&mut rig)));
+    let large = raftkv_api::Transaction::new().otherwise(Action::put("large", vec![0; 100_000]));
+    assert_eq!(code(replies(&rig.ask(large.into()))[0].1), Some(ErrorCode::NoSpace));
+    rig.replica.on_memory(Some(MemoryUse { resident: 910, limit: 1000 }));
+    assert_eq!(history_bytes(&mut rig), 0);
+}
+
+#[test]
+fn a_trim_that_found_the_log_full_comes_before_the_next_write() {
+    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
+    (0..2).for_each(|_| drop(rig.ask(put())));
+    commit(&mut rig);
+    let large = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() });
+    while replies(&rig.ask(large.clone())).is_empty() {}
+    assert!(rig.tick().raft.persists.is_empty());
+    let entry = commit(&mut rig).raft.persists.into_iter().flat_map(|persist| persist.entries).next();
+    let envelope = raftkv_wire::decode_envelope(entry.expect("it needs no further tick").data).unwrap();
+    assert_eq!(envelope.commands, [raftkv_api::CommandKind::Trim { oldest: Revision(2) }.into()]);
+}

@@ -1,0 +1,103 @@
+//! The clock for the time stamps in log entries. Its callers pass in the local time.
+//!
+//! No lease may end early. So between any two stamps in the log, cluster time must not advance more than the clocks of the
+//! nodes did. Three rules keep this true across changes of the leader:
+//!
+//! 1. A follower sets its clock to each stamp that it applies. The stamp is older than that moment, so the clock lags.
+//! 2. A new leader stamps nothing before it has applied all entries of earlier terms. Until then, its entries carry 0.
+//! 3. A leader's clock then runs on by itself.
+
+use std::time::Duration;
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Moment, Role, Term};
+
+use crate::Replica;
+
+/// Cluster time is the last applied stamp plus the local time since then. It never uses the wall clock.
+#[derive(Debug, Default)]
+pub struct ClusterClock {
+    stamp_ms: u64,
+    /// The local time of `stamp_ms`. `None` before the first use.
+    at: Option<Moment>,
+}
+
+impl ClusterClock {
+    /// The longest step. After a longer stall, cluster time must not jump, because many things could expire at once.
+    const ADVANCE_MAX: Duration = Duration::from_secs(1);
+
+    pub fn advance(&mut self, now: Moment) {
+        let elapsed = self.at.map_or(Duration::ZERO, |at| now.since(at));
+        if elapsed > Self::ADVANCE_MAX {
+            self.stamp_ms = self.stamp_ms.saturating_add(Self::ADVANCE_MAX.as_millis() as u64);
+            self.at = Some(now);
+        } else {
+            // The rest of a millisecond counts in the next call.
+            let whole_ms = elapsed.as_millis() as u64;
+            self.stamp_ms = self.stamp_ms.saturating_add(whole_ms);
+            self.at = Some(self.at.map_or(now, |at| at + Duration::from_millis(whole_ms)));
+        }
+    }
+
+    pub fn learn(&mut self, stamp_ms: u64, now: Moment) {
+        if stamp_ms > self.stamp_ms || holds(Guard::TimeFromLastStamp) {
+            self.stamp_ms = stamp_ms;
+            self.at = Some(now);
+        }
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.stamp_ms
+    }
+}
+
+impl Replica {
+    /// Whether this node leads, and may stamp entries.
+    pub fn knows_time(&self) -> bool {
+        (self.has_applied_own_entry() && !self.outage.is_open())
+            || (!holds(Guard::StampAfterOwnEntry) && self.raft.role() == Role::Leader)
+    }
+
+    /// The stamp for an entry that this leader proposes now.
+    pub fn stamp_ms(&mut self, now: Moment) -> u64 {
+        self.clock.advance(now);
+        if self.knows_time() { self.clock.now_ms().max(1) } else { 0 }
+    }
+
+    /// This node has applied an entry of `term` with this stamp.
+    pub fn on_stamp(&mut self, now: Moment, term: Term, stamp_ms: u64) {
+        self.applied_time_ms = self.applied_time_ms.max(stamp_ms);
+        if stamp_ms > 0 && self.raft.term_and_leader() != (term, Some(self.id)) {
+            self.clock.learn(self.applied_time_ms, now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cluster_time_follows_the_last_stamp_and_never_leaps() {
+        let mut clock = ClusterClock::default();
+        let start = Moment(1_000_000_000_000);
+        clock.advance(start);
+        clock.learn(500, start);
+        clock.advance(start + Duration::from_millis(20));
+        assert_eq!(clock.now_ms(), 520);
+        clock.learn(510, start + Duration::from_millis(20));
+        assert_eq!(clock.now_ms(), 510);
+        clock.advance(start + Duration::from_secs(3600));
+        assert_eq!(clock.now_ms(), 1510);
+    }
+
+    #[test]
+    fn parts_of_a_millisecond_add_up() {
+        let mut clock = ClusterClock::default();
+        let start = Moment(1_000_000);
+        for step in 0..=10 {
+            clock.advance(start + Duration::from_micros(100 * step));
+        }
+        assert_eq!(clock.now_ms(), 1);
+    }
+}

@@ -1,0 +1,108 @@
+//! A follower asks for the commit of entries that its watchers or subscribers wait for, or that change the users.
+//!
+//! The leader sends its commit index only with the next append or heartbeat. That would delay an event by up to one heartbeat.
+//! The answer to a ReadIndex request has the index too. So the follower sends a ReadIndex request without reads after
+//! its own acknowledgement. Entries for other keys cause no ReadIndex request, so idle watchers cost no messages.
+
+use std::time::Duration;
+
+use raftkv_api::protobuf::{LoggedCommand, version_of_envelope};
+use raftkv_api::routine::Operand;
+use raftkv_api::{Command, CommandKind, Envelope, LeaseCommand};
+use raftkv_base::limits::REDIS_ENVELOPE_VERSION;
+use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Role};
+
+use crate::requests::in_progress::ConfirmedBy;
+use crate::{Effects, Replica};
+
+/// The commit may need a slower disk than this node's. After so many ReadIndex requests, the follower waits for the
+/// heartbeat.
+const READ_INDEX_REQUESTS_MAX: u32 = 16;
+/// A watcher has no poll in this node while it takes a page. For this long after a page, all entries count as watched.
+const NEXT_POLL_WITHIN: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Default)]
+pub struct WatchedEntries {
+    /// The last appended entry that may change a watched key.
+    last: LogIndex,
+    requests_left: u32,
+    all_watched_until: Moment,
+}
+
+impl WatchedEntries {
+    /// A watcher has got changes.
+    pub fn on_page(&mut self, now: Moment) {
+        self.all_watched_until = now + NEXT_POLL_WITHIN;
+    }
+}
+
+/// The loops find the users of certificates and tokens in the applied state, so it must not lag.
+fn changes_access(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Commands && Envelope::changes_access(version_of_envelope(&entry.data))
+}
+
+fn may_publish(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Commands && version_of_envelope(&entry.data) == REDIS_ENVELOPE_VERSION
+}
+
+impl Replica {
+    /// Whether a watcher may wait for an entry that is not applied.
+    pub fn has_watched_entry(&self) -> bool {
+        self.watched.last > self.applied
+    }
+
+    pub fn ask_for_watched_commit(&mut self, now: Moment, effects: &mut Effects) {
+        let has_subscribers = self.served.redis.has_subscribers();
+        let are_all = now < self.watched.all_watched_until || (has_subscribers && self.served.redis.wants_keys());
+        let are_messages = has_subscribers && self.served.redis.wants_messages();
+        let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
+        if self.polls.is_empty()
+            && !are_all
+            && !are_messages
+            && !self.has_watched_entry()
+            && !appended.clone().any(changes_access)
+        {
+            return;
+        }
+        let view = self.raft.view();
+        if view.role != Role::Follower || view.leader.is_none() {
+            return;
+        }
+        let is_watched = |entry: &&Entry| {
+            are_all
+                || changes_access(entry)
+                || (are_messages && may_publish(entry))
+                || (!self.polls.is_empty() && self.is_watched(entry))
+        };
+        if let Some(entry) = appended.rfind(is_watched) {
+            (self.watched.last, self.watched.requests_left) = (entry.index, READ_INDEX_REQUESTS_MAX);
+        }
+        let WatchedEntries { last, requests_left, .. } = self.watched;
+        if view.commit < last && last <= view.durable && requests_left > 0 && !self.raft.has_read_index_request() {
+            self.watched.requests_left -= 1;
+            self.wait_for_reads(now, Vec::new(), ConfirmedBy::Leader, &mut effects.raft);
+        }
+    }
+
+    fn is_watched(&self, entry: &Entry) -> bool {
+        let is_key_watched = |key: &[u8]| self.polls.is_watched(key, &self.served.watched_sets);
+        let is_watched = |command: &Command| match &command.kind {
+            CommandKind::Expire | CommandKind::Lease { command: LeaseCommand::End(_), .. } => true,
+            CommandKind::Transaction(transaction) => {
+                transaction.actions().any(|action| action.key().is_none_or(|key| is_key_watched(key)))
+            }
+            CommandKind::Routine(routine) => routine.has_operand(|operand| match operand {
+                Operand::Key(key) => is_key_watched(key),
+                Operand::Range(range) => range.only_key().is_none_or(|key| is_key_watched(key)),
+                Operand::Value(_) => false,
+            }),
+            _ => command.operations.iter().any(|operation| is_key_watched(operation.key())),
+        };
+        let is_watched = |command: &LoggedCommand<'_>| match command {
+            LoggedCommand::Simple(write) => is_key_watched(write.key()),
+            LoggedCommand::Other(command) => is_watched(command),
+        };
+        entry.kind == EntryKind::Commands
+            && raftkv_wire::read_envelope(&entry.data).is_ok_and(|envelope| envelope.commands.iter().any(is_watched))
+    }
+}

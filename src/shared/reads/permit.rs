@@ -1,0 +1,89 @@
+//! The only way from a client's read to the state. A [`Permit`] exists only after the check of permissions, on the same state. Pure.
+
+use raftkv_api::access::{Caller, Need, Needs, UserId};
+use raftkv_api::{Error, Leader, Record, Reply, Request};
+use raftkv_auth::Judge;
+use raftkv_base::Revision;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_kv::View;
+
+/// A read that its caller may do on a state.
+pub struct Permit<'a, R: ?Sized> {
+    view: View<'a>,
+    read: &'a R,
+    listed_owner: Option<UserId>,
+}
+
+impl<'a, R: Needs + ?Sized> Permit<'a, R> {
+    #[inline]
+    pub fn new(view: View<'a>, caller: Caller, read: &'a R) -> Result<Permit<'a, R>, Error> {
+        if !view.access().is_in_use() {
+            return Ok(Permit { view, read, listed_owner: None });
+        }
+        let judge = view.judge(caller);
+        if holds(Guard::JudgedAtRead) {
+            judge.enforce(read)?;
+        }
+        Ok(Permit { view, read, listed_owner: judge.listed_owner() })
+    }
+
+    pub fn view(&self) -> View<'a> {
+        self.view
+    }
+
+    pub fn read(&self) -> &'a R {
+        self.read
+    }
+
+    /// See [`Judge::listed_owner`].
+    pub fn listed_owner(&self) -> Option<UserId> {
+        self.listed_owner
+    }
+}
+
+/// The state, as a client loop sees it for one caller. It answers only the reads that consensus need not see: see
+/// [`Judge::passes_unseen`].
+pub struct CallerView<'a> {
+    view: View<'a>,
+    /// `None`: each read passes.
+    judge: Option<Judge<'a>>,
+    /// This node. Answers name it as the leader, because only a leader holds a lease.
+    pub leader: Option<&'a Leader>,
+}
+
+impl<'a> CallerView<'a> {
+    #[inline]
+    pub(super) fn new(view: View<'a>, caller: Caller, leader: Option<&'a Leader>) -> CallerView<'a> {
+        let judge = view.access().is_in_use().then(|| view.judge(caller));
+        CallerView { view, judge: judge.filter(|judge| !judge.passes_all_unseen()), leader }
+    }
+
+    /// The whole state, if each read of the caller passes.
+    #[inline]
+    pub fn unguarded(&self) -> Option<View<'a>> {
+        self.judge.is_none().then_some(self.view)
+    }
+
+    #[inline]
+    pub fn revision(&self) -> Revision {
+        self.view.revision()
+    }
+
+    #[inline(always)]
+    fn passes(&self, read: &impl Needs) -> bool {
+        self.judge.as_ref().is_none_or(|judge| judge.passes_unseen(read))
+    }
+
+    /// The record of `key`. The outer `None`: consensus must answer.
+    #[inline(always)]
+    pub fn get(&self, key: &[u8]) -> Option<Option<&'a Record>> {
+        self.passes(&Need::get(key)).then(|| self.view.get(key))
+    }
+
+    /// `request` is a short read. `None`: consensus must answer.
+    pub fn answer(&self, request: &Request, leader: Option<&Leader>) -> Option<Reply> {
+        let listed_owner = self.judge.as_ref().and_then(Judge::listed_owner);
+        let permit = self.passes(request).then_some(Permit { view: self.view, read: request, listed_owner })?;
+        Some(super::answer(&permit, leader.cloned()))
+    }
+}

@@ -1,0 +1,93 @@
+//! The sentences for the errors of the store. Reads and writes share them. Pure.
+
+use raftkv_api::{Error, ErrorCode, Outcome, RoutineResult};
+use raftkv_base::limits::{
+    LEASES_MAX, NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
+};
+use raftkv_base::mebibytes;
+use raftkv_kv::{RevisionError, RoutineError, TransactionError};
+use raftkv_wire::{Quotes, key_text};
+
+pub fn of_routine(result: Result<RoutineResult, RoutineError>) -> Result<Outcome, Error> {
+    result.map(|result| Outcome::Routine(Box::new(result))).map_err(routine_error)
+}
+
+pub fn routine_error(error: RoutineError) -> Error {
+    let beyond = |code, verb, limit: usize| {
+        let limit = mebibytes(limit as u64);
+        Error::new(
+            code,
+            format!("the command would {verb} more than {limit}, which is the limit; nothing was changed; split it"),
+        )
+    };
+    match error {
+        RoutineError::Transaction(refusal) => of_refusal(&refusal),
+        RoutineError::Revision(error) => revision_error(error),
+        RoutineError::Refused(sentence) => Error::new(ErrorCode::BadArguments, String::from_utf8_lossy(&sentence)),
+        RoutineError::ScriptLimit { counted, limit } => Error::new(
+            ErrorCode::TooManyKeys,
+            format!("the script has more than {limit} {counted}, which is the limit; nothing was changed; split it"),
+        ),
+        RoutineError::ReadsTooMuch => beyond(ErrorCode::ResultTooLarge, "read", ROUTINE_ANSWER_BYTES_MAX),
+        RoutineError::StoresTooMuch => beyond(ErrorCode::TransactionTooLarge, "store", ROUTINE_STORED_BYTES_MAX),
+    }
+}
+
+pub fn of_refusal(refusal: &TransactionError) -> Error {
+    let (code, what, way_out) = match refusal {
+        TransactionError::NotANumber { key, value_start } => {
+            let (key, value) = (key_text(key, Quotes::IfNeeded), key_text(value_start, Quotes::Always));
+            let more = if value_start.len() > NUMBER_BYTES_MAX { "..." } else { "" };
+            let what = format!("the key {key} has the value {value}{more}, which is no whole number of 64 bits");
+            (ErrorCode::NotANumber, what, "store a number there, or delete the key")
+        }
+        TransactionError::Overflow { key, number, amount } => {
+            let (key, least, most) = (key_text(key, Quotes::IfNeeded), i64::MIN, i64::MAX);
+            let what =
+                format!("the key {key} has the value {number}, and adding {amount} leaves the range {least} to {most}");
+            (ErrorCode::Overflow, what, "add less, or reset the counter")
+        }
+        TransactionError::TooManyKeys => {
+            let what = format!("the command would touch more than {TRANSACTION_KEYS_MAX} keys, which is the limit");
+            (ErrorCode::TooManyKeys, what, "use fewer keys at once, or several smaller ranges")
+        }
+        TransactionError::ReadsTooMuch => {
+            let what = format!(
+                "the transaction would read more than {TRANSACTION_ANSWER_BYTES_MAX} bytes, which is the limit"
+            );
+            (ErrorCode::ResultTooLarge, what, "read the keys outside the transaction, at one revision")
+        }
+        TransactionError::ReplacesTooMuch => {
+            let limit = mebibytes(TRANSACTION_REPLACED_BYTES_MAX as u64);
+            let what = format!(
+                "the command would compare, copy, replace or delete more than {limit} of values, which is the limit"
+            );
+            (ErrorCode::TransactionTooLarge, what, "use fewer keys at once")
+        }
+        TransactionError::LeaseExpired(id) => {
+            (ErrorCode::LeaseExpired, format!("lease {id} has ended, or never existed"), "ask for a new lease")
+        }
+        TransactionError::QuotaExceeded { prefix, quota } => {
+            let bounds = [(quota.bytes, "bytes"), (quota.keys, "keys")].into_iter().filter(|(most, _)| *most > 0);
+            let bounds: Vec<String> = bounds.map(|(most, unit)| format!("{most} {unit}")).collect();
+            let prefix = key_text(prefix, Quotes::Always);
+            let what = format!("the keys with the prefix {prefix} would pass their quota of {}", bounds.join(" and "));
+            (ErrorCode::QuotaExceeded, what, "delete keys there, or raise the quota")
+        }
+        TransactionError::TooManyLeases => {
+            let what =
+                format!("the cluster has {LEASES_MAX} leases, which is the limit, or this user has its share of them");
+            (ErrorCode::TooManyLeases, what, "let keys share a lease, or give each key a time to live")
+        }
+    };
+    Error::new(code, format!("{what}; nothing was changed; {way_out}"))
+}
+
+pub fn revision_error(error: RevisionError) -> Error {
+    let code = match error {
+        RevisionError::Compacted { .. } | RevisionError::ChangesCompacted { .. } => ErrorCode::RevisionCompacted,
+        RevisionError::Future { .. } => ErrorCode::RevisionFuture,
+    };
+    Error::new(code, error.to_string())
+}

@@ -1,0 +1,459 @@
+//! The applied state, which other threads may read while this node holds a lease.
+//!
+//! Consensus is the only writer. It holds the lock while it applies a bounded slice of committed entries. A reader
+//! holds the lock for one bounded batch or page. So neither waits long for the other.
+//!
+//! Consensus also publishes the end of the lease, as a time on the node's clock. Before this time, no other node can be
+//! elected. Consensus publishes the time after it has applied the entries of a turn, and before any message of this
+//! turn leaves the thread. It publishes a time only if the node holds a lease, has applied the first entry of its term,
+//! is sound, and is not stopping.
+//!
+//! The net thread and the threads of embedded clients read by lease in these steps:
+//!
+//! ```text
+//! 1. take the request
+//! 2. load the published end of the lease
+//! 3. take the lock, and read
+//! 4. sample the clock
+//! 5. load the published end of the lease again
+//! ```
+//!
+//! The reader sees the state at the moment of step 3, since consensus changes nothing while a reader holds the lock. At
+//! that moment, this was the newest state of the cluster if the clock sample is before both ends:
+//!
+//! - The first load is needed because this node may lose its lead and win it again during the read. The second load
+//!   then returns the end of a new lease, but the value may be older than that lease.
+//! - The second load is needed because a node can lose its lead before the lease ends. It withdraws the published end
+//!   before its vote can help another node.
+//!
+//! The time between step 5 and the answer does not matter. But the clock must be sampled after the lock was taken.
+//! After an earlier sample, the process could stall for longer than any lease, and then read an old state.
+//!
+//! The lock gives all the memory ordering that this needs. A reader that holds it sees all earlier changes of the
+//! writer, and its later steps can't move before it. So the clock sample and the second load are never older than the
+//! value.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{MappedRwLockReadGuard, Mutex};
+use raftkv_api::access::{AccessMode, Caller, Needs};
+use raftkv_api::{ContinuousBackup, Error, Leader, Record, Reply, Request};
+use raftkv_auth::Access;
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::{Moment, Revision, Term};
+use raftkv_kv::{Store, View};
+
+use super::redis::SharedRedis;
+use super::sharded_lock::{ShardKey, ShardedLock, WriteGuard};
+use super::{CallerView, Permit};
+
+/// The state and the published end of the lease. Consensus and all readers share it.
+#[derive(Debug, Default)]
+pub struct Served {
+    state: ShardedLock<AppliedState>,
+    /// The end of the lease in nanoseconds, or 0 if only consensus may answer reads.
+    until: AtomicU64,
+    /// The node's current term. Each answer of etcd's gateway names it.
+    term: AtomicU64,
+    /// The applied feature level.
+    level: AtomicU32,
+    /// The node refuses new requests, because it is about to stop.
+    is_stopping: AtomicBool,
+    /// The state is complete, and not known to be wrong. It may lag.
+    is_sound: AtomicBool,
+    /// The time in nanoseconds since which this node knows no leader, or 0.
+    leaderless_since: AtomicU64,
+    /// The time of the last poll of a continuous backup, and its lag then.
+    backup_lag: Mutex<Option<(Moment, Duration)>>,
+    /// See [`Access::changes`] and [`Access::mode`].
+    access_changes: AtomicU64,
+    access_mode: AtomicU32,
+    pub access_counters: AccessCounters,
+    pub users_state: super::users::PublishedUsersState,
+    /// The node has applied the log as far as it was at the start.
+    has_caught_up: AtomicBool,
+    pub redis: SharedRedis,
+    pub read_samples: super::ReadSamples,
+    pub watched_sets: super::WatchedSets,
+    pub conditions: super::NodeConditions,
+    pub refusals: super::RefusalCounts,
+}
+
+/// Only consensus writes them.
+#[derive(Debug, Default)]
+pub struct AccessCounters {
+    pub logins: AtomicU64,
+    /// The requests that a trial has let pass, although they lack a right.
+    pub trial_refusals: AtomicU64,
+}
+
+impl AccessCounters {
+    pub fn count_login(&self) {
+        self.logins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the new count.
+    pub fn count_trial_refusal(&self) -> u64 {
+        self.trial_refusals.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct AppliedState {
+    pub store: Store,
+    /// This node's id and address. Answers name it as the leader, because only a leader holds a lease.
+    pub me: Option<Leader>,
+}
+
+/// A value that was read, but may be out of date. [`Served::confirm`] decides whether it can be used.
+#[derive(Debug)]
+#[must_use]
+pub struct Unconfirmed<T> {
+    read: T,
+    /// The end of the lease that was published before the read.
+    until: Moment,
+}
+
+impl Served {
+    pub fn publish_backup_lag(&self, now: Moment, lag: Duration) {
+        *self.backup_lag.lock() = Some((now, lag));
+    }
+
+    /// `None`: no continuous backup has polled this node since its start.
+    pub fn continuous_backup(&self, now: Moment) -> Option<ContinuousBackup> {
+        let (polled, lag) = (*self.backup_lag.lock())?;
+        Some(ContinuousBackup::new(now.since(polled), lag.saturating_add(now.since(polled))))
+    }
+
+    // ---- consensus -------------------------------------------------------------------------------------------
+
+    /// Locks the state for changes. Only consensus may call this. Readers wait until it drops the guard or calls
+    /// [`WriteGuard::let_readers_in`].
+    pub fn write(&self) -> WriteGuard<'_, AppliedState> {
+        self.state.write()
+    }
+
+    /// Publishes the end of the lease. `None` withdraws it, so that only consensus may answer reads.
+    pub fn publish(&self, until: Option<Moment>) {
+        let until = until.unwrap_or(Moment::ZERO).0;
+        if self.until.load(Ordering::Relaxed) != until {
+            self.until.store(until, Ordering::Release);
+        }
+    }
+
+    pub fn publish_term(&self, term: Term) {
+        if self.term() != term {
+            self.term.store(term.0, Ordering::Relaxed);
+        }
+    }
+
+    pub fn publish_level(&self, level: u32) {
+        if self.level() != level {
+            self.level.store(level, Ordering::Relaxed);
+        }
+    }
+
+    pub fn publish_access(&self, access: &Access) {
+        self.access_mode.store(access.mode() as u32, Ordering::Relaxed);
+        self.access_changes.store(access.changes(), Ordering::Release);
+    }
+
+    pub fn publish_soundness(&self, is_sound: bool) {
+        if self.is_sound.load(Ordering::Relaxed) != is_sound {
+            self.is_sound.store(is_sound, Ordering::Relaxed);
+        }
+    }
+
+    pub fn publish_catching_up(&self) {
+        self.has_caught_up.store(true, Ordering::Release);
+    }
+
+    pub fn publish_leaderless(&self, since: Option<Moment>) {
+        if self.leaderless_since() != since {
+            self.leaderless_since.store(since.unwrap_or(Moment::ZERO).0, Ordering::Relaxed);
+        }
+    }
+
+    /// The inbox of a reader orders this store before the answers of the turn.
+    pub fn publish_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    // ---- readers ---------------------------------------------------------------------------------------------
+
+    /// A lock of its own for one more thread that reads much.
+    pub fn add_reader(&self) -> ShardKey {
+        self.state.add_shard()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub fn leaderless_since(&self) -> Option<Moment> {
+        Some(Moment(self.leaderless_since.load(Ordering::Relaxed))).filter(|since| *since != Moment::ZERO)
+    }
+
+    /// `None`: the state is incomplete, wrong or unsettled.
+    fn sound_store(&self) -> Option<MappedRwLockReadGuard<'_, Store>> {
+        Some(self.store()).filter(|store| store.is_settled() && self.is_sound.load(Ordering::Relaxed))
+    }
+
+    /// Calls `read` if `caller` meets `needs`. For a reader that knows which revision it needs, or needs none. `read` must look only
+    /// at what `needs` names. `None`: the state is incomplete, wrong or unsettled.
+    pub fn read_sound<T>(
+        &self,
+        caller: Caller,
+        needs: &(impl Needs + ?Sized),
+        read: impl FnOnce(View<'_>) -> T,
+    ) -> Option<Result<T, Error>> {
+        let store = self.sound_store()?;
+        Some(Permit::new(store.view(), caller, needs).map(|permit| read(permit.view())))
+    }
+
+    /// By the rules that this node has applied. It takes no lock while the cluster has never had a user.
+    pub fn allows(&self, caller: Caller, request: &Request) -> bool {
+        self.access_changes() == 0 || self.enforce(caller, request).is_ok()
+    }
+
+    /// By the rules that this node has applied.
+    pub fn enforce(&self, caller: Caller, needs: &impl Needs) -> Result<(), Error> {
+        self.store().view().judge(caller).enforce(needs)
+    }
+
+    /// See [`raftkv_auth::Judge::passes_unseen`].
+    pub fn passes_unseen(&self, caller: Caller, needs: &impl Needs) -> bool {
+        self.store().view().judge(caller).passes_unseen(needs)
+    }
+
+    /// Like [`Served::passes_unseen`]. It takes no lock while the cluster has never had a user.
+    pub fn may_read_unseen(&self, caller: Caller, request: &Request) -> bool {
+        self.access_changes() == 0 || self.passes_unseen(caller, request)
+    }
+
+    /// The revision of the state in [`Served::read_sound`].
+    pub fn sound_revision(&self) -> Option<Revision> {
+        self.sound_store().map(|store| store.view().revision())
+    }
+
+    /// The applied users and roles, for finding the user of a certificate or a token. They may lag.
+    pub fn access(&self) -> MappedRwLockReadGuard<'_, Access> {
+        MappedRwLockReadGuard::map(self.state.read(), |state| state.store.view().access())
+    }
+
+    /// 0: the cluster has never had a user, as far as this node knows.
+    #[inline]
+    pub fn access_changes(&self) -> u64 {
+        self.access_changes.load(Ordering::Acquire)
+    }
+
+    pub fn access_mode(&self) -> AccessMode {
+        AccessMode::ALL[self.access_mode.load(Ordering::Relaxed) as usize]
+    }
+
+    pub fn term(&self) -> Term {
+        Term(self.term.load(Ordering::Relaxed))
+    }
+
+    /// All members can read this feature level.
+    pub fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Served::level`], but the newest level while this node may have missed a rise. A flush that is planned for an older level
+    /// would ignore Redis's databases and prefix.
+    pub fn level_at_most(&self) -> u32 {
+        if self.has_caught_up.load(Ordering::Acquire) { self.level() } else { PEER_PROTOCOL_LEVEL }
+    }
+
+    pub fn store(&self) -> MappedRwLockReadGuard<'_, Store> {
+        MappedRwLockReadGuard::map(self.state.read(), |state| &state.store)
+    }
+
+    /// The published end of the lease, or zero.
+    pub fn until(&self) -> Moment {
+        Moment(self.until.load(Ordering::Acquire))
+    }
+
+    /// Runs `read` under the lock, if a lease is published. Consensus waits meanwhile, so `read` must be short.
+    pub fn read<T>(&self, caller: Caller, read: impl FnOnce(&CallerView<'_>) -> Option<T>) -> Option<Unconfirmed<T>> {
+        let until = self.published()?;
+        let state = Some(self.state.read()).filter(|state| state.store.is_settled())?;
+        Some(Unconfirmed { read: read(&CallerView::new(state.store.view(), caller, state.me.as_ref()))?, until })
+    }
+
+    /// Runs `read` under the lock, for reads that consensus has confirmed at `revision`. `None`: the state has since become
+    /// incomplete, wrong or unsettled.
+    pub fn read_confirmed<T>(
+        &self,
+        caller: Caller,
+        revision: Revision,
+        read: impl FnOnce(&CallerView<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let store = self.sound_store().filter(|store| store.view().revision() >= revision)?;
+        read(&CallerView::new(store.view(), caller, None))
+    }
+
+    /// The published end of the lease, if there is one.
+    fn published(&self) -> Option<Moment> {
+        Some(self.until()).filter(|until| *until != Moment::ZERO)
+    }
+
+    /// Returns the value if it was up to date when it was read. `now` must be sampled after the lock was taken.
+    pub fn confirm<T>(&self, read: Unconfirmed<T>, now: Moment) -> Option<T> {
+        (now < read.until.min(self.until())).then_some(read.read)
+    }
+
+    /// Executes and confirms one read, for an embedded client. `None`: it is no short read, or the node holds no lease.
+    pub fn answer(&self, request: &Request, clock: fn() -> Moment) -> Option<Reply> {
+        if !request.describe().is_short_read() {
+            return None;
+        }
+        let reply = self.read(Caller::NODE, |view| view.answer(request, view.leader))?;
+        self.confirm(reply, clock())
+    }
+
+    /// Passes the record of `key` to `read`, without a copy. Returns `None` without calling `read` if the node holds no
+    /// lease.
+    ///
+    /// Consensus waits while `read` runs. So `read` must be quick, and must never wait for this node.
+    ///
+    /// The clock is sampled under the lock, while the processor fetches the record from memory. This makes embedded
+    /// reads 1.03 to 1.05 times as fast.
+    pub fn read_value<T>(
+        &self,
+        key: &[u8],
+        clock: fn() -> Moment,
+        read: impl FnOnce(Option<&Record>) -> T,
+    ) -> Option<T> {
+        let until = self.published()?;
+        let state = Some(self.state.read()).filter(|state| state.store.is_settled())?;
+        let sought = state.store.view().seek(key);
+        sought.prefetch();
+        let confirmed = self.confirm(Unconfirmed { read: sought, until }, clock());
+        confirmed.map(|sought| read(sought.found()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use raftkv_api::{Command, ErrorCode, Operation, Outcome};
+    use raftkv_base::Revision;
+    use raftkv_kv::StoreBuilder;
+    use smallvec::smallvec;
+
+    use super::*;
+
+    fn get() -> Request {
+        Request::Get { key: "k".into(), revision: None }
+    }
+
+    fn served() -> Served {
+        let served = Served::default();
+        let operations = smallvec![Operation::Put { key: "k".into(), value: "v".into() }];
+        served.write().store.apply(&Command { operations, ..Command::default() });
+        served
+    }
+
+    fn read(served: &Served) -> Option<Unconfirmed<Reply>> {
+        served.read(Caller::ANONYMOUS, |view| view.answer(&get(), None))
+    }
+
+    fn value(reply: &Reply) -> &[u8] {
+        let Ok(Outcome::Value { found: Some(found), .. }) = &reply.result else { panic!("{reply:?}") };
+        &found.value
+    }
+
+    #[test]
+    fn a_read_is_answered_only_before_the_published_time() {
+        let served = served();
+        assert!(read(&served).is_none(), "no lease was published");
+        served.publish(Some(Moment(100)));
+        let reply = served.confirm(read(&served).unwrap(), Moment(99));
+        assert_eq!(value(&reply.unwrap()), b"v");
+        assert_eq!(served.confirm(read(&served).unwrap(), Moment(100)), None);
+    }
+
+    #[test]
+    fn what_was_read_before_the_lease_was_taken_back_is_not_answered() {
+        let served = served();
+        served.publish(Some(Moment(100)));
+        let value = read(&served).unwrap();
+        served.publish(None);
+        assert_eq!(served.confirm(value, Moment(50)), None);
+    }
+
+    #[test]
+    fn what_was_read_under_a_lease_that_is_over_is_not_answered_under_the_next() {
+        let served = served();
+        served.publish(Some(Moment(100)));
+        let old = [read(&served).unwrap(), read(&served).unwrap()];
+        served.publish(None);
+        served.publish(Some(Moment(200)));
+        let [told, not_told] = old;
+        assert!(served.confirm(told, Moment(99)).is_some(), "the first lease covers it");
+        assert_eq!(served.confirm(not_told, Moment(100)), None);
+    }
+
+    #[test]
+    fn a_value_is_told_only_before_the_published_time_and_while_that_stands() {
+        thread_local! {
+            static TAKEN_BACK: Arc<Served> = Arc::new(served());
+        }
+        let value =
+            |served: &Served, clock| served.read_value(b"k", clock, |found| found.map(|found| found.value().to_vec()));
+        let served = TAKEN_BACK.with(Arc::clone);
+        assert_eq!(value(&served, || Moment(1)), None, "no lease was published");
+        served.publish(Some(Moment(100)));
+        assert_eq!(value(&served, || Moment(99)), Some(Some(b"v".to_vec())));
+        assert_eq!(served.read_value(b"absent", || Moment(99), |found| found.is_some()), Some(false));
+        assert_eq!(value(&served, || Moment(100)), None);
+        let taken_back_meanwhile = || {
+            TAKEN_BACK.with(|served| served.publish(None));
+            Moment(99)
+        };
+        assert_eq!(value(&served, taken_back_meanwhile), None);
+    }
+
+    /// A client of the cluster that was backed up may ask for a revision that has another meaning there.
+    #[test]
+    fn a_read_by_lease_tells_nothing_as_of_a_revision_from_before_a_restore() {
+        let served = served();
+        let mut builder = StoreBuilder::new(Revision(100)).readable_from(Revision(100));
+        builder.push(served.store().view().get(b"k").expect("it was put").parts()).expect("it is the first record");
+        served.write().store = builder.finish();
+        served.publish(Some(Moment(100)));
+        let ask = |revision| {
+            let request = Request::Get { key: "k".into(), revision: Some(revision) };
+            served.answer(&request, || Moment(99)).expect("there is a lease")
+        };
+        assert_eq!(value(&ask(Revision(100))), b"v");
+        let refused = ask(Revision(99)).result.expect_err("the value has not changed since, but nobody knows that");
+        assert_eq!(refused.code, ErrorCode::RevisionCompacted);
+    }
+
+    #[test]
+    fn only_what_is_soon_read_is_read_here() {
+        let served = served();
+        served.publish(Some(Moment(100)));
+        let list = |limit| Request::List { prefix: "".into(), after: None, limit, revision: None };
+        assert!(served.answer(&list(10), || Moment(99)).is_some());
+        for request in [
+            list(0),
+            list(1 << 20),
+            Request::Status,
+            Request::Scrub,
+            Request::Latency,
+            Request::Snapshot { at_least: raftkv_base::LogIndex::ZERO },
+            Request::Image { prefix: "".into() },
+            Request::ImageChunk { image: 1, chunk: 1 },
+            Request::Storage,
+            Request::Report,
+        ] {
+            assert!(served.answer(&request, || Moment(99)).is_none(), "{request:?}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Tells the loops of clients whether this node may call a credential unknown. Only consensus writes it. Pure.
+//!
+//! Clients give up for good after "wrong password" or "log in". So a node that may lack a user answers `no_leader` instead.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use raftkv_api::access::AccessMode;
+use raftkv_api::{Answer, Error, ErrorCode};
+
+use super::Served;
+
+/// How well a node knows the cluster's users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UsersState {
+    /// The node replays its log, or waits for its data. The leader may answer its reads, so they prove nothing about its own state.
+    Incomplete,
+    /// The node has caught up, but can't reach a leader now.
+    Unconfirmable,
+    /// After a confirmed read, the node has each acknowledged change.
+    Confirmable,
+}
+
+#[derive(Debug, Default)]
+pub struct PublishedUsersState(AtomicU8);
+
+impl PublishedUsersState {
+    /// The inbox of a reader orders this store before the answers of the turn.
+    pub fn set(&self, state: UsersState) {
+        if self.get() != state {
+            self.0.store(state as u8, Ordering::Relaxed);
+        }
+    }
+
+    fn get(&self) -> UsersState {
+        use UsersState::*;
+        [Incomplete, Unconfirmable, Confirmable][usize::from(self.0.load(Ordering::Relaxed))]
+    }
+}
+
+pub fn may_lack_users() -> Error {
+    let message =
+        "this node may lack the latest users, so it can't check the login yet; try again, or ask another node";
+    Error::new(ErrorCode::NoLeader, message)
+}
+
+/// Succeeds if the node has each change of the users that was acknowledged before the read with this `answer`.
+pub fn check_users_confirmed(served: &Served, answer: Answer) -> Result<(), Error> {
+    match answer {
+        Err(error) if error.code != ErrorCode::LoginRequired => Err(error),
+        // The leader has refused the read, by rules that this node lacks.
+        Err(_) if served.access_mode() != AccessMode::On => Err(may_lack_users()),
+        _ if served.users_state.get() == UsersState::Incomplete => Err(may_lack_users()),
+        _ => Ok(()),
+    }
+}
+
+/// The verified certificate of a client for which the node has found no user.
+#[derive(Clone)]
+pub struct UnmatchedCertificate {
+    common_name: String,
+    served: Arc<Served>,
+}
+
+impl UnmatchedCertificate {
+    pub fn new(common_name: String, served: &Arc<Served>) -> UnmatchedCertificate {
+        UnmatchedCertificate { common_name, served: Arc::clone(served) }
+    }
+
+    /// The error that replaces `login_required`, unless the certificate certainly has no user. Consensus catches up before it
+    /// refuses such a client, if it can.
+    pub fn doubt(&self) -> Option<Error> {
+        let is_certain = self.served.users_state.get() == UsersState::Confirmable
+            && self.served.access_mode() == AccessMode::On
+            && !self.served.access().has_user(&self.common_name);
+        let message = "this node may lack the latest users, and has found none for the certificate; try again, ask another node, \
+                       or log in";
+        (!is_certain).then(|| Error::new(ErrorCode::NoLeader, message))
+    }
+
+    pub fn revise(&self, error: &mut Error) {
+        if error.code == ErrorCode::LoginRequired
+            && let Some(doubt) = self.doubt()
+        {
+            *error = doubt;
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The frame in which a node tells a peer its numbers of Redis's subscribers. The crate `redis` counts them.
+//!
+//! ```text
+//! report  | is the first one, one byte | list of: base, is a pattern (one byte), name, subscribers |
+//! ```
+
+use bytes::Bytes;
+use raftkv_api::packing::{Pack, Unpacker};
+
+/// The memory of a topic without its texts.
+pub const TOPIC_OVERHEAD_BYTES: usize = 128;
+
+/// A report has one page of changes, and one page of the list of all topics.
+pub const PAGE_BYTES_MAX: usize = 1024 * 1024;
+
+const REPORT_TOPICS_MAX: usize = 2 * PAGE_BYTES_MAX / TOPIC_OVERHEAD_BYTES;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Channel,
+    Pattern,
+}
+
+/// A channel or a pattern below a base.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Topic {
+    pub base: Bytes,
+    pub kind: Kind,
+    pub name: Bytes,
+}
+
+impl Topic {
+    pub fn bytes(&self) -> usize {
+        self.base.len() + self.name.len() + TOPIC_OVERHEAD_BYTES
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CountReport {
+    /// The receiver forgets the sender's earlier reports.
+    pub is_first: bool,
+    pub counts: Vec<(Topic, u32)>,
+}
+
+impl CountReport {
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        out.tag(self.is_first.into()).list(&self.counts, |out, (Topic { base, kind, name }, count)| {
+            out.sized(base).tag((*kind == Kind::Pattern).into()).sized(name).number((*count).into())
+        });
+        out.into()
+    }
+
+    pub fn decode(code: &[u8]) -> Option<CountReport> {
+        let mut from = Unpacker(code);
+        let is_first = from.flag()?;
+        let counts = from.list(REPORT_TOPICS_MAX, |from| {
+            let base = from.bytes()?;
+            let kind = if from.flag()? { Kind::Pattern } else { Kind::Channel };
+            Some((Topic { base, kind, name: from.bytes()? }, from.number()?.try_into().ok()?))
+        })?;
+        from.end(CountReport { is_first, counts })
+    }
+}
