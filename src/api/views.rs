@@ -11,11 +11,14 @@ use bytes::Bytes;
 use raftkv_base::{InstanceId, LeaseId, LogIndex, NodeId, Revision, SessionId};
 
 pub use crate::ErrorCodeView;
-use crate::access::{Identity, Secret};
+use crate::access::{Credentials, Identity, Secret};
+use crate::redis::ScriptCall;
 use crate::{
     Action, ActionResult, ChangePage, Comparison, Error, Expected, Found, IfNotLeading, ImageChunk, KeyRange, Latency,
-    LeaseCommand, LeaseResult, Lifetime, LogPage, MemberChange, MemberList, Operation, Outcome, Report, RoutineResult,
-    Scan, ScanContent, ScanPage, SlowList, Status, StoredData, TimeLeft, Timeline, TransactionResult, Written,
+    LeaseCommand, LeaseResult, Lifetime, LogPage, LogPoll, MemberChange, MemberList, MemberQuestion, Operation,
+    Outcome, Report, Request, Routine, RoutineResult, Scan, ScanContent, ScanPage, SlowCommand, SlowList, Status,
+    StoredData, TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult, WatchPoll, WatchSetCall, WriteId,
+    WriteRun, Written,
 };
 
 /// Defines a view with the listed variants, and the method `view`. The first form borrows the fields, and the second
@@ -52,6 +55,46 @@ macro_rules! view {
             }
         }
     };
+}
+
+view! {
+    &'a Request => RequestView<'a> {
+        Write(operation: Operation),
+        Writes(operations: Vec<Operation>),
+        Get { key: Bytes, revision: Option<Revision> },
+        List { prefix: Bytes, after: Option<Bytes>, limit: usize, revision: Option<Revision> },
+        Status,
+        Scrub,
+        Latency,
+        Snapshot { at_least: LogIndex },
+        Image { prefix: Bytes },
+        ImageChunk { image: u64, chunk: u32 },
+        Storage,
+        Report,
+        Slow(command: SlowCommand),
+        Trace(command: TraceCommand),
+        ChangeMembers { change: MemberChange, force: bool },
+        Members,
+        Transfer { to: Option<NodeId> },
+        GetAt { key: Bytes, revision: Revision },
+        Scan { scan: Scan, revision: Option<Revision> },
+        Transaction(transaction: Transaction),
+        OpenSession,
+        Once { id: WriteId, write: Request },
+        Lease(command: LeaseCommand),
+        LeaseTimeLeft(lease: LeaseId),
+        KeyTimeLeft(key: Bytes),
+        Changes(poll: WatchPoll),
+        WatchSet(call: WatchSetCall),
+        Routine(routine: Routine),
+        Run(run: WriteRun),
+        Login(credentials: Credentials),
+        HashPassword(password: Secret),
+        Script(call: Arc<ScriptCall>),
+        WholeImage,
+        Log(poll: LogPoll),
+        OfMember { node: NodeId, question: MemberQuestion },
+    }
 }
 
 view! {

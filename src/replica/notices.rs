@@ -1,7 +1,5 @@
 //! Finds the notices for the subscribers of Redis's channels at this node. A node without subscribers takes none of these steps.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{Moment, Revision};
@@ -9,8 +7,10 @@ use raftkv_kv::View;
 use raftkv_redis::{Notice, switch_messages};
 use raftkv_shared::events::ToNet;
 
-use super::writes::apply::AppliedEntry;
-use super::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::state_machine::apply::AppliedEntry;
 
 /// An entry with more changes, such as a large flush, would stall this thread.
 const ENTRY_CHANGES_MAX: usize = 32 * 1024;
@@ -34,49 +34,42 @@ fn changes_of_keys(view: View<'_>, before: Revision, deletion: &'static str) -> 
     if notices.len() > ENTRY_CHANGES_MAX { vec![Notice::GapInKeys] } else { notices }
 }
 
-impl Replica {
-    /// `view` is the state after the entry, and `before` the revision before it.
-    pub(super) fn notice_entry(
-        &self,
-        view: View<'_>,
-        before: Revision,
-        applied: &mut AppliedEntry,
-        effects: &mut Effects,
-    ) {
-        if self.served.redis.wants_keys() && view.revision() > before {
-            send(changes_of_keys(view, before, if applied.is_expiry { "expired" } else { "del" }), effects);
-        }
-        if self.served.redis.wants_messages() || self.served.redis.wants_keys() {
-            let messages = applied.messages.drain(..).map(|(channel, message)| Notice::Message { channel, message });
-            send(messages.collect(), effects);
-        }
+/// `view` is the state after the entry, and `before` the revision before it.
+pub fn notify_of_entry(
+    state: &StateMachine,
+    view: View<'_>,
+    before: Revision,
+    applied: &mut AppliedEntry,
+    effects: &mut Effects,
+) {
+    if state.served().redis.wants_keys() && view.revision() > before {
+        send(changes_of_keys(view, before, if applied.is_expiry { "expired" } else { "del" }), effects);
     }
-
-    pub fn notice_gap(&self, effects: &mut Effects) {
-        if self.served.redis.has_subscribers() {
-            send(vec![Notice::Gap], effects);
-        }
+    if state.served().redis.wants_messages() || state.served().redis.wants_keys() {
+        let messages = applied.messages.drain(..).map(|(channel, message)| Notice::Message { channel, message });
+        send(messages.collect(), effects);
     }
+}
 
-    pub(super) fn tend_subscribers(&self, now: Moment, effects: &mut Effects) {
-        if self.served.redis.begin_round(now) {
-            effects.net.push(ToNet::ExchangeCounts);
-        }
-        // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
-        if self.leaderless_since.is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX) {
-            self.notice_gap(effects);
-        }
+pub fn notify_of_gap(state: &StateMachine, effects: &mut Effects) {
+    if state.served().redis.has_subscribers() {
+        send(vec![Notice::Gap], effects);
     }
+}
 
-    /// A leader is known, which may be another one.
-    pub(super) fn notice_leader(&mut self, effects: &mut Effects) {
-        let Some(leader) = self.leader() else { return };
-        let old = self.master_address.replace(Arc::clone(&leader.address));
-        if let Some(old) = old.filter(|old| *old != leader.address && self.served.redis.has_subscribers()) {
-            send(
-                switch_messages(&self.cluster_name, &old, &leader.address).into_iter().map(Notice::Leader).collect(),
-                effects,
-            );
-        }
+pub fn tick_subscribers(cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+    if state.served().redis.begin_round(now) {
+        effects.net.push(ToNet::ExchangeCounts);
+    }
+    // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
+    if cluster.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX) {
+        notify_of_gap(state, effects);
+    }
+}
+
+/// Tells the clients of Redis's Sentinel that the leader has moved from the address `old` to `new`.
+pub fn notify_of_leader(state: &StateMachine, cluster_name: &str, old: &str, new: &str, effects: &mut Effects) {
+    if state.served().redis.has_subscribers() {
+        send(switch_messages(cluster_name, old, new).into_iter().map(Notice::Leader).collect(), effects);
     }
 }

@@ -16,12 +16,17 @@ use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Persist, Recovered};
 use raftkv_shared::events::{ConnectionId, FromNet, Origin};
 use raftkv_shared::reads::Served;
 
-use super::{Effects, Replica, ReplicaConfig};
+use super::{Effects, Recipient, Replica, ReplicaConfig};
 
 pub const CLIENT: ConnectionId = ConnectionId { slot: 0, generation: 0 };
 
 pub fn node(id: u32) -> NodeId {
     NodeId::new(id).unwrap()
+}
+
+/// The recipient of a request on the connection [`CLIENT`].
+pub fn client(sequence: u64) -> Recipient {
+    Recipient::Client(Origin::single(CLIENT, sequence), IfNotLeading::Forward)
 }
 
 pub fn instance(id: u32) -> InstanceId {
@@ -30,7 +35,7 @@ pub fn instance(id: u32) -> InstanceId {
 
 pub fn put_entry(index: u64, term: u64, value_bytes: usize) -> Entry {
     let commands = vec![Operation::Put { key: "k".into(), value: vec![0; value_bytes].into() }.into()];
-    let data = raftkv_wire::encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
+    let data = raftkv_api::protobuf::encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
     entry(index, term, EntryKind::Commands, data)
 }
 

@@ -13,7 +13,7 @@ impl Command {
             Request::Writes(operations) => Command { operations: operations.into(), ..CommandKind::List.into() },
             Request::Transaction(transaction) => CommandKind::Transaction(transaction).into(),
             Request::Routine(routine) => CommandKind::Routine(routine).into(),
-            // `Replica::prepare_commands` sets the id.
+            // `Proposer::prepare` sets the id.
             Request::OpenSession => CommandKind::OpenSession { after: SessionId(0) }.into(),
             Request::Lease(command) => CommandKind::Lease { command, after: SessionId(0) }.into(),
             Request::Once { id, write } => Command {

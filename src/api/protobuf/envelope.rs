@@ -18,7 +18,7 @@ use super::generated::command::Kind;
 use super::{convert, fast, generated as proto, leases, routines, transactions};
 use crate as api;
 use crate::access::Caller;
-use crate::{Command, CommandKind, EntryTimes, Envelope, Operation, SimpleWrite, WriteRun};
+use crate::{Command, CommandKind, EntryTimes, Envelope, Operation, SimpleWrite};
 
 /// A command of an entry, as a node applies it.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,13 +34,6 @@ pub struct LoggedEnvelope<'a> {
     pub cluster_time_ms: u64,
     pub commands: Vec<LoggedCommand<'a>>,
     pub date_ms: u64,
-}
-
-/// Consecutive commands of a new envelope.
-#[derive(Clone, Copy, Debug)]
-pub enum EnvelopePart<'a> {
-    Commands(&'a [Command]),
-    Run(&'a WriteRun),
 }
 
 impl LoggedCommand<'_> {
@@ -68,36 +61,33 @@ impl From<Command> for LoggedCommand<'_> {
 
 pub fn encode_envelope(envelope: &Envelope) -> Bytes {
     let Envelope { version, cluster_time_ms, ref commands, date_ms } = *envelope;
-    encode_parts(version, EntryTimes { cluster_time_ms, date_ms }, [EnvelopePart::Commands(commands)].into_iter())
+    let bytes_max = commands.iter().map(encoded_bytes_max).sum();
+    encode_envelope_with(version, EntryTimes { cluster_time_ms, date_ms }, bytes_max, |data| {
+        commands.iter().for_each(|command| append_command(command, data))
+    })
 }
 
-/// `version` must be high enough for all `parts`.
-pub fn encode_parts<'a>(
+/// Encodes an envelope around the commands that `append_commands` adds, in `bytes_max` at most. `version` must be high enough
+/// for all commands.
+pub fn encode_envelope_with(
     version: u32,
     times: EntryTimes,
-    parts: impl Iterator<Item = EnvelopePart<'a>> + Clone,
+    bytes_max: usize,
+    append_commands: impl FnOnce(&mut Vec<u8>),
 ) -> Bytes {
     const HEAD_BYTES_MAX: usize = 28;
-    let bytes_max = |part| match part {
-        EnvelopePart::Commands(commands) => commands.iter().map(encoded_bytes_max).sum(),
-        EnvelopePart::Run(run) => run.encoded().len(),
-    };
-    let mut data = Vec::with_capacity(HEAD_BYTES_MAX + parts.clone().map(bytes_max).sum::<usize>());
+    let mut data = Vec::with_capacity(HEAD_BYTES_MAX + bytes_max);
     Append(&mut data).number(1, version.into());
     Append(&mut data).number(2, times.cluster_time_ms);
-    for part in parts {
-        match part {
-            EnvelopePart::Commands(commands) => commands.iter().for_each(|command| append_command(command, &mut data)),
-            EnvelopePart::Run(run) => data.extend_from_slice(run.encoded()),
-        }
-    }
+    append_commands(&mut data);
     Append(&mut data).number(4, times.date_ms);
     // The budget of the log counts only the length of an entry.
     let is_tight = data.capacity() - data.len() <= HEAD_BYTES_MAX + data.len() / 8;
     if is_tight { data.into() } else { Bytes::copy_from_slice(&data) }
 }
 
-fn encoded_bytes_max(command: &Command) -> usize {
+/// The most bytes that [`append_command`] adds.
+pub fn encoded_bytes_max(command: &Command) -> usize {
     const TAG_AND_LENGTH_BYTES_MAX: usize = 5;
     if fast::is_frequent(command) { command.length() + TAG_AND_LENGTH_BYTES_MAX } else { command.cost_bytes() }
 }

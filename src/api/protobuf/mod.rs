@@ -7,7 +7,7 @@
 //! | the answer to a request | `client.rs` | PUT, DELETE, GET, simple transactions | [`encode_reply`] | [`take_reply`] |
 //! | a text command of the original program | `legacy.rs` | | | [`take_request`] |
 //! | the answer to a text command | `legacy.rs` | | [`encode_reply`] | |
-//! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_parts`] | [`read_envelope`] |
+//! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_envelope_with`] | [`read_envelope`] |
 //! | a simple request or command, without a copy | `fast/simple.rs` | all | [`append_simple`] | [`simple_request`] |
 //! | a run of writes or its results, within a frame | `runs.rs` | | | |
 //! | a routine or its result, within these | `routines.rs` | | | |
@@ -77,8 +77,8 @@ mod watches;
 
 pub use client::{ClientRequest, Style, encode_reply, encode_request, take_reply, take_request};
 pub use envelope::{
-    EnvelopePart, LoggedCommand, LoggedEnvelope, append_command, decode_envelope, encode_envelope, encode_parts,
-    read_commands, read_envelope, try_each_command, version_of_envelope,
+    LoggedCommand, LoggedEnvelope, append_command, decode_envelope, encode_envelope, encode_envelope_with,
+    encoded_bytes_max, read_commands, read_envelope, try_each_command, version_of_envelope,
 };
 pub use fast::simple::{append_simple, encode_simple_read, simple_request};
 pub use frame::{BadFrame, FRAME_HEADER_BYTES, SMALL_FRAME_BYTES, take_frame};

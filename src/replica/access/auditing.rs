@@ -1,91 +1,119 @@
 //! Finds the events for the audit log. `raftkv_shared::audit` lists them. A node without an audit log takes none of these steps.
 
 use std::borrow::Cow;
+use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 
 use bytes::Bytes;
 use raftkv_api::access::{AccessChange, Caller, Identity, LeaseUse, Needs, Right};
 use raftkv_api::protobuf::{LoggedCommand, read_envelope, version_of_envelope};
-use raftkv_api::{Envelope, Error, ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, Reply, Request};
+use raftkv_api::{Envelope, Error, ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, Reply};
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, Revision};
 use raftkv_kv::{CommandResult, View};
 use raftkv_shared::audit::{AuditEvent, AuditScope, Detail, EventTime};
-use raftkv_shared::events::{Origin, Requester, ToNet, is_shared_poll};
+use raftkv_shared::events::{ConnectionId, Origin, Requester, ToNet, is_shared_poll};
 
-use super::AccessControl;
-use crate::requests::in_progress::Waiter;
-use crate::{Effects, Replica};
+use crate::access::AccessSettings;
+use crate::effects::{Effects, Recipient};
+use crate::route::MembersRoute;
+use crate::state_machine::StateMachine;
 
-/// For each command of an entry that has a result: the events that it causes if it succeeds.
-pub struct AuditedCommands(Vec<Vec<AuditEvent>>);
+/// The number of connections that the node remembers for the audit log.
+const LOG_READERS_MAX: usize = 16;
 
-fn of_client(event: &'static str, origin: Option<Origin>, user: Option<&str>) -> AuditEvent {
-    let address = origin.map(|origin| origin.requester.address()).filter(|address| !address.is_unspecified());
-    AuditEvent::new(event, user).with_some("address", address.map(|address| address.to_string()))
+#[derive(Debug, Default)]
+pub struct Auditor {
+    scope: AuditScope,
+    /// The file has the lines up to this entry.
+    audited_last: LogIndex,
+    last_at_start: LogIndex,
+    /// Events of this turn that are not in the effects yet.
+    events: Vec<AuditEvent>,
+    /// The unanswered probes of `raftkv status`, whose refusals the audit log leaves out.
+    open_probes: BTreeSet<Origin>,
+    /// The last connections that have read the log. The audit log names each of them once.
+    log_readers: VecDeque<ConnectionId>,
 }
 
-/// Parentheses mark the callers that are no users. A user with such a name appears in quotes, so that it can't pose as one of them.
-pub(super) fn audited_name(caller: Caller, name: &str) -> Cow<'_, str> {
-    let is_user = caller != Caller::RESCUE && caller != Caller::NODE;
-    if is_user && name.starts_with(['(', '"']) { format!("\"{name}\"").into() } else { name.into() }
-}
-
-impl AccessControl {
-    pub(super) fn is_audited(&self) -> bool {
-        self.settings.audit != AuditScope::Nothing
+impl Auditor {
+    pub fn new(last_at_start: LogIndex) -> Auditor {
+        Auditor { last_at_start, ..Auditor::default() }
     }
 
-    /// The file has the lines up to this entry. After a restore, it may name entries of the former log.
-    fn audited_last(&self) -> LogIndex {
-        self.settings.audited_last.min(self.last_at_start)
+    pub fn configure(&mut self, settings: &AccessSettings) {
+        self.scope = settings.audit;
+        // After a restore, the file may name entries of the former log.
+        self.audited_last = settings.audited_last.min(self.last_at_start);
+    }
+
+    pub fn ignore_refusal_of(&mut self, probe: Origin) {
+        self.open_probes.insert(probe);
+    }
+
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.scope != AuditScope::Nothing
     }
 
     /// `date_ms` is 0 if the entry has no date.
-    fn event_of_entry(&self, event: &'static str, user: Option<&str>, index: LogIndex, date_ms: u64) -> AuditEvent {
+    fn event_of_entry(
+        &self,
+        state: &StateMachine,
+        event: &'static str,
+        user: Option<&str>,
+        index: LogIndex,
+        date_ms: u64,
+    ) -> AuditEvent {
         let is_late = index <= self.last_at_start;
         let time = match date_ms {
             1.. => EventTime::UnixMs(date_ms),
-            0 if is_late || self.replay.as_ref().is_some_and(|replay| replay.has_missed(index)) => EventTime::Unknown,
+            0 if is_late || state.has_missed(index) => EventTime::Unknown,
             0 => EventTime::Now,
         };
         let event = AuditEvent { time, ..AuditEvent::new(event, user) };
         event.with("index", index.0).with_some("applied", is_late.then_some("after a restart"))
     }
 
-    pub(super) fn audit_login(&mut self, waiter: Waiter, named: Option<&str>, result: &Result<Identity, Error>) {
-        if self.is_audited() {
+    pub fn on_login(&mut self, recipient: Recipient, named: Option<&str>, result: &Result<Identity, Error>) {
+        if self.is_on() {
             let user = match result {
                 Ok(identity) => Some(audited_name(identity.caller, &identity.user)),
                 Err(_) => named.map(|name| audited_name(Caller::FAILED, name)),
             };
             let outcome = result.as_ref().map_or_else(|error| error.code.as_str(), |_| "ok");
-            self.events.push(of_client("login", waiter.origin(), user.as_deref()).with("result", outcome));
+            self.events.push(of_client("login", recipient.origin(), user.as_deref()).with("result", outcome));
         }
     }
 
-    pub(super) fn audit_refusal(&mut self, event: &'static str, origin: Origin, user: Option<&str>, refusal: &Error) {
-        if self.is_audited() {
+    pub fn on_refusal(&mut self, event: &'static str, origin: Origin, user: Option<&str>, refusal: &Error) {
+        if self.is_on() {
             let event = of_client(event, Some(origin), user);
             self.events.push(event.with("code", refusal.code.as_str()).with("reason", &refusal.message[..]));
         }
     }
 
-    pub fn audit_members(&self, index: LogIndex, members: &Members, events: &mut Vec<AuditEvent>) {
-        if self.is_audited() && index > self.audited_last() {
+    pub fn on_members_applied(
+        &self,
+        state: &StateMachine,
+        index: LogIndex,
+        members: &Members,
+        events: &mut Vec<AuditEvent>,
+    ) {
+        if self.is_on() && index > self.audited_last {
             let members = members.all().map(|member| format!("{}={}", member.id, member.address)).collect();
-            events.push(self.event_of_entry("members", None, index, 0).with("members", Detail::Texts(members)));
+            events.push(self.event_of_entry(state, "members", None, index, 0).with("members", Detail::Texts(members)));
         }
     }
 
     /// `view` is the state before `entry`, which still has a user that removes itself.
     #[inline]
-    pub fn audited_commands(&self, view: View<'_>, entry: &Entry) -> Option<AuditedCommands> {
-        let is_wanted = match self.settings.audit {
+    pub fn audited_commands(&self, state: &StateMachine, view: View<'_>, entry: &Entry) -> Option<AuditedCommands> {
+        let is_wanted = match self.scope {
             AuditScope::Nothing => false,
             AuditScope::Access => Envelope::changes_access(version_of_envelope(&entry.data)),
             AuditScope::AccessAndWrites => true,
         };
-        if !is_wanted || entry.kind != EntryKind::Commands || entry.index <= self.audited_last() {
+        if !is_wanted || entry.kind != EntryKind::Commands || entry.index <= self.audited_last {
             return None;
         }
         let (mut user, mut audited) = (None, Vec::new());
@@ -94,13 +122,107 @@ impl AccessControl {
             if let Some(caller) = command.named_caller() {
                 user = view.access().rights_of(caller).map(|rights| audited_name(caller, &rights.user));
             } else {
-                let new = |event| self.event_of_entry(event, user.as_deref(), entry.index, envelope.date_ms);
+                let new = |event| self.event_of_entry(state, event, user.as_deref(), entry.index, envelope.date_ms);
                 audited.push(events_of(&command, &new));
             }
         }
         Some(AuditedCommands(audited))
     }
+
+    fn on_request(
+        &mut self,
+        state: &StateMachine,
+        event: &'static str,
+        recipient: Recipient,
+        describe: impl FnOnce(AuditEvent) -> AuditEvent,
+    ) {
+        if self.is_on() {
+            let event = describe(of_client(event, recipient.origin(), user_of(state, recipient.caller()).as_deref()));
+            self.events.push(event);
+        }
+    }
+
+    pub fn on_certificate(&mut self, state: &StateMachine, requester: Requester) {
+        if self.is_on() {
+            let event = AuditEvent::new("login", user_of(state, requester.caller).as_deref());
+            let event = event.with("address", requester.address().to_string()).with("result", "ok");
+            self.events.push(event.with("by", "certificate"));
+        }
+    }
+
+    pub fn on_image(&mut self, state: &StateMachine, recipient: Recipient, prefix: &Bytes) {
+        self.on_request(state, "backup", recipient, |event| event.with("prefix", Bytes::copy_from_slice(prefix)));
+    }
+
+    pub fn on_members_request(&mut self, state: &StateMachine, recipient: Recipient, route: MembersRoute<'_>) {
+        match route {
+            MembersRoute::Change { change, .. } => self.on_request(state, "change_members", recipient, |event| {
+                let (kind, node) = change.kind_and_node();
+                event
+                    .with("change", kind)
+                    .with("member", u64::from(node.get()))
+                    .with_some("member_address", change.address())
+            }),
+            MembersRoute::Transfer { to } => self.on_request(state, "transfer", recipient, |event| {
+                event.with_some("member", to.map(|node| u64::from(node.get())))
+            }),
+            MembersRoute::List => {}
+        }
+    }
+
+    /// Completes the events of a turn. A refusal is logged by the node of its client, whichever node has decided.
+    #[inline]
+    pub fn end_turn(&mut self, state: &StateMachine, effects: &mut Effects) {
+        if self.is_on() {
+            self.find_refusals(state, &effects.net);
+            effects.audit.append(&mut self.events);
+        }
+    }
+
+    fn find_refusals(&mut self, state: &StateMachine, events: &[ToNet]) {
+        use ErrorCode::{LoginRequired, PermissionDenied, QuotaExceeded};
+        for event in events {
+            let ToNet::Reply { origin, reply: Reply { result, .. }, .. } = event else { continue };
+            if self.open_probes.remove(origin) {
+                continue;
+            }
+            let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
+            for error in results.iter().filter_map(|result| result.as_ref().err()) {
+                // Each watcher of a refused shared poll asks again by itself.
+                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) && !is_shared_poll(origin) {
+                    let user = user_of(state, origin.requester.caller);
+                    self.on_refusal("refusal", *origin, user.as_deref(), error);
+                }
+            }
+        }
+    }
+
+    pub fn on_log_poll(&mut self, state: &StateMachine, recipient: Recipient, after: LogIndex) {
+        let readers = &mut self.log_readers;
+        let Some(origin) = recipient.origin().filter(|origin| !readers.contains(&origin.connection)) else { return };
+        readers.truncate(LOG_READERS_MAX - 1);
+        readers.push_front(origin.connection);
+        self.on_request(state, "backup", recipient, |event| event.with("log_after", after.0));
+    }
 }
+
+fn user_of(state: &StateMachine, caller: Caller) -> Option<String> {
+    state.served().access().rights_of(caller).map(|rights| audited_name(caller, &rights.user).into_owned())
+}
+
+fn of_client(event: &'static str, origin: Option<Origin>, user: Option<&str>) -> AuditEvent {
+    let address = origin.map(|origin| origin.requester.address()).filter(|address| !address.is_unspecified());
+    AuditEvent::new(event, user).with_some("address", address.map(|address| address.to_string()))
+}
+
+/// Parentheses mark the callers that are no users. A user with such a name appears in quotes, so that it can't pose as one of them.
+pub fn audited_name(caller: Caller, name: &str) -> Cow<'_, str> {
+    let is_user = caller != Caller::RESCUE && caller != Caller::NODE;
+    if is_user && name.starts_with(['(', '"']) { format!("\"{name}\"").into() } else { name.into() }
+}
+
+/// For each command of an entry that has a result: the events that it causes if it succeeds.
+pub struct AuditedCommands(Vec<Vec<AuditEvent>>);
 
 impl AuditedCommands {
     pub fn report(self, results: &[CommandResult], events: &mut Vec<AuditEvent>) {
@@ -191,76 +313,4 @@ fn event_of_change(change: &AccessChange, new: &dyn Fn(&'static str) -> AuditEve
         SetRedisPrefix(prefix) => new("set_redis_prefix").with("prefix", prefix.clone()),
         SetSigningKey(_) => return None,
     })
-}
-
-impl Replica {
-    fn user_of(&self, caller: Caller) -> Option<String> {
-        self.served.access().rights_of(caller).map(|rights| audited_name(caller, &rights.user).into_owned())
-    }
-
-    fn audit_request(&mut self, event: &'static str, waiter: Waiter, describe: impl FnOnce(AuditEvent) -> AuditEvent) {
-        if self.access.is_audited() {
-            let event = describe(of_client(event, waiter.origin(), self.user_of(waiter.caller()).as_deref()));
-            self.access.events.push(event);
-        }
-    }
-
-    pub fn audit_certificate(&mut self, requester: Requester) {
-        if self.access.is_audited() {
-            let event = AuditEvent::new("login", self.user_of(requester.caller).as_deref());
-            let event = event.with("address", requester.address().to_string()).with("result", "ok");
-            self.access.events.push(event.with("by", "certificate"));
-        }
-    }
-
-    pub fn audit_image(&mut self, waiter: Waiter, prefix: &Bytes) {
-        self.audit_request("backup", waiter, |event| event.with("prefix", Bytes::copy_from_slice(prefix)));
-    }
-
-    pub fn audit_log_reader(&mut self, waiter: Waiter, after: LogIndex) {
-        self.audit_request("backup", waiter, |event| event.with("log_after", after.0));
-    }
-
-    pub(super) fn audit_members_request(&mut self, waiter: Waiter, request: &Request) {
-        match request {
-            Request::ChangeMembers { change, .. } => self.audit_request("change_members", waiter, |event| {
-                let (kind, node) = change.kind_and_node();
-                event
-                    .with("change", kind)
-                    .with("member", u64::from(node.get()))
-                    .with_some("member_address", change.address())
-            }),
-            Request::Transfer { to } => self.audit_request("transfer", waiter, |event| {
-                event.with_some("member", to.map(|node| u64::from(node.get())))
-            }),
-            _ => {}
-        }
-    }
-
-    /// Completes the events of a turn. A refusal is logged by the node of its client, whichever node has decided.
-    #[inline]
-    pub fn finish_audit(&mut self, effects: &mut Effects) {
-        if self.access.is_audited() {
-            self.audit_refusals(&effects.net);
-            effects.audit.append(&mut self.access.events);
-        }
-    }
-
-    fn audit_refusals(&mut self, events: &[ToNet]) {
-        use ErrorCode::{LoginRequired, PermissionDenied, QuotaExceeded};
-        for event in events {
-            let ToNet::Reply { origin, reply: Reply { result, .. }, .. } = event else { continue };
-            if self.access.open_probes.remove(origin) {
-                continue;
-            }
-            let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
-            for error in results.iter().filter_map(|result| result.as_ref().err()) {
-                // Each watcher of a refused shared poll asks again by itself.
-                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) && !is_shared_poll(origin) {
-                    let user = self.user_of(origin.requester.caller);
-                    self.access.audit_refusal("refusal", *origin, user.as_deref(), error);
-                }
-            }
-        }
-    }
 }

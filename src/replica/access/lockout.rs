@@ -8,16 +8,19 @@ use raftkv_api::{Error, ErrorCode};
 use raftkv_auth::{ROOT, may_lock_out};
 use raftkv_base::LogIndex;
 
-use crate::Replica;
-use crate::requests::in_progress::Waiter;
+use crate::access::AccessSettings;
+use crate::cluster::ClusterState;
+use crate::effects::Recipient;
+use crate::state_machine::StateMachine;
+use crate::writes::proposer::Proposer;
 
 /// Most such changes that wait to be applied. Further ones get `busy`.
 const UNAPPLIED_MAX: usize = 1024;
 
 #[derive(Debug)]
-pub(super) struct UnappliedChange {
+struct UnappliedChange {
     change: AccessChange,
-    waiter: Waiter,
+    recipient: Recipient,
     /// No later entry holds the change. `None`: it may not be in the log yet.
     index_max: Option<LogIndex>,
 }
@@ -42,29 +45,46 @@ fn not_applied_yet() -> Error {
     Error::new(ErrorCode::Busy, "the leader has not applied the earlier changes of users yet; try again in a moment")
 }
 
-impl Replica {
+#[derive(Debug, Default)]
+pub struct LockoutCheck {
+    certifies_peers: bool,
+    unapplied: Vec<UnappliedChange>,
+}
+
+impl LockoutCheck {
+    pub fn new(settings: &AccessSettings) -> LockoutCheck {
+        LockoutCheck { certifies_peers: settings.certifies_peers, unapplied: Vec::new() }
+    }
+
     /// The caller admits `change` if this succeeds. The program of an embedded cluster needs no login.
-    pub(super) fn check_lockout(&mut self, waiter: Waiter, change: &AccessChange) -> Result<(), Error> {
-        if !(may_lock_out(change) || gives_root_a_secret(change)) || waiter.caller() == Caller::NODE {
+    pub fn check(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        proposer: &Proposer,
+        recipient: Recipient,
+        change: &AccessChange,
+    ) -> Result<(), Error> {
+        if !(may_lock_out(change) || gives_root_a_secret(change)) || recipient.caller() == Caller::NODE {
             return Ok(());
         }
-        self.forget_applied_changes();
-        if !self.has_applied_own_entry() || self.access.unapplied.len() >= UNAPPLIED_MAX {
+        self.forget_applied_changes(cluster, state, proposer);
+        if !state.has_applied_own_entry(cluster) || self.unapplied.len() >= UNAPPLIED_MAX {
             return Err(not_applied_yet());
         }
-        if self.locks_out(waiter.caller(), &[change]) {
+        if self.locks_out(state, recipient.caller(), &[change]) {
             return Err(refusal_of(change));
         }
-        let together: Vec<_> = self.access.unapplied.iter().map(|earlier| &earlier.change).chain([change]).collect();
-        if self.locks_out(waiter.caller(), &together) {
+        let together: Vec<_> = self.unapplied.iter().map(|earlier| &earlier.change).chain([change]).collect();
+        if self.locks_out(state, recipient.caller(), &together) {
             return Err(not_applied_yet());
         }
-        self.access.unapplied.push(UnappliedChange { change: change.clone(), waiter, index_max: None });
+        self.unapplied.push(UnappliedChange { change: change.clone(), recipient, index_max: None });
         Ok(())
     }
 
-    fn locks_out(&self, caller: Caller, changes: &[&AccessChange]) -> bool {
-        let access = self.served.access();
+    fn locks_out(&self, state: &StateMachine, caller: Caller, changes: &[&AccessChange]) -> bool {
+        let access = state.served().access();
         if !access.has_root() || access.keeps_root_login(caller, changes) {
             return false;
         }
@@ -73,19 +93,19 @@ impl Replica {
                 || changes.iter().any(|change| matches!(change, AccessChange::SetMode(_)));
         }
         // With TLS, root may have nothing but a certificate from the beginning.
-        let expects_login = self.access.settings.certifies_peers
-            || self.access.unapplied.iter().any(|earlier| gives_root_a_secret(&earlier.change));
+        let expects_login =
+            self.certifies_peers || self.unapplied.iter().any(|earlier| gives_root_a_secret(&earlier.change));
         changes.contains(&&AccessChange::SetMode(AccessMode::On)) && !expects_login
     }
 
-    pub(super) fn forget_applied_changes(&mut self) {
-        if self.access.unapplied.is_empty() {
+    pub fn forget_applied_changes(&mut self, cluster: &ClusterState, state: &StateMachine, proposer: &Proposer) {
+        if self.unapplied.is_empty() {
             return;
         }
-        let last = self.raft.view().last;
-        self.access.unapplied.retain_mut(|earlier| {
-            let is_admitted = self.admitted.writes.iter().any(|(_, waiter, _)| *waiter == earlier.waiter);
-            is_admitted || last.min(*earlier.index_max.get_or_insert(last)) > self.applied
+        let last = cluster.raft().view().last;
+        self.unapplied.retain_mut(|earlier| {
+            let is_admitted = proposer.has_write_of(earlier.recipient);
+            is_admitted || last.min(*earlier.index_max.get_or_insert(last)) > state.applied()
         });
     }
 }

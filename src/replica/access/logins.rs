@@ -6,24 +6,27 @@
 //! `no_leader`, and the client tries again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftkv_api::access::{AccessMode, Caller, Credentials, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Outcome, Reply};
-use raftkv_auth::logins::{Attempt, JobResult, Verdict};
-use raftkv_auth::{ROOT, secrets};
-use raftkv_base::{Moment, Role};
-use raftkv_shared::reads::UsersState;
+use raftkv_auth::logins::{Attempt, JobResult, Logins, Verdict};
+use raftkv_auth::{Access, ROOT, secrets};
+use raftkv_base::Moment;
 
-use crate::requests::in_progress::Waiter;
-use crate::requests::reply;
-use crate::{Effects, Replica};
+use crate::access::AccessSettings;
+use crate::access::auditing::Auditor;
+use crate::cluster::ClusterState;
+use crate::cluster::availability::no_leader_reply;
+use crate::effects::{Effects, Recipient};
+use crate::state_machine::StateMachine;
 
 /// Redis's clients send this name if their program gives only a password.
 const DEFAULT_USER: &str = "default";
 
 #[derive(Debug)]
-pub(super) struct LoginWaiter {
-    waiter: Waiter,
+struct PendingLogin {
+    recipient: Recipient,
     /// The name that the client has sent, if a user has it. Any other name may be a password in the wrong field.
     user: Option<String>,
     rules: Rules,
@@ -45,150 +48,212 @@ fn is_logout(Credentials { user, secret, .. }: &Credentials) -> bool {
     user.is_empty() && secret.expose().is_empty()
 }
 
-impl Replica {
-    pub fn can_confirm_login(&self) -> bool {
-        let view = self.raft.view();
-        let has_link = view.role == Role::Leader || view.leader.is_some_and(|leader| !self.has_no_link(leader));
-        has_link
-            && !self.awaits_data()
-            && !self.lacks_snapshot()
-            && self.raft.diverged().is_none()
-            && self.why_no_member().is_none()
+#[derive(Debug)]
+pub struct Authenticator {
+    logins: Logins<PendingLogin>,
+    /// A copy from the applied state.
+    mode: AccessMode,
+    request_timeout: Duration,
+}
+
+impl Authenticator {
+    pub fn new(request_timeout: Duration) -> Authenticator {
+        Authenticator { logins: Logins::new(Secret::default(), None), mode: AccessMode::Off, request_timeout }
     }
 
-    pub(super) fn publish_users_state(&self) {
-        let state = if self.access.is_replaying() || self.awaits_data() || self.raft.diverged().is_some() {
-            UsersState::Incomplete
-        } else if self.can_confirm_login() {
-            UsersState::Confirmable
-        } else {
-            UsersState::Unconfirmable
-        };
-        self.served.users_state.set(state);
+    pub fn configure(&mut self, settings: &AccessSettings) {
+        self.logins = Logins::new(settings.secret.clone(), settings.rescue_password.as_ref());
     }
 
-    /// The result of a login without effect. It has no caller, but names the user that the connection has by its certificate.
-    fn identity_without_login(&self, caller: Caller) -> Identity {
-        let access = self.served.access();
-        let certified = access.rights_of(caller).and_then(|rights| access.identify_certificate(&rights.user));
-        let user = certified.filter(|identity| identity.caller == caller).map(|identity| identity.user);
-        Identity { user: user.unwrap_or_default(), ..Identity::default() }
+    pub fn has_rescue(&self) -> bool {
+        self.logins.has_rescue()
     }
 
-    /// This node's state may lack the user. The client must not conclude that it has no home.
+    pub fn on_rules_changed(&mut self, access: &Access) {
+        self.mode = access.mode();
+        self.logins.retain(|caller| access.rights_of(caller).is_some());
+    }
+
+    pub fn tick(&mut self, now: Moment) {
+        self.logins.tick(now);
+    }
+
+    /// Logs in by rules that may be out of date. `None`: the reply follows after the check of the password.
     pub fn log_in_unconfirmed(
         &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        auditor: &mut Auditor,
         now: Moment,
-        waiter: Waiter,
+        recipient: Recipient,
         credentials: &Credentials,
-        effects: &mut Effects,
-    ) {
-        if self.access.mode == AccessMode::Off && !self.knows_user_of(credentials) && !is_logout(credentials) {
-            return reply::answer(waiter, self.no_leader(now), &mut effects.net);
+    ) -> Option<Reply> {
+        // This node's state may lack the user. The client must not conclude that it has no home.
+        if self.mode == AccessMode::Off && !knows_user_of(state, credentials) && !is_logout(credentials) {
+            return Some(no_leader_reply(cluster, now));
         }
-        self.log_in_by(Rules::Unconfirmed, now, waiter, credentials, effects);
+        self.begin_login(
+            cluster,
+            state,
+            auditor,
+            now,
+            PendingLogin { recipient, user: None, rules: Rules::Unconfirmed },
+            credentials,
+        )
     }
 
-    fn knows_user_of(&self, Credentials { user, secret, .. }: &Credentials) -> bool {
-        let access = self.served.access();
-        access.has_user(user) || access.identify_token(secret.expose()).is_some()
-    }
-
-    pub fn log_in(&mut self, now: Moment, waiter: Waiter, credentials: &Credentials, effects: &mut Effects) {
-        self.log_in_by(Rules::Confirmed, now, waiter, credentials, effects);
-    }
-
-    fn log_in_by(
+    /// Logs in after a confirmed read. `None`: the reply follows after the check of the password.
+    pub fn log_in(
         &mut self,
-        rules: Rules,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        auditor: &mut Auditor,
         now: Moment,
-        waiter: Waiter,
+        recipient: Recipient,
         credentials: &Credentials,
-        effects: &mut Effects,
-    ) {
+    ) -> Option<Reply> {
+        self.begin_login(
+            cluster,
+            state,
+            auditor,
+            now,
+            PendingLogin { recipient, user: None, rules: Rules::Confirmed },
+            credentials,
+        )
+    }
+
+    fn begin_login(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        auditor: &mut Auditor,
+        now: Moment,
+        mut login: PendingLogin,
+        credentials: &Credentials,
+    ) -> Option<Reply> {
         let Credentials { user, secret, .. } = credentials;
-        if is_logout(credentials) || (self.access.mode == AccessMode::Off && !self.knows_user_of(credentials)) {
-            let result = Ok(Outcome::LoggedIn(Arc::new(self.identity_without_login(waiter.caller()))));
-            return reply::answer(waiter, Reply { result, leader: self.leader() }, &mut effects.net);
+        if is_logout(credentials) || (self.mode == AccessMode::Off && !knows_user_of(state, credentials)) {
+            let result = Ok(Outcome::LoggedIn(Arc::new(identity_without_login(state, login.recipient.caller()))));
+            return Some(cluster.reply(result));
         }
-        let access = self.served.access();
-        let login = LoginWaiter { waiter, user: (access.has_user(user) || user == ROOT).then(|| user.clone()), rules };
+        let access = state.served().access();
+        login.user = (access.has_user(user) || user == ROOT).then(|| user.clone());
         if user.is_empty() || secrets::token_digest(secret.expose()).is_some() {
             let fits = |identity: &Identity| ["", DEFAULT_USER, &identity.user].contains(&user.as_str());
             let identity = access.identify_token(secret.expose()).filter(fits);
             drop(access);
-            return self.answer_login(login, identity.ok_or_else(wrong), effects);
+            return Some(finish_login(cluster, state, auditor, login, identity.ok_or_else(wrong)));
         }
-        let address = waiter.origin().expect("a login is never forwarded").requester.address();
+        let address = login.recipient.origin().expect("a login is never forwarded").requester.address();
         let attempt =
             Attempt { address, user: user.clone(), password: secret.clone(), stored: access.password_of(user) };
         drop(access);
-        self.access.logins.add(now, attempt, login, now + self.request_timeout);
+        self.logins.add(now, attempt, login, now + self.request_timeout);
+        None
     }
 
-    pub fn hash_password(&mut self, now: Moment, waiter: Waiter, password: Secret) {
-        let login = LoginWaiter { waiter, user: None, rules: Rules::Confirmed };
-        self.access.logins.add_new_password(password, login, now + self.request_timeout);
+    pub fn hash_password(&mut self, now: Moment, recipient: Recipient, password: Secret) {
+        let login = PendingLogin { recipient, user: None, rules: Rules::Confirmed };
+        self.logins.add_new_password(password, login, now + self.request_timeout);
     }
 
     pub fn on_password_result(&mut self, result: JobResult) {
-        self.access.logins.on_result(result);
+        self.logins.on_result(result);
     }
 
     #[inline]
-    pub fn answer_logins(&mut self, now: Moment, effects: &mut Effects) {
-        if !self.access.logins.is_idle() {
-            self.pass_on_logins(now, effects);
+    pub fn end_turn(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        auditor: &mut Auditor,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if !self.logins.is_idle() {
+            self.pass_on(cluster, state, auditor, now, effects);
         }
     }
 
-    fn pass_on_logins(&mut self, now: Moment, effects: &mut Effects) {
-        if let Some(job) = self.access.logins.take_job(now) {
+    fn pass_on(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        auditor: &mut Auditor,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if let Some(job) = self.logins.take_job(now) {
             effects.password_job = Some(job);
         }
-        for (login, verdict) in self.access.logins.take_answers() {
+        for (login, verdict) in self.logins.take_answers() {
             let result = match verdict {
-                Verdict::Right(caller) => self.served.access().identity_of(caller).ok_or_else(|| {
+                Verdict::Right(caller) => state.served().access().identity_of(caller).ok_or_else(|| {
                     Error::new(ErrorCode::Busy, "the user has changed during the check of its password; try again")
                 }),
                 Verdict::Wrong => Err(wrong()),
                 Verdict::Busy => {
-                    self.served.refusals.count(CapacityLimit::Logins);
+                    state.served().refusals.count(CapacityLimit::Logins);
                     let message =
                         "too many passwords wait for their check, so this one was not checked; try again in a moment";
                     Err(Error::new(ErrorCode::Busy, message))
                 }
                 Verdict::Hashed(hash) => {
-                    let reply = Reply { result: Ok(Outcome::Hashed(hash)), leader: self.leader() };
-                    reply::answer(login.waiter, reply, &mut effects.net);
+                    let reply = cluster.reply(Ok(Outcome::Hashed(hash)));
+                    effects.reply(login.recipient, reply);
                     continue;
                 }
             };
-            self.answer_login(login, result, effects);
+            effects.reply(login.recipient, finish_login(cluster, state, auditor, login, result));
         }
     }
 
-    pub fn give_up_logins(&mut self, now: Moment, effects: &mut Effects) {
-        self.access.logins.give_up();
-        self.pass_on_logins(now, effects);
+    pub fn give_up(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        auditor: &mut Auditor,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        self.logins.give_up();
+        self.pass_on(cluster, state, auditor, now, effects);
     }
+}
 
-    fn answer_login(&mut self, login: LoginWaiter, result: Result<Identity, Error>, effects: &mut Effects) {
-        if result.is_ok() {
-            self.served.access_counters.count_login();
-        }
-        let result = match result {
-            Err(error) if error.code == ErrorCode::LoginFailed && login.rules == Rules::Unconfirmed => {
-                let message = format!(
-                    "node {} can't confirm this login yet, because it may lack the latest users; try again, or ask another node",
-                    self.id
-                );
-                Err(Error::new(ErrorCode::NoLeader, message))
-            }
-            result => result,
-        };
-        self.access.audit_login(login.waiter, login.user.as_deref(), &result);
-        let result = result.map(|identity| Outcome::LoggedIn(Arc::new(identity)));
-        reply::answer(login.waiter, Reply { result, leader: self.leader() }, &mut effects.net);
+/// The result of a login without effect. It has no caller, but names the user that the connection has by its certificate.
+fn identity_without_login(state: &StateMachine, caller: Caller) -> Identity {
+    let access = state.served().access();
+    let certified = access.rights_of(caller).and_then(|rights| access.identify_certificate(&rights.user));
+    let user = certified.filter(|identity| identity.caller == caller).map(|identity| identity.user);
+    Identity { user: user.unwrap_or_default(), ..Identity::default() }
+}
+
+fn knows_user_of(state: &StateMachine, Credentials { user, secret, .. }: &Credentials) -> bool {
+    let access = state.served().access();
+    access.has_user(user) || access.identify_token(secret.expose()).is_some()
+}
+
+fn finish_login(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    auditor: &mut Auditor,
+    login: PendingLogin,
+    result: Result<Identity, Error>,
+) -> Reply {
+    if result.is_ok() {
+        state.served().access_counters.count_login();
     }
+    let result = match result {
+        Err(error) if error.code == ErrorCode::LoginFailed && login.rules == Rules::Unconfirmed => {
+            let message = format!(
+                "node {} can't confirm this login yet, because it may lack the latest users; try again, or ask another node",
+                cluster.id()
+            );
+            Err(Error::new(ErrorCode::NoLeader, message))
+        }
+        result => result,
+    };
+    auditor.on_login(login.recipient, login.user.as_deref(), &result);
+    cluster.reply(result.map(|identity| Outcome::LoggedIn(Arc::new(identity))))
 }

@@ -74,7 +74,7 @@ pub fn retire_removed(before: &Members, next: &mut Members) {
 
 /// `Ok(None)`: the member has this address already.
 pub fn moved(members: &Members, id: NodeId, address: &Arc<str>, vacated: &[NodeId]) -> Result<Option<Members>, String> {
-    let known = members.get(id).ok_or_else(|| stranger(members, id))?;
+    let known = members.get(id).ok_or_else(|| unknown_member(members, id))?;
     if known.address == *address {
         return Ok(None);
     }
@@ -154,7 +154,7 @@ fn with_learner(
 }
 
 fn remove(members: &Members, id: NodeId) -> Result<Members, String> {
-    members.get(id).ok_or_else(|| stranger(members, id))?;
+    members.get(id).ok_or_else(|| unknown_member(members, id))?;
     check_last_voter(members, id)?;
     let mut next = members.clone();
     forget(&mut next, id);
@@ -176,7 +176,7 @@ fn replace(
     }
     if members.get(old).is_none() {
         let is_done = members.voters.iter().any(|voter| voter.id == new);
-        return if is_done { Ok(None) } else { Err(stranger(members, old)) };
+        return if is_done { Ok(None) } else { Err(unknown_member(members, old)) };
     }
     if !members.voters.iter().any(|voter| voter.id == old) {
         return Err(format!("node {old} is a learner, which nobody has to replace; run raftkv member remove {old}"));
@@ -210,7 +210,7 @@ fn promote(members: &Members, id: NodeId) -> Result<Option<Members>, String> {
     if members.voters.iter().any(|voter| voter.id == id) {
         return Ok(None);
     }
-    let learner = members.get(id).ok_or_else(|| stranger(members, id))?;
+    let learner = members.get(id).ok_or_else(|| unknown_member(members, id))?;
     if learner.instance.is_none() {
         return Err(format!(
             "the cluster has not reached node {id} at {} yet, so its votes could not count; start the node first",
@@ -225,7 +225,7 @@ fn promote(members: &Members, id: NodeId) -> Result<Option<Members>, String> {
 }
 
 fn demote(members: &Members, id: NodeId) -> Result<Option<Members>, String> {
-    members.get(id).ok_or_else(|| stranger(members, id))?;
+    members.get(id).ok_or_else(|| unknown_member(members, id))?;
     check_last_voter(members, id)?;
     let mut next = members.clone();
     next.joining.retain(|joining| joining.id != id);
@@ -265,7 +265,7 @@ fn check_address(members: &Members, id: NodeId, address: &str, vacated: &[NodeId
     }
 }
 
-fn stranger(members: &Members, id: NodeId) -> String {
+fn unknown_member(members: &Members, id: NodeId) -> String {
     let mut ids: Vec<NodeId> = members.all().map(|member| member.id).collect();
     ids.sort_unstable();
     ids.dedup();

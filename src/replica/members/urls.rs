@@ -9,46 +9,54 @@ use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::limits::{ETCD_LEVEL, KEY_BYTES_MAX};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
-use crate::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
 
 #[derive(Debug, Default)]
-pub struct Urls {
+pub struct MemberUrls {
     /// The last announcement of each node with an HTTP port.
     announced: BTreeMap<NodeId, Bytes>,
     /// The last entry that this node has proposed. The next one waits until that entry is applied.
     proposed: (Term, LogIndex),
 }
 
-impl Urls {
+impl MemberUrls {
     pub fn on_announced(&mut self, node: NodeId, url: String) {
         if (1..=KEY_BYTES_MAX).contains(&url.len()) {
             self.announced.insert(node, url.into());
         }
     }
-}
 
-impl Replica {
-    pub fn maybe_note_urls(&mut self, now: Moment, effects: &mut Effects) {
-        if self.urls.announced.is_empty() || self.level() < ETCD_LEVEL || !self.knows_time() {
+    pub fn tick(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if self.announced.is_empty() || cluster.level() < ETCD_LEVEL || !time.may_stamp(cluster, state) {
             return;
         }
-        if self.urls.proposed > (self.raft.term_and_leader().0, self.applied) {
+        if self.proposed > (cluster.raft().term_and_leader().0, state.applied()) {
             return;
         }
-        let members = self.raft.view().members;
-        let store = self.served.store();
+        let members = cluster.raft().view().members;
+        let store = state.store();
         let is_news = |(node, url): &(&NodeId, &Bytes)| {
             members.get(**node).is_some() && store.view().url_of(**node) != Some(*url)
         };
-        let news = self.urls.announced.iter().filter(is_news);
+        let news = self.announced.iter().filter(is_news);
         let notes: Vec<_> = news.map(|(node, url)| Instruction::NoteUrl { node: *node, url: url.clone() }).collect();
         drop(store);
         if notes.is_empty() {
             return;
         }
         let routine = Arc::new(Routine::new(Instruction::all(notes)));
-        if let Ok(proposed) = self.propose_own(now, CommandKind::Routine(routine), effects) {
-            self.urls.proposed = (proposed.term, proposed.index);
+        if let Ok(proposed) = time.stamp_and_propose(cluster, state, now, CommandKind::Routine(routine), effects) {
+            self.proposed = (proposed.term, proposed.index);
         }
     }
 }

@@ -18,7 +18,8 @@ use std::time::Duration;
 
 use raftkv_base::{LogIndex, Moment};
 
-use crate::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::state_machine::StateMachine;
 
 /// A node that applies its backlog within this time has caught up.
 const ROUND_MAX: Duration = Duration::from_millis(200);
@@ -44,48 +45,38 @@ pub struct PostponedSnapshot {
     round_last: Option<LogIndex>,
 }
 
-impl Replica {
-    pub fn on_log_grown(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {
-        if let Some(postponed) = &mut self.postponed_snapshot {
-            postponed.growth = growth;
-        } else if self.has_room_for_a_copy() {
-            self.go_on_with_snapshot(now, growth, effects);
-        } else {
-            let round_last = self.end_of_backlog();
-            self.postponed_snapshot = Some(PostponedSnapshot { growth, since: now, round_since: now, round_last });
-        }
+impl PostponedSnapshot {
+    pub fn new(cluster: &ClusterState, state: &StateMachine, now: Moment, growth: LogGrowth) -> PostponedSnapshot {
+        PostponedSnapshot { growth, since: now, round_since: now, round_last: end_of_backlog(cluster, state) }
     }
 
-    pub fn tend_postponed_snapshot(&mut self, now: Moment, effects: &mut Effects) {
-        let Some(mut postponed) = self.postponed_snapshot.take() else { return };
-        let end_of_backlog = self.end_of_backlog();
-        let has_applied = |last: Option<LogIndex>| last.is_some_and(|last| self.applied >= last);
-        let has_round_ended = has_applied(postponed.round_last);
-        let is_round_short = now.since(postponed.round_since) <= ROUND_MAX;
+    pub fn set_growth(&mut self, growth: LogGrowth) {
+        self.growth = growth;
+    }
+
+    /// Returns the growth of the log once the snapshot may go on.
+    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<LogGrowth> {
+        let end_of_backlog = end_of_backlog(cluster, state);
+        let has_applied = |last: Option<LogIndex>| last.is_some_and(|last| state.applied() >= last);
+        let has_round_ended = has_applied(self.round_last);
+        let is_round_short = now.since(self.round_since) <= ROUND_MAX;
         // With rare ticks, every round looks long.
         let has_caught_up = (has_round_ended && is_round_short) || has_applied(end_of_backlog);
-        if has_caught_up || self.shortage.is_some() || now.since(postponed.since) >= WAIT_MAX {
-            return self.go_on_with_snapshot(now, postponed.growth, effects);
+        if has_caught_up || cluster.shortage().is_some() || now.since(self.since) >= WAIT_MAX {
+            return Some(self.growth);
         }
-        if has_round_ended || postponed.round_last.is_none() {
-            postponed.round_since = now;
-            postponed.round_last = end_of_backlog;
+        if has_round_ended || self.round_last.is_none() {
+            self.round_since = now;
+            self.round_last = end_of_backlog;
         }
-        self.postponed_snapshot = Some(postponed);
+        None
     }
+}
 
-    /// Uncommitted entries are no backlog: under full load, each round would wait for their disks. `None`: the node has just
-    /// started, and no leader has named its commit yet.
-    fn end_of_backlog(&self) -> Option<LogIndex> {
-        let leader_commit = self.raft.leader_commit();
-        let knows_commit = leader_commit > LogIndex::ZERO || self.has_applied_own_entry();
-        knows_commit.then(|| self.raft.view().commit.max(leader_commit))
-    }
-
-    fn go_on_with_snapshot(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {
-        match growth {
-            LogGrowth::Due { newest } => self.await_turn(now, newest, effects),
-            LogGrowth::Overdue => self.on_snapshot_due(effects),
-        }
-    }
+/// Uncommitted entries are no backlog: under full load, each round would wait for their disks. `None`: the node has just
+/// started, and no leader has named its commit yet.
+fn end_of_backlog(cluster: &ClusterState, state: &StateMachine) -> Option<LogIndex> {
+    let leader_commit = cluster.raft().leader_commit();
+    let knows_commit = leader_commit > LogIndex::ZERO || state.has_applied_own_entry(cluster);
+    knows_commit.then(|| cluster.raft().view().commit.max(leader_commit))
 }

@@ -1,169 +1,173 @@
-//! Clients' requests for a snapshot of this node's state.
+//! Decides when this node takes a snapshot, and tracks the installation of another node's snapshot.
 //!
-//! | step | file |
+//! | file | content |
 //! |---|---|
-//! | a request waits until this node has applied the entry that the snapshot must include | this file |
-//! | the background thread checks such a snapshot if it has one, or asks for a frozen state | `snapshotting.rs` |
-//! | it reports the sound and durable snapshot, and all requests that it satisfies get their answer | this file |
-//!
-//! A large snapshot takes longer than a request may wait. The client then gets `timeout`, and sends the request again. So
-//! a client that gives up leaves nothing behind for longer than that time.
+//! | `requests` | the clients that wait for a snapshot |
+//! | `catching_up` | postpones a snapshot while the node applies a backlog |
+//! | `staggering` | keeps the voters from writing their snapshots at the same time |
+//! | `freeze` | copies the applied state |
 
 pub(crate) mod catching_up;
 pub(crate) mod freeze;
-pub(super) mod turns;
+mod requests;
+mod staggering;
 
-use raftkv_api::{ErrorCode, Reply};
-use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{LogIndex, Moment};
+use raftkv_api::ErrorCode;
+use raftkv_api::incident::SnapshotPhase;
+use raftkv_base::{LogIndex, Moment, NodeId};
 
-use super::problems::without_snapshot;
-use super::requests::in_progress::Waiter;
-use super::requests::reply;
-use super::{Effects, Replica};
-use crate::jobs::EndedSnapshot;
+use crate::cluster::ClusterState;
+use crate::cluster::availability::{why_no_leader, without_snapshot};
+use crate::effects::Effects;
+use crate::snapshots::catching_up::{LogGrowth, PostponedSnapshot};
+use crate::snapshots::freeze::{freeze_for_snapshot, why_no_snapshot};
+use crate::snapshots::requests::SnapshotRequests;
+use crate::snapshots::staggering::Staggering;
+use crate::state_machine::StateMachine;
+use crate::writes::budget::DataBudget;
 
-/// The net thread limits the number of requests.
 #[derive(Debug, Default)]
-pub(super) struct SnapshotRequests(Vec<SnapshotRequest>);
-
-#[derive(Debug)]
-struct SnapshotRequest {
-    waiter: Waiter,
-    /// The snapshot must include this entry.
-    at_least: LogIndex,
-    deadline: Moment,
-    /// The background thread knows about the request.
-    is_passed_on: bool,
+pub struct SnapshotScheduler {
+    requests: SnapshotRequests,
+    postponed: Option<PostponedSnapshot>,
+    staggering: Staggering,
+    /// The state must be frozen for a snapshot as soon as it is settled.
+    owes_snapshot: bool,
+    /// The last node that has sent its data, and how much of that is installed, in percent.
+    state_from: Option<(NodeId, u64)>,
 }
 
-impl Replica {
-    pub(super) fn on_snapshot_request(
-        &mut self,
-        now: Moment,
-        waiter: Waiter,
-        at_least: LogIndex,
-        effects: &mut Effects,
-    ) {
-        if let Some(why) = self.why_no_snapshot() {
-            return reply::answer(waiter, Reply::refused(ErrorCode::NoSnapshot, why, self.leader()), &mut effects.net);
-        }
-        let at_least = if at_least == LogIndex::ZERO { self.applied } else { at_least };
-        let deadline = now + self.request_timeout;
-        self.snapshot_requests.0.push(SnapshotRequest { waiter, at_least, deadline, is_passed_on: false });
+impl SnapshotScheduler {
+    pub fn requests(&mut self) -> &mut SnapshotRequests {
+        &mut self.requests
     }
 
-    /// Passes on the requests whose entry is applied.
-    pub(super) fn pass_on_snapshot_requests(&mut self, effects: &mut Effects) {
-        if self.snapshot_requests.0.is_empty() || self.level() < SNAPSHOTS_LEVEL {
-            return;
+    pub fn on_log_grown(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        budget: &DataBudget,
+        now: Moment,
+        growth: LogGrowth,
+        effects: &mut Effects,
+    ) {
+        if let Some(postponed) = &mut self.postponed {
+            postponed.set_growth(growth);
+        } else if budget.has_room_for_a_copy(state) {
+            self.schedule(cluster, state, now, growth, effects);
+        } else {
+            self.postponed = Some(PostponedSnapshot::new(cluster, state, now, growth));
         }
-        let applied = self.applied;
-        let is_ready = |request: &&mut SnapshotRequest| !request.is_passed_on && request.at_least <= applied;
-        for request in self.snapshot_requests.0.iter_mut().filter(is_ready) {
-            request.is_passed_on = true;
-            effects.snapshot_wanted = effects.snapshot_wanted.max(Some(request.at_least));
+    }
+
+    fn schedule(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        growth: LogGrowth,
+        effects: &mut Effects,
+    ) {
+        let members = cluster.raft().view().members;
+        let is_staggered = members.is_voter(cluster.id()) && members.voting().any(|member| member.id != cluster.id());
+        match growth {
+            LogGrowth::Due { newest } if is_staggered => self.staggering.begin_waiting(now, newest, effects),
+            LogGrowth::Due { .. } | LogGrowth::Overdue => self.on_due(cluster, state, effects),
+        }
+    }
+
+    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+        if let Some(growth) = self.postponed.as_mut().and_then(|postponed| postponed.tick(cluster, state, now)) {
+            self.postponed = None;
+            self.schedule(cluster, state, now, growth, effects);
+        }
+        if self.staggering.tick(cluster, now, effects) {
+            self.on_due(cluster, state, effects);
         }
     }
 
     /// Freezes the state for the background thread. If that is impossible, no request gets a snapshot.
-    pub fn on_snapshot_due(&mut self, effects: &mut Effects) {
-        if self.unsettled.is_some() {
+    pub fn on_due(&mut self, cluster: &ClusterState, state: &StateMachine, effects: &mut Effects) {
+        if !state.is_settled() {
             self.owes_snapshot = true;
             return;
         }
-        effects.frozen = self.freeze();
+        effects.frozen = freeze_for_snapshot(cluster, state);
         if effects.frozen.is_none()
-            && let Some(why) = self.why_no_snapshot()
+            && let Some(why) = why_no_snapshot(cluster)
         {
-            self.refuse_snapshots(ErrorCode::NoSnapshot, &why, effects);
+            self.requests.refuse_all(cluster, ErrorCode::NoSnapshot, &why, effects);
         }
     }
 
-    /// Answers the requests that the snapshot satisfies. If the snapshot has failed, the next one would fail too.
-    pub fn on_snapshot_ended(&mut self, ended: &EndedSnapshot, effects: &mut Effects) {
-        let leader = self.leader();
-        let is_over = |request: &mut SnapshotRequest| {
-            request.is_passed_on && (ended.result.is_err() || request.at_least <= ended.index)
-        };
-        for request in self.snapshot_requests.0.extract_if(.., is_over) {
-            let reply = Reply { result: ended.result.clone(), leader: leader.clone() };
-            reply::answer(request.waiter, reply, &mut effects.net);
+    /// Freezes the state if Raft wants a snapshot, or if a snapshot has waited for the store to settle.
+    #[inline]
+    pub fn freeze_if_owed(&mut self, cluster: &ClusterState, state: &StateMachine, effects: &mut Effects) {
+        self.owes_snapshot |= std::mem::take(&mut effects.raft.snapshot_is_due);
+        if state.is_settled() && std::mem::take(&mut self.owes_snapshot) {
+            effects.frozen = freeze_for_snapshot(cluster, state);
         }
     }
 
-    pub fn on_snapshot_damaged(&mut self, is_damaged: bool) {
-        self.snapshot_is_damaged = is_damaged;
+    pub fn on_writing(&mut self, now: Moment, is_writing: bool, effects: &mut Effects) {
+        if is_writing {
+            self.postponed = None;
+        }
+        self.staggering.on_writing(now, is_writing, effects);
     }
 
-    pub fn on_snapshot_refused(&mut self, why: Option<String>) {
-        self.snapshot_refused = why;
+    pub fn on_peer_phase(
+        &mut self,
+        cluster: &ClusterState,
+        now: Moment,
+        peer: NodeId,
+        phase: SnapshotPhase,
+        effects: &mut Effects,
+    ) {
+        self.staggering.on_peer_phase(cluster, now, peer, phase, effects);
     }
 
-    /// Refuses all waiting requests.
-    pub fn refuse_snapshots(&mut self, code: ErrorCode, why: &str, effects: &mut Effects) {
-        let leader = self.leader();
-        for request in self.snapshot_requests.0.drain(..) {
-            reply::answer(request.waiter, Reply::refused(code, why, leader.clone()), &mut effects.net);
-        }
+    /// Another node's snapshot replaces the state.
+    pub fn on_adopted(&mut self) {
+        self.postponed = None;
     }
 
-    pub(super) fn expire_snapshot_requests(&mut self, now: Moment, effects: &mut Effects) {
-        let expired = self.snapshot_requests.0.extract_if(.., |request| request.deadline <= now);
-        let expired: Vec<SnapshotRequest> = expired.collect();
-        for request in expired {
-            let (code, why) = self.why_late(&request);
-            reply::answer(request.waiter, Reply::refused(code, why, self.leader()), &mut effects.net);
-        }
+    pub fn on_install_progress(&mut self, cluster: &ClusterState, percent: u64) {
+        let from = cluster.raft().state_source().or(self.state_from.map(|(from, _)| from));
+        self.state_from = from.map(|from| (from, percent));
     }
 
-    fn why_late(&self, request: &SnapshotRequest) -> (ErrorCode, String) {
-        let id = self.id;
-        if let Some(shortage) = &self.shortage {
-            // The log must be durable up to the end of the snapshot.
-            let way_out = if shortage.is_full { "make room" } else { "fix that" };
-            let why = format!("the snapshot of node {id} waits for its disk: {}; {way_out}", shortage.what);
-            return (ErrorCode::NoSpace, why);
-        }
-        if request.is_passed_on {
-            let why = format!("node {id} is still writing or checking its snapshot; ask again to wait for it");
-            return (ErrorCode::Timeout, why);
-        }
-        let why = if self.level() < SNAPSHOTS_LEVEL {
-            format!(
-                "the cluster has not agreed on the format of snapshots yet, which needs a leader: {}",
-                self.who_is_missing()
-            )
-        } else {
-            format!(
-                "node {id} has applied the log up to entry {}, and the snapshot is to include entry {}; ask again",
-                self.applied, request.at_least
-            )
-        };
-        (ErrorCode::NoSnapshot, why)
+    /// The node whose data this node is getting, and how much of it is installed, in percent.
+    pub fn install_progress(&self, cluster: &ClusterState) -> Option<(NodeId, u64)> {
+        let source = cluster.raft().state_source();
+        let is_current = |(from, _): &(NodeId, u64)| source == Some(*from) || cluster.is_loading_state();
+        self.state_from.filter(is_current).or(source.map(|from| (from, 0)))
     }
 
-    /// Why this node can take no snapshot until somebody changes something.
-    pub(super) fn why_no_snapshot(&self) -> Option<String> {
-        let id = self.id;
-        if let Some(index) = self.raft.diverged() {
-            return Some(format!(
-                "the state of node {id} is damaged: it differs from the majority's after log entry {index}; ask another \
-                 node, and restart this one"
-            ));
-        }
-        if self.lacks_snapshot() {
-            return Some(without_snapshot(&format!("the disk of node {id}")));
-        }
-        if self.raft.lacks_state() {
-            return Some(self.why_incomplete());
-        }
-        self.why_no_level()
+    pub fn on_installed(&mut self, index: LogIndex) {
+        let from = self.state_from.take().map_or("another node".to_string(), |(from, _)| format!("node {from}"));
+        log::info!("the data from {from} are complete up to entry {index}; the log after it follows");
     }
 
-    /// The state comes from another node, and is not there yet.
-    pub(super) fn why_incomplete(&self) -> String {
-        let id = self.id;
-        format!("node {id} gets its data from another node; ask again when raftkv status says no more of it")
+    /// The wait for another node's snapshot, and its progress. The log has lines about the start without a sound snapshot,
+    /// and about the progress. So this is a problem only in the status.
+    pub fn install_problem(&self, cluster: &ClusterState) -> Option<String> {
+        if let Some((from, percent)) = self.install_progress(cluster) {
+            let stage = if cluster.is_loading_state() { "; they are on its disk, and it loads them" } else { "" };
+            return Some(format!("it gets its data from node {from}: {percent} %{stage}"));
+        }
+        if cluster.lacks_snapshot() {
+            return Some(without_snapshot("its disk"));
+        }
+        let waits = cluster.raft().needs_snapshot() && cluster.raft().diverged().is_none();
+        waits.then(|| {
+            "it waits for the data from another node, because the others have removed log entries that it lacks"
+                .to_string()
+        })
+    }
+
+    /// A snapshot from a member shows that the cluster has taken this node in, although the node knows no members yet.
+    pub fn join_problem(&self, cluster: &ClusterState) -> Option<String> {
+        (cluster.awaits_a_cluster() && self.install_progress(cluster).is_none()).then(|| why_no_leader(cluster))
     }
 }

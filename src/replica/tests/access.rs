@@ -13,7 +13,7 @@ use crate::AccessSettings;
 
 fn entry_of(index: u64, command: Command) -> Entry {
     let envelope = Envelope { version: command.version(), cluster_time_ms: 0, date_ms: 0, commands: vec![command] };
-    entry(index, 2, EntryKind::Commands, raftkv_wire::encode_envelope(&envelope))
+    entry(index, 2, EntryKind::Commands, raftkv_api::protobuf::encode_envelope(&envelope))
 }
 
 fn add_user(name: &str, roles: &[&str]) -> AccessChange {
@@ -55,7 +55,7 @@ fn a_node_shows_no_key_while_it_replays_the_time_before_authentication() {
     let later = entries.split_off(1);
     assert_eq!(codes(&rig.append(2, 2, (1, 1), entries, 4)), []);
     assert_eq!((rig.replica.applied(), rig.served.sound_revision()), (LogIndex(2), None));
-    assert!(!rig.replica.has_more_to_answer());
+    assert!(!rig.replica.has_more_work());
     assert_eq!(codes(&rig.append(2, 2, (2, 2), later, 4)), [Some(ErrorCode::LoginRequired)]);
     assert_eq!(rig.served.sound_revision(), Some(Revision(1)));
 }

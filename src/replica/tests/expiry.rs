@@ -12,7 +12,7 @@ fn put_for(ttl_ms: u64) -> Request {
 fn envelopes(effects: Effects) -> Vec<Envelope> {
     let entries = effects.raft.persists.into_iter().flat_map(|persist| persist.entries);
     let commands = entries.filter(|entry| entry.kind == EntryKind::Commands);
-    commands.map(|entry| raftkv_wire::decode_envelope(entry.data).unwrap()).collect()
+    commands.map(|entry| raftkv_api::protobuf::decode_envelope(entry.data).unwrap()).collect()
 }
 
 /// Ticks until the leader proposes something. Returns the time until then, in ms.

@@ -13,8 +13,8 @@ mod runs;
 mod scripts;
 mod snapshot_requests;
 mod snapshots;
+mod staggering;
 mod transactions;
-mod turns;
 mod watches;
 
 use std::time::Duration;

@@ -42,7 +42,7 @@ struct Scripting {
 impl Scripting {
     fn new() -> Scripting {
         let mut rig = leader_at(REDIS_LEVEL);
-        rig.replica.scripts.are_on = true;
+        rig.replica = rig.replica.running_scripts(true);
         let work = ScriptWork::new(Arc::clone(&rig.served), Box::new(NoLua));
         Scripting { rig, work, job: None, answers: BTreeMap::new(), forwarded: Vec::new(), round: 0 }
     }
@@ -128,7 +128,7 @@ impl Scripting {
             }
             self.commit();
         }
-        assert!(!self.rig.replica.scripts.is_busy());
+        assert!(!self.rig.replica.scripts().is_busy());
     }
 
     /// Time passes. The majority answers, but stores no entry.

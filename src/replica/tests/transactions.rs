@@ -36,7 +36,7 @@ fn a_cluster_with_an_older_member_takes_only_plain_writes() {
         assert!(error.code == ErrorCode::UpgradeNeeded && error.message.contains("node 5"), "{error}");
     }
     let entry = rig.ask(put()).raft.persists[0].entries[0].clone();
-    assert_eq!(raftkv_wire::decode_envelope(entry.data).unwrap().version, 1);
+    assert_eq!(raftkv_api::protobuf::decode_envelope(entry.data).unwrap().version, 1);
     assert!(rig.replica.store().view().history().is_none(), "the older member keeps none either");
 }
 
@@ -123,6 +123,6 @@ fn a_trim_that_found_the_log_full_comes_before_the_next_write() {
     while replies(&rig.ask(large.clone())).is_empty() {}
     assert!(rig.tick().raft.persists.is_empty());
     let entry = commit(&mut rig).raft.persists.into_iter().flat_map(|persist| persist.entries).next();
-    let envelope = raftkv_wire::decode_envelope(entry.expect("it needs no further tick").data).unwrap();
+    let envelope = raftkv_api::protobuf::decode_envelope(entry.expect("it needs no further tick").data).unwrap();
     assert_eq!(envelope.commands, [raftkv_api::CommandKind::Trim { oldest: Revision(2) }.into()]);
 }

@@ -78,7 +78,7 @@ fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
     rig.ask(Request::Changes(waiting_poll()));
     let mut token_after = |index, key: &'static str| {
         let commands = vec![Operation::Put { key: key.into(), value: "v".into() }.into()];
-        let data = raftkv_wire::encode_envelope(&raftkv_api::Envelope {
+        let data = raftkv_api::protobuf::encode_envelope(&raftkv_api::Envelope {
             version: 1,
             cluster_time_ms: 1,
             date_ms: 0,
@@ -135,12 +135,12 @@ fn an_old_watch_that_joins_a_waiting_set_gets_the_changes_that_the_set_has_slept
 fn a_replaced_set_gives_its_share_of_the_budget_back() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     add_to_set(&mut rig, 0, Watch::key("a"));
-    let of_one_key = rig.replica.polls.sets.bytes();
+    let of_one_key = rig.replica.watches().polls().sets.bytes();
     add_to_set(&mut rig, 1, Watch::range(KeyRange::between("a1", "c")));
-    assert!(rig.replica.polls.sets.bytes() > 2 * of_one_key, "such a range needs more than a key");
+    assert!(rig.replica.watches().polls().sets.bytes() > 2 * of_one_key, "such a range needs more than a key");
     add_to_set(&mut rig, 0, Watch::key("b"));
     rig.tick();
-    assert_eq!(rig.replica.polls.sets.bytes(), of_one_key);
+    assert_eq!(rig.replica.watches().polls().sets.bytes(), of_one_key);
 }
 
 #[test]

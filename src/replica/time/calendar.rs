@@ -1,9 +1,6 @@
 //! The dates with which a leader labels its entries. Only people read them: no node decides anything by a date.
 
-use raftkv_api::EntryTimes;
 use raftkv_base::Moment;
-
-use crate::Replica;
 
 /// A wall clock that goes back by less than this seems to stand still. So a small correction makes no date ambiguous.
 const HIDDEN_SETBACK_MS: u64 = 1000;
@@ -18,11 +15,15 @@ pub struct Calendar {
 /// A node in a test takes its dates from its local time.
 impl Default for Calendar {
     fn default() -> Calendar {
-        Calendar { wall_clock: |now| now.0 / 1_000_000, last_ms: 0 }
+        Calendar::new(|now| now.0 / 1_000_000)
     }
 }
 
 impl Calendar {
+    pub fn new(wall_clock: fn(Moment) -> u64) -> Calendar {
+        Calendar { wall_clock, last_ms: 0 }
+    }
+
     #[inline]
     pub fn date_ms(&mut self, now: Moment) -> u64 {
         let date_ms = (self.wall_clock)(now);
@@ -30,18 +31,6 @@ impl Calendar {
             self.last_ms = date_ms;
         }
         self.last_ms
-    }
-}
-
-impl Replica {
-    pub fn dated_by(mut self, wall_clock: fn(Moment) -> u64) -> Replica {
-        self.calendar.wall_clock = wall_clock;
-        self
-    }
-
-    /// The times of an entry that this leader proposes now.
-    pub fn entry_times(&mut self, now: Moment) -> EntryTimes {
-        EntryTimes { cluster_time_ms: self.stamp_ms(now), date_ms: self.calendar.date_ms(now) }
     }
 }
 

@@ -9,10 +9,8 @@
 
 use std::time::Duration;
 
+use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Moment, Role, Term};
-
-use crate::Replica;
 
 /// Cluster time is the last applied stamp plus the local time since then. It never uses the wall clock.
 #[derive(Debug, Default)]
@@ -48,28 +46,6 @@ impl ClusterClock {
 
     pub fn now_ms(&self) -> u64 {
         self.stamp_ms
-    }
-}
-
-impl Replica {
-    /// Whether this node leads, and may stamp entries.
-    pub fn knows_time(&self) -> bool {
-        (self.has_applied_own_entry() && !self.outage.is_open())
-            || (!holds(Guard::StampAfterOwnEntry) && self.raft.role() == Role::Leader)
-    }
-
-    /// The stamp for an entry that this leader proposes now.
-    pub fn stamp_ms(&mut self, now: Moment) -> u64 {
-        self.clock.advance(now);
-        if self.knows_time() { self.clock.now_ms().max(1) } else { 0 }
-    }
-
-    /// This node has applied an entry of `term` with this stamp.
-    pub fn on_stamp(&mut self, now: Moment, term: Term, stamp_ms: u64) {
-        self.applied_time_ms = self.applied_time_ms.max(stamp_ms);
-        if stamp_ms > 0 && self.raft.term_and_leader() != (term, Some(self.id)) {
-            self.clock.learn(self.applied_time_ms, now);
-        }
     }
 }
 

@@ -6,19 +6,21 @@
 //! The same entry keeps the time in an idle log. Without it, a restart would begin all lifetimes again.
 
 use raftkv_api::CommandKind;
-use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{STAMP_INTERVAL_MAX, STAMP_INTERVAL_MIN};
 use raftkv_base::{LogIndex, Moment, Term, whole_ms};
 
-use crate::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
 
 #[derive(Debug, Default)]
-pub struct Expiring {
+pub struct ExpiryScheduler {
     /// The last entry that this node has proposed. The next one waits until that entry is applied.
     proposed: (Term, LogIndex),
     last: LastExpiry,
     /// A peer may have restarted. Its clock then counts from the last stamp, and lags until it applies a newer one.
-    pub owes_stamp: bool,
+    owes_stamp: bool,
 }
 
 #[derive(Debug, Default)]
@@ -31,57 +33,71 @@ enum LastExpiry {
     Proposed,
 }
 
-impl Replica {
+impl ExpiryScheduler {
+    pub fn on_link_up(&mut self, cluster: &ClusterState, state: &StateMachine, time: &ClusterTime) {
+        self.owes_stamp = time.may_stamp(cluster, state) && state.store().view().next_deadline_ms().is_some();
+    }
+
     /// Gives a refused entry the next room in the log, before the clients' writes. A backlog waits for no tick.
-    pub fn retry_expiry(&mut self, now: Moment, effects: &mut Effects) {
-        let is_due = match self.expiring.last {
+    pub fn retry(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let is_due = match self.last {
             LastExpiry::Refused => true,
-            LastExpiry::Proposed if self.expiring.proposed.1 <= self.applied => {
-                self.served.store().view().next_deadline_ms().is_some_and(|due_ms| due_ms <= self.applied_time_ms)
+            LastExpiry::Proposed if self.proposed.1 <= state.applied() => {
+                state.store().view().next_deadline_ms().is_some_and(|due_ms| due_ms <= state.applied_time_ms())
             }
             LastExpiry::Proposed | LastExpiry::Settled => return,
         };
-        self.expiring.last = LastExpiry::Settled;
+        self.last = LastExpiry::Settled;
         if is_due {
-            self.maybe_expire(now, effects);
+            self.maybe_propose(cluster, state, time, now, effects);
         }
     }
 
-    pub fn maybe_expire(&mut self, now: Moment, effects: &mut Effects) {
-        let Some(deadline_ms) = self.served.store().view().next_deadline_ms() else { return };
-        if !holds(Guard::ExpiryByEntry) {
-            let store = &mut self.served.write().store;
-            store.on_time(self.clock.now_ms());
-            store.apply(&CommandKind::Expire.into());
+    pub fn maybe_propose(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let Some(deadline_ms) = state.store().view().next_deadline_ms() else { return };
+        #[cfg(feature = "mutants")]
+        if crate::mutants::expire_by_own_clock(state, time.now_ms()) {
             return;
         }
-        let has_proposed = self.expiring.proposed > (self.raft.term_and_leader().0, self.applied);
-        let is_due = self.expiring.owes_stamp || self.clock.now_ms() >= self.next_stamp_ms(deadline_ms);
-        if has_proposed || !self.knows_time() || !is_due {
+        let has_proposed = self.proposed > (cluster.raft().term_and_leader().0, state.applied());
+        let is_due = self.owes_stamp || time.now_ms() >= next_stamp_ms(state, deadline_ms);
+        if has_proposed || !time.may_stamp(cluster, state) || !is_due {
             return;
         }
-        match self.propose_own(now, CommandKind::Expire, effects) {
+        match time.stamp_and_propose(cluster, state, now, CommandKind::Expire, effects) {
             Ok(proposed) => {
-                self.expiring = Expiring {
+                *self = ExpiryScheduler {
                     proposed: (proposed.term, proposed.index),
                     last: LastExpiry::Proposed,
                     owes_stamp: false,
                 }
             }
-            Err(_) => self.expiring.last = LastExpiry::Refused,
+            Err(_) => self.last = LastExpiry::Refused,
         }
     }
+}
 
-    /// The cluster time at which the log needs its next stamp.
-    fn next_stamp_ms(&self, deadline_ms: u64) -> u64 {
-        if !holds(Guard::TimeInLog) {
-            return deadline_ms;
-        }
-        if !holds(Guard::ExpiryWhenDue) {
-            return self.applied_time_ms + whole_ms(STAMP_INTERVAL_MAX);
-        }
-        let left_ms = deadline_ms.saturating_sub(self.applied_time_ms);
-        let interval_ms = (left_ms / 8).clamp(whole_ms(STAMP_INTERVAL_MIN), whole_ms(STAMP_INTERVAL_MAX));
-        deadline_ms.min(self.applied_time_ms.saturating_add(interval_ms))
+/// The cluster time at which the log needs its next stamp.
+fn next_stamp_ms(state: &StateMachine, deadline_ms: u64) -> u64 {
+    #[cfg(feature = "mutants")]
+    if let Some(stamp_ms) = crate::mutants::late_stamp_ms(state, deadline_ms) {
+        return stamp_ms;
     }
+    let left_ms = deadline_ms.saturating_sub(state.applied_time_ms());
+    let interval_ms = (left_ms / 8).clamp(whole_ms(STAMP_INTERVAL_MIN), whole_ms(STAMP_INTERVAL_MAX));
+    deadline_ms.min(state.applied_time_ms().saturating_add(interval_ms))
 }

@@ -3,12 +3,136 @@
 //! | file | content |
 //! |---|---|
 //! | `cluster_clock` | the time in log entries |
+//! | `calendar` | the dates in log entries |
 //! | `expiry` | when keys and leases end |
 //! | `outage` | more time for leases after a time without a leader |
 //! | `trimming` | how much history stays |
 
-pub(crate) mod calendar;
-pub(crate) mod cluster_clock;
+mod calendar;
+mod cluster_clock;
 pub(crate) mod expiry;
-pub(crate) mod outage;
+mod outage;
 pub(crate) mod trimming;
+
+use std::sync::Arc;
+
+use raftkv_api::access::Caller;
+use raftkv_api::{Command, CommandKind, EntryTimes, Envelope, Instruction, Routine};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::ETCD_LEVEL;
+use raftkv_base::{Moment, Role, Term};
+use raftkv_raft::{ProposeRefused, Proposed};
+
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::time::calendar::Calendar;
+use crate::time::cluster_clock::ClusterClock;
+use crate::time::outage::Outage;
+
+/// Stamps the entries of a leader, and follows the stamps on other nodes.
+#[derive(Debug)]
+pub struct ClusterTime {
+    clock: ClusterClock,
+    calendar: Calendar,
+    outage: Outage,
+}
+
+impl ClusterTime {
+    pub fn at_start() -> ClusterTime {
+        ClusterTime { clock: ClusterClock::default(), calendar: Calendar::default(), outage: Outage::at_start() }
+    }
+
+    pub fn set_wall_clock(&mut self, wall_clock: fn(Moment) -> u64) {
+        self.calendar = Calendar::new(wall_clock);
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
+    pub fn date_ms(&mut self, now: Moment) -> u64 {
+        self.calendar.date_ms(now)
+    }
+
+    pub fn advance(&mut self, now: Moment) {
+        self.clock.advance(now);
+    }
+
+    /// Continues from the stamp of a snapshot.
+    pub fn restore(&mut self, now: Moment, stamp_ms: u64) {
+        self.clock.learn(stamp_ms, now);
+    }
+
+    /// Whether this node leads, and may stamp entries.
+    pub fn may_stamp(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
+        (state.has_applied_own_entry(cluster) && !self.outage.is_open())
+            || (!holds(Guard::StampAfterOwnEntry) && cluster.raft().role() == Role::Leader)
+    }
+
+    /// The stamp for an entry that this leader proposes now.
+    pub fn stamp_ms(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> u64 {
+        self.clock.advance(now);
+        if self.may_stamp(cluster, state) { self.clock.now_ms().max(1) } else { 0 }
+    }
+
+    /// This node has applied an entry of `term` with this stamp.
+    pub fn on_stamp(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, term: Term, stamp_ms: u64) {
+        if stamp_ms > 0 && cluster.raft().term_and_leader() != (term, Some(cluster.id())) {
+            self.clock.learn(state.applied_time_ms(), now);
+        }
+    }
+
+    /// The times of an entry that this leader proposes now.
+    pub fn entry_times(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> EntryTimes {
+        EntryTimes { cluster_time_ms: self.stamp_ms(cluster, state, now), date_ms: self.calendar.date_ms(now) }
+    }
+
+    /// Proposes a command that no client waits for.
+    pub fn stamp_and_propose(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        kind: CommandKind,
+        effects: &mut Effects,
+    ) -> Result<Proposed, ProposeRefused> {
+        let needs_caller = state.has_had_users() && matches!(kind, CommandKind::Routine(_));
+        let caller = needs_caller.then_some(CommandKind::Caller(Caller::NODE));
+        let commands: Vec<Command> = caller.into_iter().chain([kind]).map(Command::from).collect();
+        let version = commands.iter().map(Command::version).max().expect("it has a command");
+        let EntryTimes { cluster_time_ms, date_ms } = self.entry_times(cluster, state, now);
+        let envelope = Envelope { version, cluster_time_ms, commands, date_ms };
+        cluster.propose(now, raftkv_api::protobuf::encode_envelope(&envelope), &mut effects.raft)
+    }
+
+    pub fn track_outage(&mut self, cluster: &ClusterState, now: Moment) {
+        // A node notices the loss of its leader only after an election timeout.
+        let leaderless_for =
+            cluster.leaderless_since().map(|since| now.since(since) + cluster.raft().election_timeout_max());
+        self.outage.on_tick(
+            now,
+            leaderless_for,
+            cluster.raft().term_and_leader().1.is_some_and(|id| id != cluster.id()),
+        );
+    }
+
+    pub fn maybe_extend_leases(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if !self.outage.is_open() || !state.has_applied_own_entry(cluster) {
+            return;
+        }
+        if cluster.level() >= ETCD_LEVEL && state.store().view().has_leases() {
+            self.clock.advance(now);
+            let extend = Routine::new(Instruction::ExtendLeases { now_ms: self.clock.now_ms() });
+            // Without room in the log, the leases get no extension. A wait could block the deletes that make room.
+            let _ = self.stamp_and_propose(cluster, state, now, CommandKind::Routine(Arc::new(extend)), effects);
+        }
+        self.outage.close();
+    }
+}

@@ -8,14 +8,9 @@
 //!
 //! A leader stamps no entry while the outage is open. A stamp could end a lease, and an ended lease stays ended.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::Moment;
-use raftkv_base::limits::ETCD_LEVEL;
-
-use crate::{Effects, Replica};
 
 /// An ordinary election is shorter, and clients allow for it.
 const OUTAGE_MIN: Duration = Duration::from_secs(2);
@@ -37,7 +32,11 @@ impl Outage {
         self.is_open
     }
 
-    fn on_tick(&mut self, now: Moment, leaderless_for: Option<Duration>, is_following: bool) {
+    pub fn close(&mut self) {
+        self.is_open = false;
+    }
+
+    pub fn on_tick(&mut self, now: Moment, leaderless_for: Option<Duration>, is_following: bool) {
         self.following_since = is_following.then(|| self.following_since.unwrap_or(now));
         if leaderless_for.is_some_and(|time| time > OUTAGE_MIN) {
             self.is_open = true;
@@ -46,26 +45,5 @@ impl Outage {
         if self.following_since.is_some_and(|since| now.since(since) > OUTAGE_MIN / 2) {
             self.is_open = false;
         }
-    }
-}
-
-impl Replica {
-    pub fn tend_outage(&mut self, now: Moment) {
-        // A node notices the loss of its leader only after an election timeout.
-        let leaderless_for = self.leaderless_since.map(|since| now.since(since) + self.raft.election_timeout_max());
-        self.outage.on_tick(now, leaderless_for, self.raft.term_and_leader().1.is_some_and(|id| id != self.id));
-    }
-
-    pub fn maybe_extend_leases(&mut self, now: Moment, effects: &mut Effects) {
-        if !self.outage.is_open || !self.has_applied_own_entry() {
-            return;
-        }
-        if self.level() >= ETCD_LEVEL && self.served.store().view().has_leases() {
-            self.clock.advance(now);
-            let extend = Routine::new(Instruction::ExtendLeases { now_ms: self.clock.now_ms() });
-            // Without room in the log, the leases get no extension. A wait could block the deletes that make room.
-            let _ = self.propose_own(now, CommandKind::Routine(Arc::new(extend)), effects);
-        }
-        self.outage.is_open = false;
     }
 }

@@ -10,16 +10,22 @@ use std::time::Duration;
 
 use raftkv_api::CommandKind;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{DATA_REPORT_INTERVAL, DATA_WARNING_PERCENT, HISTORY_DATA_PERCENT, TICK_TRIMS_MAX};
-use raftkv_base::{Moment, Revision, Term, limits as bounds, mebibytes};
+use raftkv_base::limits::{
+    DATA_REPORT_INTERVAL, DATA_WARNING_PERCENT, HISTORY_AGE, HISTORY_BYTES, HISTORY_DATA_PERCENT, TICK_TRIMS_MAX,
+};
+use raftkv_base::{Moment, Revision, Term, mebibytes};
 
-use crate::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
+use crate::writes::budget::DataBudget;
 
 /// Past revisions stay readable as long as both limits allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HistoryBudget {
-    /// The memory for past versions of keys on each node. [`bounds::HISTORY_DATA_PERCENT`] limits it, too.
+    /// The memory for past versions of keys on each node. [`HISTORY_DATA_PERCENT`] limits it, too.
     pub bytes_max: u64,
     /// The time for which a version stays after it was replaced or deleted.
     pub age_max: Duration,
@@ -27,7 +33,7 @@ pub struct HistoryBudget {
 
 impl Default for HistoryBudget {
     fn default() -> HistoryBudget {
-        HistoryBudget { bytes_max: bounds::HISTORY_BYTES, age_max: bounds::HISTORY_AGE }
+        HistoryBudget { bytes_max: HISTORY_BYTES, age_max: HISTORY_AGE }
     }
 }
 
@@ -37,8 +43,8 @@ const RETAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 const RETAINED_BYTES_WITHOUT_LIMIT: u64 = 1024 * 1024 * 1024;
 
 #[derive(Debug, Default)]
-pub struct Trimming {
-    budget: HistoryBudget,
+pub struct HistoryTrimmer {
+    limits: HistoryBudget,
     /// The last trim that this node has proposed, and its term.
     proposed: (Term, Revision),
     /// The log had no room for the last trim.
@@ -46,88 +52,102 @@ pub struct Trimming {
     warned_at: Option<Moment>,
 }
 
-impl Replica {
-    /// Sets how much history the cluster keeps while this node leads.
-    pub fn keeping_history(mut self, budget: HistoryBudget) -> Replica {
-        self.trimming.budget = budget;
-        self
+impl HistoryTrimmer {
+    pub fn set_limits(&mut self, limits: HistoryBudget) {
+        self.limits = limits;
     }
 
     /// Gives a refused trim the next room in the log. Otherwise clients could take all room between two ticks, for ever.
-    pub fn retry_trim(&mut self, now: Moment, effects: &mut Effects) {
-        if std::mem::take(&mut self.trimming.was_refused) {
-            self.maybe_trim(now, effects);
+    pub fn retry(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        budget: &DataBudget,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if std::mem::take(&mut self.was_refused) {
+            self.maybe_propose(cluster, state, time, budget, now, effects);
         }
     }
 
-    pub fn maybe_trim(&mut self, now: Moment, effects: &mut Effects) {
-        if !self.has_applied_own_entry() && holds(Guard::TrimByEntry) {
+    pub fn maybe_propose(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        budget: &DataBudget,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if !state.has_applied_own_entry(cluster) && holds(Guard::TrimByEntry) {
             return;
         }
-        if self.unsettled.is_some() {
+        if !state.is_settled() {
             return;
         }
-        self.maybe_warn_about_history(now);
-        let (term, _) = self.raft.term_and_leader();
+        self.maybe_warn(cluster, state, budget, now);
+        let (term, _) = cluster.raft().term_and_leader();
         for _ in 0..TICK_TRIMS_MAX {
-            let Some(oldest) = self.next_trim(term) else { return };
-            if !holds(Guard::TrimByEntry) {
-                self.served.write().store.apply(&CommandKind::Trim { oldest }.into());
+            let Some(oldest) = self.next_trim(state, time, budget, term) else { return };
+            #[cfg(feature = "mutants")]
+            if crate::mutants::trim_without_entry(state, oldest) {
                 return;
             }
-            if self.propose_own(now, CommandKind::Trim { oldest }, effects).is_err() {
-                self.trimming.was_refused = true;
+            if time.stamp_and_propose(cluster, state, now, CommandKind::Trim { oldest }, effects).is_err() {
+                self.was_refused = true;
                 return;
             }
-            self.trimming.proposed = (term, oldest);
+            self.proposed = (term, oldest);
         }
     }
 
-    pub fn history_bytes_max(&self) -> u64 {
-        let bytes_max = self.trimming.budget.bytes_max;
-        match self.data_bytes_max() {
-            _ if !self.has_memory() => 0,
+    pub fn history_bytes_max(&self, budget: &DataBudget) -> u64 {
+        let bytes_max = self.limits.bytes_max;
+        match budget.data_bytes_max() {
+            _ if !budget.has_memory() => 0,
             0 => bytes_max,
             data_bytes_max => bytes_max.min(data_bytes_max / 100 * HISTORY_DATA_PERCENT),
         }
     }
 
     /// The budget for the history that etcd's clients need.
-    fn retained_bytes_max(&self) -> u64 {
-        match self.data_bytes_max() {
-            _ if !self.has_memory() => RETAINED_BYTES_MIN,
-            0 => self.trimming.budget.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT),
+    fn retained_bytes_max(&self, budget: &DataBudget) -> u64 {
+        match budget.data_bytes_max() {
+            _ if !budget.has_memory() => RETAINED_BYTES_MIN,
+            0 => self.limits.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT),
             data_bytes_max => data_bytes_max / 100 * HISTORY_DATA_PERCENT,
         }
     }
 
-    fn next_trim(&self, term: Term) -> Option<Revision> {
-        let Trimming { budget: HistoryBudget { age_max, .. }, proposed: (proposed_in, proposed), .. } = self.trimming;
-        let expired_ms = self.clock.now_ms().saturating_sub(age_max.as_millis().try_into().unwrap_or(u64::MAX));
+    fn next_trim(&self, state: &StateMachine, time: &ClusterTime, budget: &DataBudget, term: Term) -> Option<Revision> {
+        let HistoryTrimmer { limits: HistoryBudget { age_max, .. }, proposed: (proposed_in, proposed), .. } = *self;
+        let expired_ms = time.now_ms().saturating_sub(age_max.as_millis().try_into().unwrap_or(u64::MAX));
         let proposed = if proposed_in == term { proposed } else { Revision::ZERO };
-        let store = self.served.store();
+        let store = state.store();
         let (view, history) = (store.view(), store.view().history()?);
-        let usual = history.trim_for(self.history_bytes_max(), expired_ms, proposed)?;
-        let held = view.held_from(self.clock.now_ms());
+        let usual = history.trim_for(self.history_bytes_max(budget), expired_ms, proposed)?;
+        let held = view.held_from(time.now_ms());
         let Some(kept) = view.kept_for_compaction().into_iter().chain(held).min() else { return Some(usual) };
         let if_new = |oldest: Revision| (oldest > proposed.max(history.oldest())).then_some(oldest);
         if let Some(unneeded) = if_new(usual.min(kept)) {
             return Some(unneeded);
         }
-        let forced = history.trim_for(self.retained_bytes_max(), 0, proposed)?;
+        let forced = history.trim_for(self.retained_bytes_max(budget), 0, proposed)?;
         // One delete can exceed any budget, and its trim would end all watches of its keys. Its memory was data a moment ago.
-        let is_spared = self.has_memory()
+        let is_spared = budget.has_memory()
             && held.is_some_and(|held| held < forced)
-            && history.fits_after_large_delete(forced, self.retained_bytes_max());
+            && history.fits_after_large_delete(forced, self.retained_bytes_max(budget));
         if is_spared { if_new(forced.prev()) } else { Some(forced) }
     }
 
     /// Warns while the leader must soon drop revisions that a client has not compacted yet.
-    pub fn history_problem(&self) -> Option<String> {
-        let store = self.served.store();
+    pub fn problem(&self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget) -> Option<String> {
+        let store = state.store();
         let (compacted, bytes) = (store.view().compacted()?, store.view().history()?.bytes());
-        let bytes_max = self.retained_bytes_max();
-        (self.has_applied_own_entry() && bytes >= bytes_max / 100 * DATA_WARNING_PERCENT).then(|| {
+        let bytes_max = self.retained_bytes_max(budget);
+        (state.has_applied_own_entry(cluster) && bytes >= bytes_max / 100 * DATA_WARNING_PERCENT).then(|| {
             format!(
                 "the history since the compaction at revision {compacted} takes {} of {}, and beyond that the oldest \
                  revisions are dropped early: compact more often, or raise --data-mib",
@@ -137,12 +157,12 @@ impl Replica {
         })
     }
 
-    fn maybe_warn_about_history(&mut self, now: Moment) {
-        if self.trimming.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
-            && let Some(problem) = self.history_problem()
+    fn maybe_warn(&mut self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) {
+        if self.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
+            && let Some(problem) = self.problem(cluster, state, budget)
         {
             log::warn!("{problem}");
-            self.trimming.warned_at = Some(now);
+            self.warned_at = Some(now);
         }
     }
 }

@@ -12,8 +12,11 @@ use raftkv_api::{Command, CommandKind, Envelope, LeaseCommand};
 use raftkv_base::limits::REDIS_ENVELOPE_VERSION;
 use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Role};
 
-use crate::requests::in_progress::ConfirmedBy;
-use crate::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::reads::PendingReads;
+use crate::state_machine::StateMachine;
+use crate::watches::Watches;
 
 /// The commit may need a slower disk than this node's. After so many ReadIndex requests, the follower waits for the
 /// heartbeat.
@@ -45,26 +48,33 @@ fn may_publish(entry: &Entry) -> bool {
     entry.kind == EntryKind::Commands && version_of_envelope(&entry.data) == REDIS_ENVELOPE_VERSION
 }
 
-impl Replica {
+impl Watches {
     /// Whether a watcher may wait for an entry that is not applied.
-    pub fn has_watched_entry(&self) -> bool {
-        self.watched.last > self.applied
+    pub fn has_watched_entry(&self, state: &StateMachine) -> bool {
+        self.watched.last > state.applied()
     }
 
-    pub fn ask_for_watched_commit(&mut self, now: Moment, effects: &mut Effects) {
-        let has_subscribers = self.served.redis.has_subscribers();
-        let are_all = now < self.watched.all_watched_until || (has_subscribers && self.served.redis.wants_keys());
-        let are_messages = has_subscribers && self.served.redis.wants_messages();
+    pub fn ask_for_watched_commit(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        reads: &mut PendingReads,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let has_subscribers = state.served().redis.has_subscribers();
+        let are_all = now < self.watched.all_watched_until || (has_subscribers && state.served().redis.wants_keys());
+        let are_messages = has_subscribers && state.served().redis.wants_messages();
         let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
         if self.polls.is_empty()
             && !are_all
             && !are_messages
-            && !self.has_watched_entry()
+            && !self.has_watched_entry(state)
             && !appended.clone().any(changes_access)
         {
             return;
         }
-        let view = self.raft.view();
+        let view = cluster.raft().view();
         if view.role != Role::Follower || view.leader.is_none() {
             return;
         }
@@ -72,20 +82,20 @@ impl Replica {
             are_all
                 || changes_access(entry)
                 || (are_messages && may_publish(entry))
-                || (!self.polls.is_empty() && self.is_watched(entry))
+                || (!self.polls.is_empty() && self.is_watched(state, entry))
         };
         if let Some(entry) = appended.rfind(is_watched) {
             (self.watched.last, self.watched.requests_left) = (entry.index, READ_INDEX_REQUESTS_MAX);
         }
         let WatchedEntries { last, requests_left, .. } = self.watched;
-        if view.commit < last && last <= view.durable && requests_left > 0 && !self.raft.has_read_index_request() {
+        if view.commit < last && last <= view.durable && requests_left > 0 && !cluster.raft().has_read_index_request() {
             self.watched.requests_left -= 1;
-            self.wait_for_reads(now, Vec::new(), ConfirmedBy::Leader, &mut effects.raft);
+            reads.request_commit_index(cluster, now, &mut effects.raft);
         }
     }
 
-    fn is_watched(&self, entry: &Entry) -> bool {
-        let is_key_watched = |key: &[u8]| self.polls.is_watched(key, &self.served.watched_sets);
+    fn is_watched(&self, state: &StateMachine, entry: &Entry) -> bool {
+        let is_key_watched = |key: &[u8]| self.polls.is_watched(key, &state.served().watched_sets);
         let is_watched = |command: &Command| match &command.kind {
             CommandKind::Expire | CommandKind::Lease { command: LeaseCommand::End(_), .. } => true,
             CommandKind::Transaction(transaction) => {
@@ -103,6 +113,7 @@ impl Replica {
             LoggedCommand::Other(command) => is_watched(command),
         };
         entry.kind == EntryKind::Commands
-            && raftkv_wire::read_envelope(&entry.data).is_ok_and(|envelope| envelope.commands.iter().any(is_watched))
+            && raftkv_api::protobuf::read_envelope(&entry.data)
+                .is_ok_and(|envelope| envelope.commands.iter().any(is_watched))
     }
 }

@@ -12,66 +12,69 @@ use raftkv_kv::record_bytes;
 use raftkv_shared::events::ToNet;
 use raftkv_shared::reads::NodeCondition;
 
-use crate::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::writes::budget::DataBudget;
 
 /// The leader repeats a raised alarm this often, because a note can be lost.
 const NOTE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// A note counts this long. So does a refusal while the data are far from their limit: that write may never fit.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct SpaceAlarm {
+pub struct SpaceAlarm {
     /// The room that the last refused write needs, and the time of the refusal or of its note.
     refused: Option<(u64, Moment)>,
     /// The time of the last note that has raised the alarm: sent by this leader, or received by this follower.
     noted_at: Option<Moment>,
 }
 
-impl Replica {
+impl DataBudget {
     /// This leader has refused a write that adds `bytes`.
-    pub(super) fn raise_alarm(&mut self, now: Moment, bytes: u64) {
-        self.budget.alarm.refused = Some((bytes, now));
-        self.served.conditions.publish(NodeCondition::Full, true);
+    pub fn raise_alarm(&mut self, state: &StateMachine, now: Moment, bytes: u64) {
+        self.alarm.refused = Some((bytes, now));
+        state.served().conditions.publish(NodeCondition::Full, true);
     }
 
     /// See [`PeerNote::SpaceAlarm`].
-    pub fn on_alarm_note(&mut self, now: Moment, wanted_bytes: u64) {
-        if self.raft.role() != Role::Leader {
+    pub fn on_alarm_note(&mut self, cluster: &ClusterState, now: Moment, wanted_bytes: u64) {
+        if cluster.raft().role() != Role::Leader {
             let noted_at = (wanted_bytes > 0).then_some(now);
-            self.budget.alarm = SpaceAlarm { refused: noted_at.map(|at| (wanted_bytes, at)), noted_at };
+            self.alarm = SpaceAlarm { refused: noted_at.map(|at| (wanted_bytes, at)), noted_at };
         }
     }
 
-    /// Runs with every tick, after [`Replica::update_budget`].
-    pub fn tend_alarms(&mut self, now: Moment, effects: &mut Effects) {
-        let is_full = if self.raft.role() == Role::Leader {
-            let wanted_bytes = self.wanted_bytes(now);
+    /// Runs with every tick, after [`DataBudget::update`].
+    pub fn update_alarms(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+        let is_full = if cluster.raft().role() == Role::Leader {
+            let wanted_bytes = self.wanted_bytes(cluster, state, now);
             self.announce_alarm(now, wanted_bytes, effects);
             wanted_bytes.is_some()
         } else {
-            self.follow_alarm(now)
+            self.follow_alarm(cluster, state, now)
         };
-        self.served.conditions.publish(NodeCondition::Full, is_full);
-        self.served.conditions.publish(NodeCondition::Diverged, self.raft.diverged().is_some());
+        state.served().conditions.publish(NodeCondition::Full, is_full);
+        state.served().conditions.publish(NodeCondition::Diverged, cluster.raft().diverged().is_some());
     }
 
     /// The size of a write that this leader would refuse. `None`: there is no reason for an alarm.
-    fn wanted_bytes(&mut self, now: Moment) -> Option<u64> {
-        self.budget.reserved.release(self.applied);
-        let room_below = |limit: u64| limit.saturating_sub(self.data_bytes());
-        let room_bytes = self.budget.near_limit.map_or(u64::MAX, room_below);
-        let free_bytes = room_bytes.saturating_sub(self.budget.reserved.bytes);
+    fn wanted_bytes(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<u64> {
+        self.reserved.release(state.applied());
+        let room_below = |limit: u64| limit.saturating_sub(state.data_bytes());
+        let room_bytes = self.near_limit.map_or(u64::MAX, room_below);
+        let free_bytes = room_bytes.saturating_sub(self.reserved.bytes);
         let is_roomy = self.has_memory() && !self.is_nearly_full();
-        let refused = &mut self.budget.alarm.refused;
+        let refused = &mut self.alarm.refused;
         refused.take_if(|(bytes, at)| *bytes <= free_bytes || (is_roomy && now.since(*at) >= EVIDENCE_LIFETIME));
         let smallest_bytes = record_bytes(1, 0);
-        let refuses_all =
-            room_bytes < smallest_bytes || self.budget.is_exhausted || self.raft.room(now) > Space::Plenty;
+        let refuses_all = room_bytes < smallest_bytes || self.is_exhausted || cluster.raft().room(now) > Space::Plenty;
         refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes))
     }
 
     fn announce_alarm(&mut self, now: Moment, wanted_bytes: Option<u64>, effects: &mut Effects) {
-        let noted_at = &mut self.budget.alarm.noted_at;
+        let noted_at = &mut self.alarm.noted_at;
         let has_changed = wanted_bytes.is_some() != noted_at.is_some();
         if has_changed || noted_at.is_some_and(|at| now.since(at) >= NOTE_INTERVAL) {
             *noted_at = wanted_bytes.map(|_| now);
@@ -81,23 +84,29 @@ impl Replica {
     }
 
     /// An older leader sends no notes, and full disks can prevent an election. So the node's own figures count too.
-    fn follow_alarm(&mut self, now: Moment) -> bool {
-        if self.budget.alarm.noted_at.is_some_and(|at| now.since(at) >= EVIDENCE_LIFETIME) {
-            self.budget.alarm = SpaceAlarm::default();
+    fn follow_alarm(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
+        if self.alarm.noted_at.is_some_and(|at| now.since(at) >= EVIDENCE_LIFETIME) {
+            self.alarm = SpaceAlarm::default();
         }
-        self.budget.alarm.noted_at.is_some()
-            || (self.is_nearly_full() && self.data_bytes() >= self.data_bytes_max())
-            || (!self.has_leader() && self.raft.room(now) > Space::Plenty)
+        self.alarm.noted_at.is_some()
+            || (self.is_nearly_full() && state.data_bytes() >= self.data_bytes_max())
+            || (!cluster.has_leader() && cluster.raft().room(now) > Space::Plenty)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use raftkv_raft::Body;
+    use raftkv_shared::events::FromNet;
 
     use super::*;
-    use crate::testing::Rig;
+    use crate::testing::{Rig, node};
     use crate::writes::budget::tests::{commit, delete, is_taken, leader, put, report};
+
+    fn wanted_later(rig: &mut Rig) -> Option<u64> {
+        let (budget, cluster, state) = rig.replica.budget();
+        budget.wanted_bytes(cluster, state, rig.now + EVIDENCE_LIFETIME)
+    }
 
     fn is_raised(rig: &mut Rig) -> bool {
         rig.tick();
@@ -112,7 +121,7 @@ mod tests {
         assert!(!is_raised(&mut rig));
         assert!(!is_taken(&mut rig, put("b", 5000)) && is_taken(&mut rig, put("c", 1)));
         commit(&mut rig);
-        assert!(is_raised(&mut rig) && rig.replica.wanted_bytes(rig.now + EVIDENCE_LIFETIME).is_some());
+        assert!(is_raised(&mut rig) && wanted_later(&mut rig).is_some());
         assert!(is_taken(&mut rig, delete("a")));
         commit(&mut rig);
         assert!(!is_raised(&mut rig));
@@ -122,7 +131,7 @@ mod tests {
     fn a_write_that_can_never_fit_raises_no_lasting_alarm() {
         let mut rig = leader(100);
         assert!(!is_taken(&mut rig, put("a", 30_000)) && is_raised(&mut rig));
-        assert_eq!(rig.replica.wanted_bytes(rig.now + EVIDENCE_LIFETIME), None);
+        assert_eq!(wanted_later(&mut rig), None);
     }
 
     #[test]
@@ -144,8 +153,9 @@ mod tests {
     #[test]
     fn a_follower_ends_an_alarm_that_no_leader_repeats() {
         let mut rig = Rig::start(0);
-        rig.replica.on_alarm_note(rig.now, 100);
+        rig.on_net(FromNet::Told { from: node(2), note: PeerNote::SpaceAlarm { sent: rig.now, wanted_bytes: 100 } });
         assert!(is_raised(&mut rig));
-        assert!(!rig.replica.follow_alarm(rig.now + EVIDENCE_LIFETIME));
+        let (budget, cluster, state) = rig.replica.budget();
+        assert!(!budget.follow_alarm(cluster, state, rig.now + EVIDENCE_LIFETIME));
     }
 }

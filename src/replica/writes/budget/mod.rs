@@ -20,13 +20,10 @@
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
 
 mod alarm;
-mod growth;
+pub(crate) mod growth;
 
 use std::collections::BTreeMap;
 
-use alarm::SpaceAlarm;
-pub use growth::Reserved;
-use growth::{Growth, Room};
 use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
@@ -35,7 +32,13 @@ use raftkv_base::limits::{
 };
 use raftkv_base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
 
-use crate::{Effects, Replica};
+use crate::cluster::ClusterState;
+use crate::defragmenter::Defragmenter;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::writes::budget::alarm::SpaceAlarm;
+use crate::writes::budget::growth::{Growth, Reserved, Room};
+use crate::writes::proposer::Proposer;
 
 /// The memory of this process, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,13 +62,13 @@ impl MemoryUse {
 }
 
 #[derive(Debug, Default)]
-pub struct Budget {
+pub struct DataBudget {
     /// The data for which this node has memory, in bytes. `None`: it sets no limit.
     own: Option<u64>,
     /// The last announcement of each peer. 0: an older version, which says nothing.
     announced: BTreeMap<NodeId, u64>,
     /// The smallest number of all members.
-    smallest: Option<Smallest>,
+    smallest: Option<SmallestLimit>,
     /// This node's memory, if it is nearly full.
     memory: Option<MemoryUse>,
     /// The size of the data when this node learned that a member is short of memory.
@@ -81,101 +84,110 @@ pub struct Budget {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Smallest {
+struct SmallestLimit {
     bytes: u64,
     node: NodeId,
     /// All members have announced the same number.
     is_shared: bool,
 }
 
-impl Budget {
-    fn find_smallest(&self, me: NodeId, members: &Members) -> Option<Smallest> {
+impl DataBudget {
+    pub fn set_own_limit(&mut self, data_bytes_max: Option<u64>) {
+        self.own = data_bytes_max;
+    }
+
+    fn find_smallest(&self, me: NodeId, members: &Members) -> Option<SmallestLimit> {
         let of = |id: NodeId| if id == me { self.own } else { self.announced.get(&id).copied().filter(|max| *max > 0) };
         let (bytes, node) = members.voting().filter_map(|member| Some((of(member.id)?, member.id))).min()?;
-        Some(Smallest { bytes, node, is_shared: members.voting().all(|member| of(member.id) == Some(bytes)) })
+        Some(SmallestLimit { bytes, node, is_shared: members.voting().all(|member| of(member.id) == Some(bytes)) })
     }
-}
 
-impl Replica {
     /// Whether a learner has memory for the present data. A voter limits them.
-    pub fn has_memory_for_data(&self, learner: NodeId) -> bool {
-        let limit = self.budget.announced.get(&learner).copied().filter(|max| *max > 0);
-        limit.is_none_or(|limit| self.served.store().view().bytes() < limit / 100 * DATA_WARNING_PERCENT)
-    }
-
-    /// Limits the data to the amount for which this node has memory. `None`: this node sets no limit.
-    pub fn limited(mut self, data_bytes_max: Option<u64>) -> Replica {
-        self.budget.own = data_bytes_max;
-        self
+    pub fn has_memory_for_data(&self, state: &StateMachine, learner: NodeId) -> bool {
+        let limit = self.announced.get(&learner).copied().filter(|max| *max > 0);
+        limit.is_none_or(|limit| state.store().view().bytes() < limit / 100 * DATA_WARNING_PERCENT)
     }
 
     /// Whether the data could double without danger.
-    pub fn has_room_for_a_copy(&self) -> bool {
-        self.budget.own.is_none_or(|bytes_max| self.served.store().view().bytes() <= bytes_max / 3)
+    pub fn has_room_for_a_copy(&self, state: &StateMachine) -> bool {
+        self.own.is_none_or(|bytes_max| state.store().view().bytes() <= bytes_max / 3)
     }
 
     /// A small node must keep its memory for the data.
     pub fn watch_sets_bytes_max(&self) -> usize {
-        let share = self.budget.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
+        let share = self.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
         share.clamp(WATCH_SETS_BYTES_MIN as u64, WATCH_SETS_BYTES_MAX as u64) as usize
     }
 
     /// This node's memory is nearly full, or no longer.
     pub fn on_memory(&mut self, memory: Option<MemoryUse>) {
-        self.budget.memory = memory;
+        self.memory = memory;
     }
 
-    pub fn on_budget(&mut self, peer: NodeId, data_bytes_max: u64) {
-        self.budget.announced.insert(peer, data_bytes_max);
+    pub fn on_announced(&mut self, peer: NodeId, data_bytes_max: u64) {
+        self.announced.insert(peer, data_bytes_max);
     }
 
     /// This node's free memory. Every put needs memory while a frozen copy keeps the old record. Holes limit nobody,
     /// unless the process would be killed before it has closed them.
-    fn free_memory(&self, has_copies: bool) -> Space {
-        match self.budget.memory {
+    fn free_memory(&self, defragmenter: &Defragmenter, has_copies: bool) -> Space {
+        match self.memory {
             Some(memory) if has_copies || memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
-            Some(_) if !self.defragmenting.expects_memory_back() => Space::Low,
+            Some(_) if !defragmenter.expects_memory_back() => Space::Low,
             _ => Space::Plenty,
         }
     }
 
     /// Takes in the announcements and the memory of the members. Runs with every tick, so that writes cost nothing more
     /// while the data are far from the limit.
-    pub fn update_budget(&mut self, now: Moment) {
-        self.budget.smallest = self.budget.find_smallest(self.id, &self.raft.view().members);
+    pub fn update(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        defragmenter: &Defragmenter,
+        now: Moment,
+    ) {
+        self.smallest = self.find_smallest(cluster.id(), &cluster.raft().view().members);
         let (bytes, has_copies) = {
-            let store = self.served.store();
+            let store = state.store();
             (store.view().bytes(), store.has_copies())
         };
-        self.raft.note_memory(self.free_memory(has_copies));
-        let worst = self.raft.short_of_memory(now).map(|(_, memory)| memory).max();
-        self.budget.is_exhausted = worst == Some(Space::Exhausted);
-        self.budget.grown_to = worst.map(|_| self.budget.grown_to.unwrap_or(bytes));
-        let limits = [self.budget.smallest.map(|smallest| smallest.bytes), self.budget.grown_to];
+        cluster.raft_mut().note_memory(self.free_memory(defragmenter, has_copies));
+        let worst = cluster.raft().short_of_memory(now).map(|(_, memory)| memory).max();
+        self.is_exhausted = worst == Some(Space::Exhausted);
+        self.grown_to = worst.map(|_| self.grown_to.unwrap_or(bytes));
+        let limits = [self.smallest.map(|smallest| smallest.bytes), self.grown_to];
         let limit = limits.into_iter().flatten().min();
-        let is_nearly_full = |smallest: Smallest| bytes >= smallest.bytes / 100 * DATA_WARNING_PERCENT;
-        self.budget.is_nearly_full = self.budget.smallest.is_some_and(is_nearly_full);
-        self.budget.near_limit = limit.filter(|limit| bytes.saturating_add(DATA_NEAR_BYTES) > *limit);
+        let is_nearly_full = |smallest: SmallestLimit| bytes >= smallest.bytes / 100 * DATA_WARNING_PERCENT;
+        self.is_nearly_full = self.smallest.is_some_and(is_nearly_full);
+        self.near_limit = limit.filter(|limit| bytes.saturating_add(DATA_NEAR_BYTES) > *limit);
     }
 
     /// Answers `no_space` to the writes of this turn for which there is no memory. Returns the most by which the others
     /// may enlarge the data.
-    pub fn refuse_growth(&mut self, now: Moment, effects: &mut Effects) -> u64 {
-        let Some(limit) = self.budget.near_limit.filter(|_| holds(Guard::DataBounded)) else { return 0 };
-        self.budget.reserved.release(self.applied);
-        let store = self.served.store();
-        let most = growth::bytes_max(self.admitted.commands(), store.view());
-        let mut room = Room { limit, data: store.view().bytes(), reserved: self.budget.reserved.bytes };
-        let is_exhausted = self.budget.is_exhausted;
+    pub fn refuse_growth(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        proposer: &mut Proposer,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> u64 {
+        let Some(limit) = self.near_limit.filter(|_| holds(Guard::DataBounded)) else { return 0 };
+        self.reserved.release(state.applied());
+        let store = state.store();
+        let most = growth::bytes_max(proposer.commands(), store.view());
+        let mut room = Room { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
+        let is_exhausted = self.is_exhausted;
         if room.has(most) && !is_exhausted {
             return most;
         }
-        let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(now), self.leader());
+        let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(cluster, state, now), cluster.leader());
         if is_exhausted {
-            self.admitted.refuse_growing(&refusal, &mut effects.net);
+            proposer.refuse_growing(&refusal, effects);
         } else {
             let mut refused_bytes = None;
-            self.admitted.refuse_if(&refusal, &mut effects.net, |commands: &[Command]| {
+            proposer.refuse_if(&refusal, effects, |commands: &[Command]| {
                 let growth = Growth::of(commands, store.view());
                 let is_refused = !room.take(&growth);
                 if is_refused {
@@ -185,20 +197,20 @@ impl Replica {
             });
             drop(store);
             if let Some(bytes) = refused_bytes {
-                self.raise_alarm(now, bytes);
+                self.raise_alarm(state, now, bytes);
             }
         }
-        room.reserved - self.budget.reserved.bytes
+        room.reserved - self.reserved.bytes
     }
 
     /// The entries up to `last` may enlarge the data by `bytes`.
     pub fn reserve(&mut self, last: LogIndex, bytes: u64) {
-        self.budget.reserved.add(last, bytes);
+        self.reserved.add(last, bytes);
     }
 
-    fn why_no_memory(&self, now: Moment) -> String {
-        let worst = self.raft.short_of_memory(now).max_by_key(|(_, memory)| *memory);
-        match (worst, self.budget.smallest) {
+    fn why_no_memory(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
+        let worst = cluster.raft().short_of_memory(now).max_by_key(|(_, memory)| *memory);
+        match (worst, self.smallest) {
             (Some((node, Space::Exhausted)), _) => format!(
                 "the memory of node {node} is nearly full, and only deletes are accepted; nothing was done; delete keys, \
                  or give that node more memory"
@@ -209,7 +221,7 @@ impl Replica {
             ),
             (None, Some(smallest)) => format!(
                 "there is no room for what the write adds: the data take {}, and the limit is {}; nothing was done; {}",
-                mebibytes(self.data_bytes()),
+                mebibytes(state.data_bytes()),
                 smallest.described(),
                 smallest.way_out()
             ),
@@ -217,29 +229,25 @@ impl Replica {
         }
     }
 
-    pub fn data_bytes(&self) -> u64 {
-        self.served.store().view().bytes()
-    }
-
     /// The limit on the data of the cluster, as far as this node knows it. 0: there is none.
     pub fn data_bytes_max(&self) -> u64 {
-        self.budget.smallest.map_or(0, |smallest| smallest.bytes)
+        self.smallest.map_or(0, |smallest| smallest.bytes)
     }
 
     /// The memory of this node is nearly full.
     pub fn is_short_of_memory(&self) -> bool {
-        self.budget.memory.is_some()
+        self.memory.is_some()
     }
 
     /// Whether the data have nearly reached the budget.
     pub fn is_nearly_full(&self) -> bool {
-        self.budget.is_nearly_full
+        self.is_nearly_full
     }
 
     /// A warning if the data have nearly reached the budget.
-    pub fn data_problem(&self) -> Option<String> {
-        let smallest = self.budget.smallest.filter(|_| self.is_nearly_full())?;
-        let (data, limit, way_out) = (self.data_bytes(), smallest.described(), smallest.way_out());
+    pub fn data_problem(&self, state: &StateMachine) -> Option<String> {
+        let smallest = self.smallest.filter(|_| self.is_nearly_full())?;
+        let (data, limit, way_out) = (state.data_bytes(), smallest.described(), smallest.way_out());
         let taken = mebibytes(data);
         Some(match smallest.bytes.checked_sub(data) {
             None | Some(0) => format!(
@@ -257,17 +265,17 @@ impl Replica {
     }
 
     pub fn has_memory(&self) -> bool {
-        self.budget.grown_to.is_none()
+        self.grown_to.is_none()
     }
 
     /// The members that are short of memory.
-    pub fn memory_problems(&self, now: Moment) -> impl Iterator<Item = String> {
-        self.raft.short_of_memory(now).map(|(node, memory)| {
+    pub fn memory_problems(&self, cluster: &ClusterState, now: Moment) -> impl Iterator<Item = String> {
+        cluster.raft().short_of_memory(now).map(|(node, memory)| {
             let what = match memory {
                 Space::Exhausted => "only deletes are accepted",
                 _ => "writes that add data are refused",
             };
-            match self.budget.memory.filter(|_| node == self.id) {
+            match self.memory.filter(|_| node == cluster.id()) {
                 Some(MemoryUse { limit, .. }) => format!(
                     "its memory is nearly full (the limit is {}), and {what}: delete keys, or give it more memory",
                     mebibytes(limit)
@@ -278,9 +286,9 @@ impl Replica {
     }
 }
 
-impl Smallest {
+impl SmallestLimit {
     fn described(&self) -> String {
-        let Smallest { bytes, node, is_shared } = self;
+        let SmallestLimit { bytes, node, is_shared } = self;
         let whose = if *is_shared { "every node has".to_string() } else { format!("node {node} has") };
         format!("the {} for which {whose} memory", mebibytes(*bytes))
     }
@@ -303,18 +311,18 @@ mod tests {
 
     const RECORD: u64 = 214;
 
-    pub(super) fn put(key: &str, value_bytes: usize) -> Operation {
+    pub fn put(key: &str, value_bytes: usize) -> Operation {
         Operation::Put { key: format!("{key:0>16}").into(), value: vec![b'v'; value_bytes].into() }
     }
 
-    pub(super) fn delete(key: &str) -> Operation {
+    pub fn delete(key: &str) -> Operation {
         Operation::Delete { key: format!("{key:0>16}").into() }
     }
 
     /// A leader whose budget has room for `records` records with values of 128 bytes.
-    pub(super) fn leader(records: u64) -> Rig {
+    pub fn leader(records: u64) -> Rig {
         let mut rig = Rig::start(0);
-        rig.replica.budget.own = Some(records * RECORD);
+        rig.replica = rig.replica.limited(Some(records * RECORD));
         rig.lead();
         rig.tick();
         rig
@@ -329,11 +337,11 @@ mod tests {
         Some(error.message.clone())
     }
 
-    pub(super) fn is_taken(rig: &mut Rig, operation: Operation) -> bool {
+    pub fn is_taken(rig: &mut Rig, operation: Operation) -> bool {
         refusal(rig, Request::Write(operation)).is_none()
     }
 
-    pub(super) fn commit(rig: &mut Rig) {
+    pub fn commit(rig: &mut Rig) {
         let matched = rig.replica.view().last;
         for voter in [2, 3] {
             rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
@@ -394,14 +402,16 @@ mod tests {
         let taken = (0..100).filter(|key| is_taken(&mut rig, put(&key.to_string(), 128))).count();
         assert_eq!(taken, 10);
         commit(&mut rig);
-        assert_eq!((rig.replica.data_bytes(), rig.replica.budget.reserved.bytes), (10 * RECORD, 0));
+        assert_eq!(rig.replica.store().view().bytes(), 10 * RECORD);
+        assert_eq!(rig.replica.budget().0.reserved.bytes, 0);
         assert!(!is_taken(&mut rig, put("x", 128)) && is_taken(&mut rig, put("1", 128)));
-        assert_eq!(rig.replica.budget.reserved.bytes, 0);
+        assert_eq!(rig.replica.budget().0.reserved.bytes, 0);
     }
 
     #[test]
     fn the_watches_of_a_small_node_get_a_share_of_its_memory() {
-        let mebibytes_for = |data_mib: u64| leader((data_mib << 20) / RECORD + 1).replica.watch_sets_bytes_max() >> 20;
+        let mebibytes_for =
+            |data_mib: u64| leader((data_mib << 20) / RECORD + 1).replica.budget().0.watch_sets_bytes_max() >> 20;
         assert_eq!([8, 300, 10_000].map(mebibytes_for), [16, 60, 256]);
     }
 
@@ -418,7 +428,7 @@ mod tests {
         assert!(refusal(&mut rig, swap("d")).is_some(), "key a can be deleted only once");
         commit(&mut rig);
         assert!(refusal(&mut rig, swap("d")).is_some(), "key a is gone");
-        assert_eq!(rig.replica.data_bytes(), 2 * RECORD);
+        assert_eq!(rig.replica.store().view().bytes(), 2 * RECORD);
     }
 
     #[test]
@@ -437,7 +447,7 @@ mod tests {
         assert!(is_taken(&mut rig, put("b", 128)), "node 4 got more memory");
     }
 
-    pub(super) fn report(rig: &mut Rig, peer: u32, memory: Space) {
+    pub fn report(rig: &mut Rig, peer: u32, memory: Space) {
         let space = Space::Plenty;
         rig.receive(peer, 2, Body::HeartbeatReply { round: 0, digest: None, space, promise_ms: 0, memory });
         rig.tick();

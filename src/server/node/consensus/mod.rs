@@ -272,11 +272,7 @@ impl Consensus {
             self.end_turn(now);
         }
         self.measure(now);
-        if self.replica.has_more_to_apply()
-            || self.replica.has_more_to_release()
-            || self.replica.has_more_to_answer()
-            || self.replica.has_more_to_propose()
-        {
+        if self.replica.has_more_work() {
             self.tick_at = now;
         } else if let Some(at) = self.replica.wakes_at(now) {
             self.tick_at = self.tick_at.min(at);

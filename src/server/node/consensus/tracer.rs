@@ -12,7 +12,7 @@ use raftkv_api::{Batch, Span, SpanKind, TIMELINE_SPANS_MAX, Timeline};
 use raftkv_base::{LogIndex, Moment, NodeId, PersistSeq};
 use raftkv_metrics::Stages;
 use raftkv_raft::Body;
-use raftkv_replica::{Effects, Replica, Waiter, Whereabouts};
+use raftkv_replica::{Effects, Recipient, Replica, RequestLocation};
 use raftkv_shared::events::{FlightId, FromNet, ToNet};
 
 /// Most open traces. A further request gets a timeline without the details of consensus.
@@ -163,10 +163,11 @@ impl Tracer {
 }
 
 impl Asker {
-    fn is(self, waiter: Waiter) -> bool {
-        match waiter {
-            Waiter::Client(origin, _) => self == Asker::Client(origin.flight),
-            Waiter::Peer { from, id, .. } => self == Asker::Peer(from, id),
+    fn is(self, recipient: Recipient) -> bool {
+        match recipient {
+            Recipient::Client(origin, _) => self == Asker::Client(origin.flight),
+            Recipient::Peer { from, id, .. } => self == Asker::Peer(from, id),
+            Recipient::Script { .. } => false,
         }
     }
 
@@ -235,12 +236,12 @@ impl OpenTrace {
             TraceStep::Forwarded { id, .. } => Some(id),
             TraceStep::Appended { .. } | TraceStep::Committed => return,
         };
-        match replica.whereabouts(|waiter| self.asker.is(waiter)) {
-            Some(Whereabouts::Forwarded { to, id }) if forwarded_as != Some(id) => {
+        match replica.locate(|recipient| self.asker.is(recipient)) {
+            Some(RequestLocation::Forwarded { to, id }) if forwarded_as != Some(id) => {
                 effects.net.insert(0, ToNet::Tell { to: Some(to), note: PeerNote::Trace { id } });
                 self.go_on(TraceStep::Forwarded { to, id, at_leader: None }, now);
             }
-            Some(Whereabouts::InEntry { index, writes }) => {
+            Some(RequestLocation::InEntry { index, writes }) => {
                 let found = effects.raft.persists.iter().find_map(|persist| {
                     persist
                         .entries
@@ -251,7 +252,7 @@ impl OpenTrace {
                 self.go_on(TraceStep::Appended { index, persist: found.map(|(seq, _)| seq) }, now);
                 self.timeline.batch = found.map(|(_, bytes)| Batch::new(writes as u64, bytes as u64));
             }
-            Some(Whereabouts::Forwarded { .. }) | None => {}
+            Some(RequestLocation::Forwarded { .. }) | None => {}
         }
     }
 }

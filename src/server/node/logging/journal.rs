@@ -7,7 +7,7 @@ use log::Level;
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, NO_LEADER_REPORT_INTERVAL, PROBLEMS_REPORT_INTERVAL};
 use raftkv_base::{Member, Moment, NodeId, Role};
 use raftkv_raft::RoleChange;
-use raftkv_replica::{Effects, Replica, problems};
+use raftkv_replica::{Effects, Replica, describe_silence};
 use raftkv_shared::events::FromNet;
 
 use super::link_lines::LinkLines;
@@ -133,7 +133,7 @@ impl Journal {
         for (peer, address) in replica.silent_peers(now) {
             silent.insert(peer);
             if !self.silent.contains(&peer) {
-                lines.push((Level::Warn, problems::silence(peer, address)));
+                lines.push((Level::Warn, describe_silence(peer, address)));
             }
         }
         if self.silent != silent {
@@ -163,7 +163,7 @@ impl Journal {
         }
         leaderless.reported = now;
         let seconds = now.since(leaderless.since).as_secs();
-        Some(format!("no leader for {seconds} s; {}; {}", replica.why_no_leader(), replica.who_is_missing()))
+        Some(format!("no leader for {seconds} s; {}; {}", replica.why_no_leader(), replica.describe_missing_peers()))
     }
 }
 

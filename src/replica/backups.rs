@@ -1,0 +1,95 @@
+//! Gives images of the state, and pages of the committed log, to backups.
+//!
+//! A backup must include every write that was acknowledged before its request. So the request first waits like a read, and a node
+//! that is cut off can't claim that the backup is complete. The state is that of this node, so no other node can answer in its place.
+//!
+//! The node keeps no log for a continuous backup that lags. Such a backup takes a new image.
+
+use bytes::Bytes;
+use raftkv_api::{ErrorCode, LogPage, LogPoll, Outcome, Reply};
+use raftkv_base::Moment;
+use raftkv_base::limits::FETCH_BYTES_MAX;
+
+use crate::access::auditing::Auditor;
+use crate::cluster::ClusterState;
+use crate::effects::Recipient;
+use crate::jobs::{FrozenState, ImageStart, NodeRequest};
+use crate::log_pages::{LogRead, blank_signing_keys, checksum_of_first};
+use crate::reply;
+use crate::snapshots::freeze::why_no_image;
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
+use crate::writes::budget::DataBudget;
+
+/// The next step for a confirmed request of a backup.
+pub enum BackupStep {
+    Reply(Reply),
+    AskBackground(NodeRequest),
+}
+
+pub fn begin_image(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    budget: &DataBudget,
+    auditor: &mut Auditor,
+    recipient: Recipient,
+    prefix: Bytes,
+    freeze: fn(&ClusterState, &StateMachine) -> Option<FrozenState>,
+) -> BackupStep {
+    // Even a copy that the background thread refuses at once could make the leader refuse all puts: see `budget`.
+    if budget.is_short_of_memory() {
+        let why = "the memory of this node is nearly full, so it begins no image";
+        return BackupStep::Reply(reply::busy(why, cluster.leader()));
+    }
+    if let Some(frozen) = freeze(cluster, state) {
+        auditor.on_image(state, recipient, &prefix);
+        let start = ImageStart { prefix, state: frozen, data_bytes: state.data_bytes() };
+        return BackupStep::AskBackground(NodeRequest::Image(Box::new(start)));
+    }
+    BackupStep::Reply(match why_no_image(cluster) {
+        Some(why) => Reply::refused(ErrorCode::NoSnapshot, why, cluster.leader()),
+        None => reply::busy("the cluster is still agreeing on the format of images", cluster.leader()),
+    })
+}
+
+pub fn read_log_page(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    time: &mut ClusterTime,
+    auditor: &mut Auditor,
+    now: Moment,
+    recipient: Recipient,
+    poll: &LogPoll,
+) -> BackupStep {
+    auditor.on_log_poll(state, recipient, poll.after.index);
+    state.served().publish_backup_lag(now, poll.lag);
+    let is_continued =
+        poll.after.index <= state.applied() && cluster.raft().term_at(poll.after.index) == Some(poll.after.term);
+    let mut page = Box::new(LogPage {
+        cluster: cluster.raft().view().members.cluster,
+        entries: Vec::new(),
+        applied: state.applied(),
+        revision: state.revision(),
+        digest: state.store().view().digest_for_log(),
+        date_ms: time.date_ms(now),
+        is_gone: !is_continued,
+        after_checksum: None,
+    });
+    let (after, held) = (poll.after.index, cluster.raft().first_held());
+    if is_continued && after >= held {
+        page.after_checksum = checksum_of_first(cluster.raft().held_entries(after, 0));
+    }
+    if is_continued && after < state.applied() {
+        if after.next() >= held {
+            page.entries = cluster.raft().held_entries(after.next(), FETCH_BYTES_MAX);
+            page.entries.retain(|entry| entry.index <= state.applied());
+            blank_signing_keys(&mut page.entries);
+        }
+        if after < held {
+            // The disk may still have replaced entries at the places of those in memory.
+            let read = LogRead { page, after, hi: state.applied().min(held.prev()) };
+            return BackupStep::AskBackground(NodeRequest::Log(read));
+        }
+    }
+    BackupStep::Reply(cluster.reply(Ok(Outcome::Log(page))))
+}

@@ -1,0 +1,203 @@
+//! Explains why this node can't serve a client, and whether waiting helps. No function here changes any state.
+
+use std::time::Duration;
+
+use raftkv_api::Reply;
+use raftkv_base::limits::{ELECTION_TAKES_MAX, LEADER_AWAITED_MAX};
+use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Role, Shortage, Space, counted};
+use raftkv_raft::Health;
+
+use crate::cluster::ClusterState;
+use crate::reply;
+
+pub const NOBODY_IS_SOUND: &str = "every voter has lost the end of its log, and the last acknowledged writes may be lost: \
+                               the cluster can't continue without a node whose disk is sound";
+
+/// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
+pub fn is_stuck(cluster: &ClusterState) -> bool {
+    let Health { lost, nobody_is_sound, .. } = cluster.raft().health();
+    lost.is_some() || nobody_is_sound || cluster.wrong_cluster().is_some()
+}
+
+/// Whether a leader will soon be known, as far as this node can tell. Longer waits have other causes than an election,
+/// and the client should hear of them.
+pub fn expects_leader(cluster: &ClusterState, now: Moment) -> bool {
+    let leaderless = cluster.leaderless_since().map_or(Duration::ZERO, |since| now.since(since));
+    leaderless < LEADER_AWAITED_MAX
+        && cluster.raft().role() != Role::Uncounted
+        && !cluster.awaits_a_cluster()
+        && !is_stuck(cluster)
+        && !cluster.lacks_snapshot()
+}
+
+pub fn can_confirm_login(cluster: &ClusterState) -> bool {
+    let view = cluster.raft().view();
+    let has_link = view.role == Role::Leader || view.leader.is_some_and(|leader| !cluster.peers().has_no_link(leader));
+    has_link
+        && !cluster.awaits_data()
+        && !cluster.lacks_snapshot()
+        && cluster.raft().diverged().is_none()
+        && why_no_member(cluster).is_none()
+}
+
+/// Why this node serves no client, if it is no member of the cluster.
+pub fn why_no_member(cluster: &ClusterState) -> Option<String> {
+    if cluster.wrong_cluster().is_some() {
+        return cluster.wrong_cluster().cloned();
+    }
+    if cluster.raft().role() == Role::Leader
+        || cluster.raft().is_changing()
+        || cluster.raft().members_index() == LogIndex::ZERO
+    {
+        return None;
+    }
+    let view = cluster.raft().view();
+    if view.members.get(cluster.id()).is_some() && cluster.raft().removed_at().is_none() {
+        return None;
+    }
+    let (id, others) =
+        (cluster.id(), view.members.voters.iter().map(|voter| voter.id).filter(|voter| *voter != cluster.id()));
+    let others = nodes(&others.collect::<Vec<_>>()).unwrap_or_else(|| "another node".to_string());
+    Some(format!("node {id} is no member of the cluster; ask {others}"))
+}
+
+/// Why the first entry of this leader's term is not committed and reads have to wait, if the reason is a lack of
+/// space.
+pub fn why_term_uncommitted(cluster: &ClusterState, now: Moment) -> Option<String> {
+    if !cluster.raft().is_unopened() || cluster.raft().room(now) < Space::Exhausted {
+        return None;
+    }
+    let full = cluster.raft().short_of_room().filter(|(_, space)| *space == Space::Exhausted);
+    let nodes = nodes(&full.map(|(node, _)| node).collect::<Vec<NodeId>>())?;
+    Some(format!(
+        "the first log entry of node {}'s term {} waits for space on the disks of {nodes}, and all reads and \
+         writes wait for this entry: make room there",
+        cluster.id(),
+        cluster.raft().view().term
+    ))
+}
+
+/// Why this node can't campaign although its log is complete: it has no space for the first entry of its term.
+fn why_no_campaign(cluster: &ClusterState) -> Option<String> {
+    let is_own = |(node, space): &(NodeId, Space)| (*node, *space) == (cluster.id(), Space::Exhausted);
+    cluster.raft().short_of_room().find(is_own)?;
+    let id = cluster.id();
+    Some(match cluster.shortage() {
+        Some(Shortage { is_full: false, what }) => {
+            format!("node {id} can't campaign, because it can't create the next part of its log ({what}); fix that")
+        }
+        shortage => {
+            let why = shortage.as_ref().map_or(String::new(), |shortage| format!(" ({})", shortage.what));
+            format!(
+                "node {id} can't campaign, because its disk is full{why}; make room in the file system of its data \
+                 directory"
+            )
+        }
+    })
+}
+
+/// Why there may be no leader, as a part of a sentence.
+pub fn why_no_leader(cluster: &ClusterState) -> String {
+    if let Some(why) = cluster.wrong_cluster() {
+        return why.clone();
+    }
+    let view = cluster.raft().view();
+    let Health { lost, nobody_is_sound, missing, end_uncertain, suspect, .. } = cluster.raft().health();
+    let needed = "an election needs a majority of the members";
+    let id = cluster.id();
+    match lost {
+        Some(lost) => every_copy_is_bad(lost),
+        None if nobody_is_sound => NOBODY_IS_SOUND.to_string(),
+        _ if cluster.raft().removed_at().is_some() => format!("the cluster has removed node {id}"),
+        _ if cluster.awaits_a_cluster() => {
+            format!("node {id} belongs to no cluster yet, and waits until the nodes in its option --join take it in")
+        }
+        _ if view.role == Role::Uncounted => {
+            format!("the cluster knows another data directory for node {id}, so this node counts in no quorum")
+        }
+        _ if cluster.lacks_snapshot() => without_snapshot(&format!("the disk of node {id}")),
+        _ if missing > 0 => {
+            let entries = counted(missing as u64, "log entry", "log entries");
+            format!("{needed}, and node {id}, whose disk has lost {entries}, has no vote until all are restored")
+        }
+        _ if end_uncertain => {
+            format!(
+                "{needed}, and node {id}, whose disk has lost the end of its log, votes only together with all \
+                 others"
+            )
+        }
+        _ if view.last == LogIndex::ZERO && !suspect => {
+            "a new cluster forms once all its members have answered".to_string()
+        }
+        _ => match why_no_campaign(cluster) {
+            Some(why) => format!("{needed}, and {why}"),
+            None => needed.to_string(),
+        },
+    }
+}
+
+/// The answer for a client while this node knows no leader. It contains the known reasons, and whether the client
+/// should try again.
+pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
+    let view = cluster.raft().view();
+    let why = why_no_leader(cluster);
+    if is_stuck(cluster) {
+        return reply::no_leader(cluster.id(), &why);
+    }
+    if cluster.lacks_snapshot() && view.role != Role::Uncounted {
+        return reply::no_leader(cluster.id(), &format!("{why}; {}", cluster.peers().describe_missing()));
+    }
+    let (members, missing) = (cluster.peers().iter().len() + 1, cluster.peers().missing().count());
+    let needed = if view.last == LogIndex::ZERO { members } else { members / 2 + 1 };
+    // If this node's vote does not count, or counts only together with all others, every other node is needed.
+    let is_short_of_votes = members - missing < needed || (cluster.raft().is_suspect() && missing > 0);
+    let leaderless = cluster.leaderless_since().map_or(Duration::ZERO, |since| now.since(since));
+    let way_out = match view.role {
+        _ if cluster.awaits_a_cluster() => "ask a node of that cluster".to_string(),
+        Role::Uncounted => "ask another node".to_string(),
+        _ if is_short_of_votes => "start the missing nodes, and try again".to_string(),
+        _ if why_no_campaign(cluster).is_some() => {
+            "if the other disks are full too, there is no leader until there is room".to_string()
+        }
+        _ if leaderless >= ELECTION_TAKES_MAX => format!(
+            "there has been none for {} s, which is longer than an election takes: raftkv status shows the \
+             cause, such as a full or damaged disk",
+            leaderless.as_secs()
+        ),
+        _ => "an election takes part of a second, try again".to_string(),
+    };
+    reply::no_leader(cluster.id(), &format!("{why}; {}; {way_out}", cluster.peers().describe_missing()))
+}
+
+pub fn no_space_reply(cluster: &ClusterState, now: Moment) -> Reply {
+    let room = cluster.raft().room(now);
+    let short = cluster.raft().short_of_room().filter(|(_, space)| *space >= room);
+    let short: Vec<NodeId> = short.map(|(node, _)| node).collect();
+    let own = cluster.shortage().filter(|_| short.contains(&cluster.id()));
+    reply::no_space(room, short, own, cluster.leader())
+}
+
+/// Formats ids as `node 1` or `nodes 1 and 2`. Returns `None` for an empty list.
+pub fn nodes(ids: &[NodeId]) -> Option<String> {
+    let (last, others) = ids.split_last()?;
+    if others.is_empty() {
+        return Some(format!("node {last}"));
+    }
+    let others: Vec<String> = others.iter().map(NodeId::to_string).collect();
+    Some(format!("nodes {} and {last}", others.join(", ")))
+}
+
+/// Describes a node that has no sound snapshot, and whose log does not go back to the first entry.
+pub fn without_snapshot(disk: &str) -> String {
+    format!(
+        "no snapshot on {disk} is sound: the node serves no client before another one has sent it the data; start all \
+         nodes, and if none has a sound snapshot, fill a new cluster from a backup (raftkv manual troubleshooting)"
+    )
+}
+
+pub fn every_copy_is_bad(EntryId { index, term }: EntryId) -> String {
+    format!(
+        "every copy of log entry {index} of term {term} is bad, and it may have been acknowledged: nothing goes on \
+         without it; bring back the disks of nodes that are down, or another disk that held the entry"
+    )
+}

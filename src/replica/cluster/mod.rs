@@ -1,0 +1,271 @@
+//! This node's place in the cluster: its Raft state, its links to the peers, and the leader that it knows.
+//!
+//! [`ClusterState`] holds no request and no data. Most other components read it.
+//!
+//! | file | content |
+//! |---|---|
+//! | `peers` | the addresses and connections of the other members |
+//! | `levels` | the feature level that all members can read |
+//! | `availability` | why this node can't serve a client |
+//! | `wrong_cluster` | how a cluster of one notices that it exists by mistake |
+
+pub(crate) mod availability;
+pub(crate) mod levels;
+pub(crate) mod peers;
+pub(crate) mod wrong_cluster;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_api::{Answer, Leader, Reply};
+use raftkv_base::limits::SILENCE_REPORT_AFTER;
+use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, Role, Shortage, Term};
+use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
+
+use crate::cluster::levels::Levels;
+use crate::cluster::peers::Peers;
+use crate::effects::Effects;
+
+/// What a node does after it was told to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stopping {
+    No,
+    /// It led, and waits until another node leads. Then it drains.
+    HandingOver,
+    /// It refuses new requests, and answers the accepted ones.
+    Draining,
+}
+
+pub struct ClusterState {
+    id: NodeId,
+    /// The address in this node's options, which may be newer than the one in the log.
+    own_address: Arc<str>,
+    started: Moment,
+    raft: Raft,
+    peers: Peers,
+    levels: Levels,
+    /// The time of the first tick without a known leader. `None`: the last tick knew a leader.
+    leaderless_since: Option<Moment>,
+    /// Why this node serves no data, and what the operator can do: see [`wrong_cluster`].
+    wrong_cluster: Option<String>,
+    /// Why this node's disk can't take the next log entries.
+    shortage: Option<Shortage>,
+    stopping: Stopping,
+}
+
+impl ClusterState {
+    /// `level` is the highest feature level that this program can read.
+    pub fn new(config: raftkv_raft::Config, recovered: Recovered, level: u32, now: Moment) -> ClusterState {
+        let id = config.id;
+        let own_address = config.bootstrap.get(id).map_or("".into(), |member| member.address.clone());
+        let raft = Raft::new(config, recovered, now);
+        let mut peers = Peers::default();
+        peers.set_members(id, &raft.view().members);
+        ClusterState {
+            id,
+            own_address,
+            started: now,
+            raft,
+            peers,
+            levels: Levels::new(level),
+            leaderless_since: None,
+            wrong_cluster: None,
+            shortage: None,
+            stopping: Stopping::No,
+        }
+    }
+
+    #[inline]
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub fn own_address(&self) -> &Arc<str> {
+        &self.own_address
+    }
+
+    pub fn uptime(&self, now: Moment) -> Duration {
+        now.since(self.started)
+    }
+
+    #[inline]
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    pub fn raft_mut(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub fn peers_mut(&mut self) -> &mut Peers {
+        &mut self.peers
+    }
+
+    pub fn levels(&self) -> &Levels {
+        &self.levels
+    }
+
+    pub fn levels_mut(&mut self) -> &mut Levels {
+        &mut self.levels
+    }
+
+    /// The feature level that all members can read, according to the applied entries. 0 before the members have agreed
+    /// on one.
+    #[inline]
+    pub fn level(&self) -> u32 {
+        self.levels.applied()
+    }
+
+    pub fn shortage(&self) -> Option<&Shortage> {
+        self.shortage.as_ref()
+    }
+
+    pub fn on_shortage(&mut self, shortage: Option<Shortage>) {
+        self.shortage = shortage;
+    }
+
+    pub fn propose(&mut self, now: Moment, data: Bytes, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {
+        self.raft.may_propose(now)?;
+        self.raft.step(now, Input::Propose { kind: EntryKind::Commands, data }, out);
+        out.proposed.take().expect("a proposal is answered in its own step")
+    }
+
+    pub fn leader(&self) -> Option<Leader> {
+        self.leader_with(self.raft.term_and_leader().1?)
+    }
+
+    /// This node, as the leader in answers to clients.
+    pub fn me(&self) -> Leader {
+        Leader { id: self.id, address: self.own_address.clone() }
+    }
+
+    pub fn leader_in(&self, view: &raftkv_raft::RaftView) -> Option<Leader> {
+        self.leader_with(view.leader?)
+    }
+
+    fn leader_with(&self, id: NodeId) -> Option<Leader> {
+        if id == self.id {
+            return Some(self.me());
+        }
+        Some(Leader { id, address: self.peers.get(&id)?.address().clone() })
+    }
+
+    pub fn has_leader(&self) -> bool {
+        self.raft.term_and_leader().1.is_some()
+    }
+
+    pub fn leads_in(&self, term: Term) -> bool {
+        self.raft.term_and_leader() == (term, Some(self.id))
+    }
+
+    /// Adds the leader to `result`, because each reply names the leader.
+    pub fn reply(&self, result: Answer) -> Reply {
+        Reply { result, leader: self.leader() }
+    }
+
+    pub fn leaderless_since(&self) -> Option<Moment> {
+        self.leaderless_since
+    }
+
+    /// Runs with each tick.
+    pub fn update_leaderless_since(&mut self, now: Moment) {
+        self.leaderless_since = (!self.has_leader()).then(|| self.leaderless_since.unwrap_or(now));
+    }
+
+    pub fn on_link_down(&mut self, now: Moment, peer: NodeId, why: String, effects: &mut Effects) {
+        self.peers.on_link_down(peer, why);
+        self.raft.step(now, Input::LinkDown { peer }, &mut effects.raft);
+    }
+
+    pub fn on_inbound_down(&mut self, now: Moment, peer: NodeId, effects: &mut Effects) {
+        self.peers.set_connects_back(peer, false);
+        self.raft.step(now, Input::Unheard { peer }, &mut effects.raft);
+    }
+
+    /// How long `peer` has not answered this leader although its link is up, if that is longer than normal. A stopped
+    /// process, for example, keeps its connections.
+    pub fn silence_of(&self, peer: NodeId, now: Moment) -> Option<Duration> {
+        let link = self.peers.get(&peer).filter(|link| !link.is_missing())?;
+        // The time before the link came up does not count.
+        let silence = self.raft.silence_of(peer, now)?.min(now.since(link.up_since()));
+        self.raft.is_silence(silence).then_some(silence)
+    }
+
+    /// Whether this node leads and has a connection to `peer`.
+    pub fn hears(&self, peer: NodeId) -> bool {
+        self.raft.role() == Role::Leader && !self.peers.is_down(peer)
+    }
+
+    /// The peers that have been silent for `SILENCE_REPORT_AFTER`, and their addresses.
+    pub fn silent_peers(&self, now: Moment) -> impl Iterator<Item = (NodeId, &str)> {
+        let is_silent =
+            move |id: &NodeId| self.silence_of(*id, now).is_some_and(|silence| silence >= SILENCE_REPORT_AFTER);
+        self.peers.iter().filter(move |(id, _)| is_silent(id)).map(|(id, peer)| (*id, &**peer.address()))
+    }
+
+    /// Whether the member answers this leader, from the data directory that the cluster knows.
+    pub fn is_responsive(&self, now: Moment, id: NodeId) -> bool {
+        let counts = || self.raft.progress().get(&id).is_none_or(|progress| progress.counted);
+        id == self.id || (!self.peers.is_down(id) && self.silence_of(id, now).is_none() && counts())
+    }
+
+    /// Whether the cluster has removed this node.
+    pub fn is_removed(&self) -> bool {
+        self.raft.removed_at().is_some()
+    }
+
+    /// Whether this node was started to join a cluster, and knows none of its members yet.
+    pub fn awaits_a_cluster(&self) -> bool {
+        self.raft.members_index() == LogIndex::ZERO && self.raft.view().members.voters.is_empty()
+    }
+
+    /// Whether this node has started without a sound snapshot, and gets no data from another node yet. It may lead for a
+    /// moment, so that the others get its log.
+    pub fn lacks_snapshot(&self) -> bool {
+        self.raft.lacks_state() && self.raft.needs_snapshot() && self.raft.state_source().is_none()
+    }
+
+    /// Whether the state comes from another node, and is not there yet.
+    pub fn awaits_data(&self) -> bool {
+        self.raft.needs_snapshot() || self.raft.lacks_state()
+    }
+
+    /// Whether another node's snapshot is installed on the disk, but is not in the memory yet.
+    pub fn is_loading_state(&self) -> bool {
+        self.raft.lacks_state() && !self.raft.needs_snapshot()
+    }
+
+    pub fn wrong_cluster(&self) -> Option<&String> {
+        self.wrong_cluster.as_ref()
+    }
+
+    /// Stops serving until the process ends.
+    pub fn withdraw(&mut self, now: Moment, why: String, effects: &mut Effects) {
+        self.wrong_cluster = Some(why);
+        self.raft.step(now, Input::Withdraw, &mut effects.raft);
+    }
+
+    /// The node is about to stop. With a `successor`, it drains only after the leadership transfer.
+    pub fn begin_stop(&mut self, successor: Option<NodeId>) {
+        self.stopping = if successor.is_some() { Stopping::HandingOver } else { Stopping::Draining };
+    }
+
+    /// Whether this node refuses new requests, because it is about to stop.
+    pub fn is_draining(&self) -> bool {
+        match self.stopping {
+            Stopping::No => false,
+            Stopping::HandingOver => !self.raft.is_handing_over(),
+            Stopping::Draining => true,
+        }
+    }
+
+    /// Whether another node may still need this one to become the leader.
+    pub fn awaits_successor(&self) -> bool {
+        self.raft.is_handing_over() || (self.stopping == Stopping::HandingOver && !self.has_leader())
+    }
+}

@@ -1,0 +1,233 @@
+//! Decides when this node defragments its memory, and paces the work. `raftkv_kv::Defragmentation` moves the records.
+//!
+//! The *excess* is the resident memory beyond the estimate for the data and the history. It consists of holes, and of the
+//! node's other memory, such as buffers. The excess that a defragmentation has left is *explained*. Only the rest counts as
+//! holes, so the node does not repeat a useless defragmentation.
+//!
+//! | stage | event | next stage |
+//! |---|---|---|
+//! | watching | a snapshot or a backup holds a frozen copy of the state | settling |
+//! | settling | the last copy has ended so long ago that the allocator has returned its pages | watching |
+//! | watching | the holes are large | moving |
+//! | moving | all records have moved | returning |
+//! | returning | the allocator has had the time to return its empty pages | watching |
+
+use std::time::Duration;
+
+use raftkv_base::limits::HOLES_BYTES_MIN;
+use raftkv_base::{Moment, mebibytes};
+use raftkv_kv::Defragmentation;
+
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::writes::budget::MemoryUse;
+
+/// The time from one step to the next.
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The same, while the memory is tight.
+const HURRIED_STEP_INTERVAL: Duration = Duration::from_micros(200);
+
+/// The allocator (mimalloc) returns a page after it has been empty for 1 s.
+const RETURN_DELAY: Duration = Duration::from_secs(2);
+
+/// In tight memory, holes are large from this share of the limit on, in percent.
+const TIGHT_HOLES_PERCENT: u64 = 3;
+
+#[derive(Debug, Default)]
+pub struct Defragmenter {
+    stage: Stage,
+    /// `None`: the node has not seen its memory yet.
+    explained_bytes: Option<u64>,
+    /// The estimate for the data and the history, and the resident memory, at the start of the defragmentation.
+    estimated_before: u64,
+    resident_before: u64,
+    is_tight: bool,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Watching,
+    Settling {
+        until: Moment,
+    },
+    /// `step_at` is `None` while the pass must wait, for example for a frozen copy.
+    Moving {
+        pass: Defragmentation,
+        step_at: Option<Moment>,
+    },
+    Returning {
+        until: Moment,
+    },
+}
+
+impl Defragmenter {
+    #[inline]
+    pub fn step_at(&self) -> Option<Moment> {
+        if let Stage::Moving { step_at, .. } = self.stage { step_at } else { None }
+    }
+
+    /// Whether the resident memory is about to shrink.
+    pub fn expects_memory_back(&self) -> bool {
+        !matches!(self.stage, Stage::Watching)
+    }
+
+    /// Takes the result of a regular look at the memory of this process.
+    pub fn on_resident(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        memory: MemoryUse,
+        effects: &mut Effects,
+    ) {
+        if cluster.raft().lacks_state() {
+            return;
+        }
+        let store = state.store();
+        let estimated = store.view().bytes() + store.view().history().map_or(0, |history| history.bytes());
+        let is_excess_large = self.update_stage(now, memory, estimated, store.has_copies());
+        effects.are_copies_costly = is_excess_large && store.has_copies();
+    }
+
+    /// Returns whether the excess is large.
+    fn update_stage(&mut self, now: Moment, memory: MemoryUse, estimated: u64, has_copies: bool) -> bool {
+        let excess = memory.resident.saturating_sub(estimated);
+        self.is_tight = memory.is_tight();
+        let unexplained = excess.saturating_sub(*self.explained_bytes.get_or_insert(excess));
+        let is_large = unexplained > holes_bytes_max(memory, estimated);
+        match self.stage {
+            Stage::Watching | Stage::Settling { .. } if has_copies => {
+                self.stage = Stage::Settling { until: now + RETURN_DELAY };
+            }
+            Stage::Settling { until } if now < until => {}
+            Stage::Watching | Stage::Settling { .. } => {
+                self.stage = Stage::Watching;
+                self.explained_bytes = Some(excess - unexplained);
+                if is_large {
+                    self.stage = Stage::Moving { pass: Defragmentation::default(), step_at: Some(now) };
+                    self.estimated_before = estimated;
+                    self.resident_before = memory.resident;
+                }
+            }
+            Stage::Returning { until } if until <= now => {
+                // Deletes during the pass have left new holes.
+                let deleted = self.estimated_before.saturating_sub(estimated);
+                self.explained_bytes = Some(excess.saturating_sub(deleted));
+                self.stage = Stage::Watching;
+                let [before, after] = [self.resident_before, memory.resident].map(mebibytes);
+                log::info!("defragmented the memory: {before} were resident before, and {after} are now");
+            }
+            Stage::Moving { .. } | Stage::Returning { .. } => {}
+        }
+        is_large
+    }
+
+    pub fn tick(&mut self, state: &StateMachine, now: Moment) {
+        let Defragmenter { stage, is_tight, .. } = self;
+        let Stage::Moving { pass, step_at } = stage else { return };
+        if step_at.is_some_and(|at| now < at) {
+            return;
+        }
+        if !state.is_settled() || state.store().has_copies() {
+            *step_at = None;
+            return;
+        }
+        state.served().write().store.defragment(pass);
+        *step_at = Some(now + if *is_tight { HURRIED_STEP_INTERVAL } else { STEP_INTERVAL });
+        if matches!(pass, Defragmentation::Done) {
+            *stage = Stage::Returning { until: now + RETURN_DELAY };
+        }
+    }
+
+    pub fn percent_done(&self, state: &StateMachine) -> Option<u32> {
+        let Stage::Moving { pass, .. } = &self.stage else { return None };
+        Some(state.store().defragmented_percent(pass))
+    }
+}
+
+/// A pass copies all data, so the holes must be large beside the data, too.
+fn holes_bytes_max(memory: MemoryUse, estimated: u64) -> u64 {
+    let usual = HOLES_BYTES_MIN.max(estimated / 2);
+    if memory.is_tight() { usual.min(memory.limit / 100 * TIGHT_HOLES_PERCENT) } else { usual }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1024 * 1024;
+
+    /// Shows the sizes in MiB to a node with 2,000 MiB. If a pass begins, it is done at once, and the result is true.
+    fn begins(defragmenter: &mut Defragmenter, resident: u64, estimated: u64, has_copies: bool) -> bool {
+        let memory = MemoryUse { resident: resident * MIB, limit: 2000 * MIB };
+        defragmenter.update_stage(Moment::ZERO, memory, estimated * MIB, has_copies);
+        let has_begun = defragmenter.step_at().is_some();
+        if has_begun {
+            defragmenter.stage = Stage::Returning { until: Moment::ZERO };
+        }
+        has_begun
+    }
+
+    fn started() -> Defragmenter {
+        let mut defragmenter = Defragmenter::default();
+        assert!(!begins(&mut defragmenter, 1100, 1000, false));
+        defragmenter
+    }
+
+    #[test]
+    fn a_pass_begins_for_holes_that_are_large_beside_the_data_or_beside_tight_memory() {
+        for (resident, estimated, is_worth) in [
+            (1100, 700, false),
+            (1100, 600, true),
+            (170, 10, false),
+            (180, 10, true),
+            (1590, 1400, false),
+            (1600, 1400, true),
+            (1600, 1450, false),
+        ] {
+            assert_eq!(begins(&mut started(), resident, estimated, false), is_worth, "{estimated} of {resident} MiB");
+            assert!(!begins(&mut started(), resident, estimated, true), "a frozen copy explains any excess");
+        }
+    }
+
+    #[test]
+    fn a_useless_pass_is_not_repeated_before_there_are_new_holes() {
+        let mut defragmenter = started();
+        assert!(begins(&mut defragmenter, 1100, 500, false));
+        assert!(defragmenter.expects_memory_back());
+        (0..3).for_each(|_| assert!(!begins(&mut defragmenter, 1100, 500, false)));
+        assert!(!defragmenter.expects_memory_back());
+        assert!(begins(&mut defragmenter, 1100, 100, false));
+    }
+
+    #[test]
+    fn the_memory_of_a_freed_copy_gets_time_to_return() {
+        let mut defragmenter = started();
+        assert!(!begins(&mut defragmenter, 1800, 1000, true));
+        assert!(!begins(&mut defragmenter, 1800, 1000, false) && defragmenter.expects_memory_back());
+        let memory = MemoryUse { resident: 1800 * MIB, limit: 2000 * MIB };
+        defragmenter.update_stage(Moment::ZERO + RETURN_DELAY, memory, 1000 * MIB, false);
+        assert!(defragmenter.step_at().is_some(), "the excess has stayed");
+    }
+
+    #[test]
+    fn the_excess_can_become_large_under_a_copy_that_is_older_than_the_first_look() {
+        let mut defragmenter = Defragmenter::default();
+        let is_large = |resident_mib: u64| {
+            let memory = MemoryUse { resident: resident_mib * MIB, limit: 2000 * MIB };
+            defragmenter.update_stage(Moment::ZERO, memory, 100 * MIB, true)
+        };
+        assert_eq!([150, 400].map(is_large), [false, true]);
+    }
+
+    #[test]
+    fn deletes_during_a_pass_cause_another_one() {
+        let mut defragmenter = started();
+        assert!(begins(&mut defragmenter, 1100, 500, false));
+        assert!(!begins(&mut defragmenter, 600, 100, false), "the first pass ends");
+        assert!(begins(&mut defragmenter, 600, 100, false));
+    }
+}

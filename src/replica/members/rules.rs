@@ -1,0 +1,147 @@
+//! Decides which changes of the members are safe, and which step the leader takes next. No function here changes any state.
+
+use std::time::Duration;
+
+use raftkv_api::MemberChange;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
+use raftkv_base::{Joining, Member, Members, Moment, NodeId, is_dialable, is_same_address};
+
+use crate::cluster::ClusterState;
+use crate::cluster::availability::nodes;
+use crate::cluster::peers::PeerLink;
+use crate::members::change::{identified, moved, promoted};
+use crate::state_machine::StateMachine;
+use crate::writes::budget::DataBudget;
+
+/// A member that has answered at another address for this long has moved for good.
+const MOVED_AFTER: Duration = Duration::from_secs(3);
+
+/// Why `wanted` needs another version on some members first. `is_strict`: also members count whose version is unknown.
+pub fn older_members(cluster: &ClusterState, wanted: &Members, is_strict: bool) -> Option<String> {
+    if cluster.level() >= MEMBER_CHANGES_LEVEL {
+        return None;
+    }
+    // A learner gets the log only after this node has reached it, and by then its version is known.
+    let mut older = cluster.levels().below(MEMBER_CHANGES_LEVEL, cluster.id(), &wanted.voters);
+    let learners = cluster.levels().below(MEMBER_CHANGES_LEVEL, cluster.id(), &wanted.learners);
+    older.extend(learners.into_iter().filter(|(_, level)| level.is_some()));
+    let named = |is_known: bool| {
+        let ids: Vec<NodeId> =
+            older.iter().filter(|(_, level)| level.is_some() == is_known).map(|(id, _)| *id).collect();
+        nodes(&ids)
+    };
+    if let Some(old) = named(true) {
+        return Some(format!("{old} can't change members with its version of raftkv; update it first"));
+    }
+    let unknown = named(false).filter(|_| is_strict)?;
+    Some(format!(
+        "this node has not reached {unknown} since it started, and does not know whether its version can change members; \
+         remove it first, or use --force"
+    ))
+}
+
+/// Whether the member runs a version that knows all that the log may have.
+pub fn can_read_log(cluster: &ClusterState, member: &Member) -> bool {
+    cluster.levels().below(cluster.level(), cluster.id(), [member]).is_empty()
+}
+
+/// Why the cluster could write nothing after the change, or only until the next node fails.
+pub fn why_unsafe(
+    cluster: &ClusterState,
+    now: Moment,
+    members: &Members,
+    wanted: &Members,
+    change: &MemberChange,
+) -> Option<String> {
+    if let MemberChange::Move { id, address } = change
+        && *id != cluster.id()
+        && cluster.is_responsive(now, *id)
+        && let Some(current) = cluster.peers().address_of(*id).filter(|current| !is_same_address(current, address))
+    {
+        return Some(format!(
+            "node {id} answers at {current}, and a wrong address would cut it off; when it starts at {address}, it says so \
+             itself; use --force to change the address before"
+        ));
+    }
+    if members.voters.len() == wanted.voters.len() && members.voters.iter().all(|voter| wanted.voters.contains(voter)) {
+        return None;
+    }
+    let missing: Vec<NodeId> =
+        wanted.voters.iter().map(|voter| voter.id).filter(|id| !cluster.is_responsive(now, *id)).collect();
+    if wanted.voters.len() - missing.len() > wanted.voters.len() / 2 {
+        return None;
+    }
+    let left = nodes(&wanted.voters.iter().map(|voter| voter.id).collect::<Vec<_>>())?;
+    Some(format!(
+        "the cluster could write nothing afterwards: its voters would be {left}, and {} can't be reached, or only \
+         with another data directory; start the missing nodes first, or use --force",
+        nodes(&missing)?
+    ))
+}
+
+pub fn next_step(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) -> Option<Members> {
+    let members = cluster.raft().view().members;
+    for learner in members.learners.iter().filter(|learner| learner.instance.is_none()) {
+        if let Some((instance, is_new)) = cluster.peers().get(&learner.id).and_then(|peer| peer.directory())
+            && (is_new || !holds(Guard::RemovedStaysOut))
+            && can_read_log(cluster, learner)
+        {
+            return Some(identified(&members, learner.id, instance));
+        }
+    }
+    for joining in &members.joining {
+        let may_vote = cluster.raft().keeps_up(joining.id) && cluster.is_responsive(now, joining.id);
+        if may_vote && why_no_vote_yet(cluster, state, budget, now, &members, joining).is_none() {
+            return Some(promoted(&members, joining.id));
+        }
+    }
+    let reached = cluster
+        .peers()
+        .iter()
+        .filter(|(id, peer)| peer.has_moved() && peer.is_steady(now, MOVED_AFTER) && !cluster.peers().is_down(**id));
+    let own = has_moved(cluster, &members).then_some((cluster.id(), cluster.own_address()));
+    let mut addresses = reached.map(|(id, peer)| (*id, peer.address())).chain(own);
+    addresses.find_map(|(id, address)| moved(&members, id, address, &vacated(cluster, now)).ok().flatten())
+}
+
+/// The members that don't answer at their address in the log, so that another node may have it. Otherwise two nodes could
+/// never swap their addresses, and no node could take the place of a dead one.
+pub fn vacated(cluster: &ClusterState, now: Moment) -> Vec<NodeId> {
+    let has_left = |id: NodeId, peer: &PeerLink| {
+        peer.has_moved() || cluster.peers().is_down(id) || cluster.silence_of(id, now).is_some()
+    };
+    let peers = cluster.peers().iter().filter(|(id, peer)| has_left(**id, peer)).map(|(id, _)| *id);
+    peers.chain(has_moved(cluster, &cluster.raft().view().members).then_some(cluster.id())).collect()
+}
+
+/// Whether this node runs at another address than `members` list for it.
+fn has_moved(cluster: &ClusterState, members: &Members) -> bool {
+    let is_listed_elsewhere =
+        members.get(cluster.id()).is_some_and(|own| !is_same_address(&own.address, cluster.own_address()));
+    is_listed_elsewhere && is_dialable(cluster.own_address())
+}
+
+/// Why a learner that keeps up gets no vote yet. While a voter is missing, another one makes the cluster weaker: more nodes
+/// must then be up.
+pub fn why_no_vote_yet(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    budget: &DataBudget,
+    now: Moment,
+    members: &Members,
+    joining: &Joining,
+) -> Option<String> {
+    let id = joining.id;
+    if !budget.has_memory_for_data(state, id) {
+        return Some("it has too little memory for the data; give it more, and see --data-mib".to_string());
+    }
+    if joining.replaces.is_some() {
+        return None;
+    }
+    if members.voters.len() >= CLUSTER_MEMBERS_MAX {
+        return Some(format!("the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; remove one"));
+    }
+    let missing = members.voters.iter().map(|voter| voter.id).find(|voter| !cluster.is_responsive(now, *voter))?;
+    Some(format!("it votes when node {missing} is back; if that one is lost, run raftkv member replace {missing} {id}"))
+}

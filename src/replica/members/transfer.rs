@@ -1,0 +1,94 @@
+//! Leadership transfers: at an operator's request, and before the process stops. `raft::transfer` does the work, and
+//! `forwarding` holds the requests that come meanwhile.
+
+use raftkv_api::{Error, ErrorCode, Reply};
+use raftkv_base::limits::MEMBER_CHANGES_LEVEL;
+use raftkv_base::{Moment, NodeId};
+
+use crate::cluster::ClusterState;
+use crate::effects::{Effects, Recipient};
+
+/// A client that waits until another node leads, which was to be `to`.
+#[derive(Debug)]
+struct PendingTransfer {
+    recipient: Recipient,
+    to: NodeId,
+    deadline: Moment,
+}
+
+#[derive(Debug, Default)]
+pub struct Transfers {
+    pending: Vec<PendingTransfer>,
+}
+
+impl Transfers {
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub fn add(&mut self, recipient: Recipient, to: NodeId, deadline: Moment) {
+        self.pending.push(PendingTransfer { recipient, to, deadline });
+    }
+
+    /// Answers the clients whose transfer has failed. Returns the clients whose transfer has succeeded.
+    pub fn tick(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) -> Vec<Recipient> {
+        match cluster.raft().term_and_leader().1 {
+            None => answer_unknown(
+                self.pending.extract_if(.., |pending| now >= pending.deadline),
+                "no node leads yet",
+                effects,
+            ),
+            Some(leader) if leader == cluster.id() => {
+                for PendingTransfer { recipient, to, .. } in self.pending.drain(..) {
+                    let message =
+                        format!("node {to} did not take over in time, and node {leader} still leads; try again");
+                    effects.reply(recipient, Reply::refused(ErrorCode::Busy, message, cluster.leader()));
+                }
+            }
+            Some(_) => return self.pending.drain(..).map(|pending| pending.recipient).collect(),
+        }
+        Vec::new()
+    }
+
+    pub fn give_up(&mut self, effects: &mut Effects) {
+        answer_unknown(self.pending.drain(..), "this node is stopping", effects);
+    }
+}
+
+fn answer_unknown(transfers: impl Iterator<Item = PendingTransfer>, why: &str, effects: &mut Effects) {
+    for PendingTransfer { recipient, to, .. } in transfers {
+        let message = format!("node {to} was told to take over the lead, and {why}; raftkv status shows who leads");
+        effects.reply(recipient, Reply::refused(ErrorCode::OutcomeUnknown, message, None));
+    }
+}
+
+pub fn any_successor(cluster: &ClusterState, now: Moment) -> Option<NodeId> {
+    cluster.raft().successor(now, |id| why_no_successor(cluster, now, id).is_none())
+}
+
+fn why_no_successor(cluster: &ClusterState, now: Moment, id: NodeId) -> Option<&'static str> {
+    let members = cluster.raft().view().members;
+    let is_older = || !cluster.levels().below(MEMBER_CHANGES_LEVEL, cluster.id(), members.get(id)).is_empty();
+    cluster.raft().why_unfit(now, id).or_else(|| is_older().then_some("its version of raftkv is too old for that"))
+}
+
+/// The successor for a client that asks this leader to hand over to `to`, or to any node.
+pub fn choose_successor(cluster: &ClusterState, now: Moment, to: Option<NodeId>) -> Result<NodeId, Error> {
+    let (me, members) = (cluster.id(), cluster.raft().view().members);
+    let asked: Vec<NodeId> = match to {
+        Some(id) => vec![id],
+        None => members.voters.iter().map(|voter| voter.id).filter(|id| *id != me).collect(),
+    };
+    let is_fit = |id| asked.contains(&id) && why_no_successor(cluster, now, id).is_none();
+    if let Some(successor) = cluster.raft().successor(now, is_fit) {
+        return Ok(successor);
+    }
+    let why = |id: &NodeId| Some(format!("node {id}: {}", why_no_successor(cluster, now, *id)?));
+    let why: Vec<String> = asked.iter().filter_map(why).collect();
+    let message = match to {
+        Some(_) => format!("the lead stays with node {me}; {}", why.join("; ")),
+        None if why.is_empty() => format!("node {me} is the only voter, so no other node can lead"),
+        None => format!("no other node can take over from node {me} now; {}", why.join("; ")),
+    };
+    Err(Error::new(ErrorCode::BadArguments, message))
+}

@@ -1,0 +1,87 @@
+//! Step 7: applies a committed entry to the key-value state.
+//!
+//! This step is total and deterministic, so all nodes with the same log have the same state. An entry that this version
+//! can't decode stops the node. If the node skipped it, the nodes' states would differ.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftkv_api::protobuf::LoggedCommand;
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::{Entry, EntryKind, LogIndex, Members, Step, decode_level};
+use raftkv_kv::{CommandResult, Store};
+
+/// The results of an applied entry.
+#[derive(Debug, Default)]
+pub struct AppliedEntry {
+    /// One result for each command, in order, if they are wanted.
+    pub results: Vec<CommandResult>,
+    pub members: Option<Arc<Members>>,
+    pub cluster_time_ms: Option<u64>,
+    /// The feature level that all members can read from now on.
+    pub level: Option<u32>,
+    /// See [`Store::take_messages`].
+    pub messages: Vec<(Bytes, Bytes)>,
+    /// The keys that the entry has deleted have expired.
+    pub is_expiry: bool,
+}
+
+/// A committed entry that this version can't apply.
+#[derive(Debug, thiserror::Error)]
+#[error("the committed entry {index} can't be applied: {why}; run the version that wrote it, or a later one")]
+pub struct ApplyError {
+    pub index: LogIndex,
+    pub why: String,
+}
+
+/// Whether a request waits for the results of an entry. On a follower, none does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Results {
+    Wanted,
+    Unwanted,
+}
+
+pub fn apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
+    let mut applied = begin_apply(store, entry, results)?;
+    store.settle_of(applied.results.last_mut());
+    Ok(applied)
+}
+
+/// Like [`apply`], but may leave the store unsettled.
+pub fn begin_apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
+    let fail = |why| ApplyError { index: entry.index, why };
+    match entry.kind {
+        EntryKind::Noop => Ok(AppliedEntry::default()),
+        EntryKind::Members => {
+            let members = Members::decode(&entry.data).map_err(fail)?;
+            Ok(AppliedEntry { members: Some(Arc::new(members)), ..AppliedEntry::default() })
+        }
+        EntryKind::Commands => {
+            let envelope = raftkv_api::protobuf::read_envelope(&entry.data).map_err(fail)?;
+            let mut results = (results == Results::Wanted).then(|| Vec::with_capacity(envelope.commands.len()));
+            store.on_time(envelope.cluster_time_ms);
+            store.on_date(envelope.date_ms);
+            store.apply_all(&envelope.commands, results.as_mut());
+            Step::Applied.pass(format_args!("entry {}", entry.index));
+            let cluster_time_ms = Some(envelope.cluster_time_ms);
+            let is_expiry = LoggedCommand::is_expiry(&envelope.commands);
+            let (results, messages) = (results.unwrap_or_default(), store.take_messages());
+            Ok(AppliedEntry { results, cluster_time_ms, messages, is_expiry, ..AppliedEntry::default() })
+        }
+        EntryKind::Level => {
+            let level = known_level(&entry.data).map_err(fail)?;
+            store.on_level(level);
+            Ok(AppliedEntry { level: Some(level), ..AppliedEntry::default() })
+        }
+    }
+}
+
+fn known_level(data: &[u8]) -> Result<u32, String> {
+    match decode_level(data)? {
+        level @ ..=PEER_PROTOCOL_LEVEL => Ok(level),
+        level => Err(format!(
+            "it raises the cluster to feature level {level}, and this version knows only levels up to \
+             {PEER_PROTOCOL_LEVEL}"
+        )),
+    }
+}

@@ -1,0 +1,223 @@
+//! The writes of one request, from their admission until they are in a log entry. Pure; runs on the consensus thread.
+//!
+//! A run usually stays encoded, and its bytes are copied into the entry. The leader decodes a run only if it must complete or
+//! judge each write, for example while memory or disk space is short.
+
+use bytes::Bytes;
+use raftkv_api::access::limits::CALLER_BYTES_MAX;
+use raftkv_api::protobuf::{append_command, encode_envelope_with, encoded_bytes_max};
+use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, RunAdmission, WriteRun};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
+    BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
+    SESSION_OVERHEAD_BYTES, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
+};
+use raftkv_base::{Moment, Term};
+use raftkv_raft::Proposed;
+use smallvec::SmallVec;
+
+use crate::effects::Recipient;
+use crate::writes::pending::PendingWrite;
+
+/// The form of a write request, and so of its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteKind {
+    Single,
+    /// The commands get one answer. One entry contains the whole list, so a change of the leader can't split it.
+    List,
+    /// Each command gets its own answer.
+    Run,
+}
+
+#[derive(Debug)]
+pub struct Proposal {
+    /// This node has accepted the request as the leader of this term.
+    term: Term,
+    recipient: Recipient,
+    kind: WriteKind,
+    /// The commands that are not refused. Empty while `run` is not decoded.
+    commands: SmallVec<[Command; 1]>,
+    run: Option<Box<WriteRun>>,
+    /// One element for each write of a decoded run.
+    refusals: Box<[Option<Error>]>,
+}
+
+impl Proposal {
+    #[inline]
+    pub fn new(term: Term, recipient: Recipient, write: Request) -> Proposal {
+        let Request::Writes(operations) = write else { return Proposal::undivided(term, recipient, write) };
+        let commands = SmallVec::from_vec(operations.into_iter().map(Command::from).collect());
+        Proposal { term, recipient, kind: WriteKind::List, commands, run: None, refusals: Box::default() }
+    }
+
+    /// Like [`Proposal::new`], but a list stays one command. So a missing right or a quota refuses it as a whole.
+    #[inline]
+    pub fn undivided(term: Term, recipient: Recipient, write: Request) -> Proposal {
+        let refusals = Box::default();
+        let Request::Run(run) = write else {
+            let commands = SmallVec::from_buf([Command::of_write(write)]);
+            return Proposal { term, recipient, kind: WriteKind::Single, commands, run: None, refusals };
+        };
+        let grants_lease = run.grants_lease();
+        let mut proposal =
+            Proposal { term, recipient, kind: WriteKind::Run, commands: SmallVec::new(), run: Some(run), refusals };
+        if grants_lease {
+            proposal.decode();
+        }
+        proposal
+    }
+
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    pub fn recipient(&self) -> Recipient {
+        self.recipient
+    }
+
+    /// The run, while its bytes can be copied into the entry.
+    fn encoded_run(&self) -> Option<&WriteRun> {
+        self.run.as_deref().filter(|_| self.commands.is_empty())
+    }
+
+    /// Makes [`Proposal::commands`] complete.
+    pub fn decode(&mut self) {
+        if let Some(run) = self.encoded_run() {
+            self.commands = SmallVec::from_vec(run.commands());
+            self.refusals = vec![None; self.commands.len()].into();
+        }
+    }
+
+    /// Empty for a run that is not decoded. Such a run grants no lease, and copies no value.
+    pub fn commands(&self) -> &[Command] {
+        &self.commands
+    }
+
+    pub fn commands_mut(&mut self) -> &mut [Command] {
+        &mut self.commands
+    }
+
+    /// The lowest version of an envelope with these writes.
+    pub fn version(&self) -> u32 {
+        match self.encoded_run() {
+            Some(run) => run.version(),
+            None => self.commands.iter().map(Command::version).fold(ENVELOPE_VERSION, u32::max),
+        }
+    }
+
+    fn cost_bytes(&self) -> usize {
+        match self.encoded_run() {
+            Some(run) => run.cost_bytes(),
+            None => self.commands.iter().map(Command::cost_bytes).sum(),
+        }
+    }
+
+    /// The share of an entry's limit on keys.
+    fn keys_max(&self) -> usize {
+        let keys_max = |command: &Command| if holds(Guard::EntryKeysBounded) { command.keys_max() } else { 1 };
+        match self.encoded_run() {
+            Some(run) => run.keys_max(),
+            None => self.commands.iter().map(keys_max).sum(),
+        }
+    }
+
+    /// The bytes that the routines may copy.
+    pub fn copied_bytes(&self) -> u64 {
+        self.commands.iter().filter_map(Command::routine).map(|routine| routine.demands().copied_bytes as u64).sum()
+    }
+
+    fn encoded_bytes_max(&self) -> usize {
+        match self.encoded_run() {
+            Some(run) => run.encoded().len(),
+            None => self.commands.iter().map(encoded_bytes_max).sum(),
+        }
+    }
+
+    fn append_to(&self, data: &mut Vec<u8>) {
+        match self.encoded_run() {
+            Some(run) => data.extend_from_slice(run.encoded()),
+            None => self.commands.iter().for_each(|command| append_command(command, data)),
+        }
+    }
+
+    /// Calls `is_refused` for each of the client's requests, in order. Returns true if all are refused. Otherwise the refused
+    /// ones get `error` in the answer to their run.
+    pub fn refuse_if(&mut self, error: &Error, is_refused: &mut impl FnMut(&[Command]) -> bool) -> bool {
+        self.decode();
+        if self.run.as_ref().is_none_or(|run| run.admission != RunAdmission::EachWrite) {
+            return is_refused(&self.commands);
+        }
+        let mut refusals = self.refusals.iter_mut().filter(|refusal| refusal.is_none());
+        self.commands.retain(|command| {
+            let refusal = refusals.next().expect("each command has its place");
+            *refusal = is_refused(std::slice::from_ref(command)).then(|| error.clone());
+            refusal.is_none()
+        });
+        self.commands.is_empty()
+    }
+
+    /// The commands are in the entry `proposed` now, from `place` on.
+    #[inline]
+    pub fn into_pending(self, proposed: Proposed, place: usize, deadline: Moment) -> PendingWrite {
+        let length = self.encoded_run().map_or(self.commands.len(), WriteRun::len);
+        let Proposed { index, term } = proposed;
+        PendingWrite {
+            index,
+            term,
+            place,
+            length,
+            kind: self.kind,
+            refusals: self.refusals,
+            recipient: Some(self.recipient),
+            deadline,
+        }
+    }
+
+    /// The reverse of [`Proposal::new`].
+    pub fn into_request(mut self) -> Request {
+        match self.kind {
+            WriteKind::Single => self.commands.pop().expect("a write has a command").into_request(),
+            WriteKind::List => {
+                Request::Writes(self.commands.into_iter().flat_map(|command| command.operations).collect())
+            }
+            WriteKind::Run => Request::Run(self.run.expect("a run keeps its bytes")),
+        }
+    }
+}
+
+/// The data of an entry. It names the caller before the first request, and wherever it changes, unless all are anonymous.
+pub fn encode_entry(times: EntryTimes, proposals: &[Proposal]) -> Bytes {
+    let version = proposals.iter().map(Proposal::version).fold(ENVELOPE_VERSION, u32::max);
+    let bytes_max: usize = proposals.iter().map(Proposal::encoded_bytes_max).sum();
+    if proposals.iter().all(|proposal| proposal.recipient.caller().is_anonymous()) {
+        return encode_envelope_with(version, times, bytes_max, |data| {
+            proposals.iter().for_each(|proposal| proposal.append_to(data))
+        });
+    }
+    let groups = proposals.chunk_by(|one, next| one.recipient.caller() == next.recipient.caller());
+    let bytes_max = bytes_max + groups.clone().count() * CALLER_BYTES_MAX;
+    encode_envelope_with(version.max(CALLERS_ENVELOPE_VERSION), times, bytes_max, |data| {
+        for group in groups {
+            append_command(&CommandKind::Caller(group[0].recipient.caller()).into(), data);
+            group.iter().for_each(|proposal| proposal.append_to(data));
+        }
+    })
+}
+
+/// How many of the first proposals share an entry: 1 or more. A request above the limits gets its own entry. No request is split.
+pub fn fitting_into_entry(proposals: &[Proposal]) -> usize {
+    let (mut bytes, mut keys) = (0, 0);
+    let fitting = proposals.iter().take_while(|proposal| {
+        // A user's request may need three commands for callers: its own, and those of two anonymous neighbours.
+        let callers = if proposal.recipient.caller().is_anonymous() { 0 } else { 3 };
+        bytes += proposal.cost_bytes() + callers * CALLER_BYTES_MAX;
+        keys += proposal.keys_max() + callers;
+        bytes <= BATCH_BYTES_MAX && keys <= ENVELOPE_OPERATIONS_MAX
+    });
+    fitting.count().max(1)
+}
+
+// The largest list and the largest transaction fit into one entry. The header of an envelope has less than 64 bytes.
+const _: () = assert!(WRITES_MAX <= ENVELOPE_OPERATIONS_MAX && TRANSACTION_KEYS_MAX <= ENVELOPE_OPERATIONS_MAX);
+const _: () = assert!(WRITES_BYTES_MAX <= TRANSACTION_BYTES_MAX);
+const _: () = assert!(TRANSACTION_BYTES_MAX + SESSION_OVERHEAD_BYTES + CALLER_BYTES_MAX + 64 <= ENTRY_DATA_BYTES_MAX);
