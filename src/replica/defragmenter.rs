@@ -37,7 +37,7 @@ const TIGHT_HOLES_PERCENT: u64 = 3;
 
 #[derive(Debug, Default)]
 pub struct Defragmenter {
-    stage: Stage,
+    stage: DefragmenterStage,
     /// `None`: the node has not seen its memory yet.
     explained_bytes: Option<u64>,
     /// The estimate for the data and the history, and the resident memory, at the start of the defragmentation.
@@ -47,7 +47,7 @@ pub struct Defragmenter {
 }
 
 #[derive(Debug, Default)]
-enum Stage {
+enum DefragmenterStage {
     #[default]
     Watching,
     Settling {
@@ -66,15 +66,15 @@ enum Stage {
 impl Defragmenter {
     #[inline]
     pub fn step_at(&self) -> Option<Moment> {
-        if let Stage::Moving { step_at, .. } = self.stage { step_at } else { None }
+        if let DefragmenterStage::Moving { step_at, .. } = self.stage { step_at } else { None }
     }
 
     /// Whether the resident memory is about to shrink.
     pub fn expects_memory_back(&self) -> bool {
-        !matches!(self.stage, Stage::Watching)
+        !matches!(self.stage, DefragmenterStage::Watching)
     }
 
-    /// Takes the result of a regular look at the memory of this process.
+    /// Takes a periodic sample of the memory of this process.
     pub fn on_resident(
         &mut self,
         cluster: &ClusterState,
@@ -99,35 +99,35 @@ impl Defragmenter {
         let unexplained = excess.saturating_sub(*self.explained_bytes.get_or_insert(excess));
         let is_large = unexplained > holes_bytes_max(memory, estimated);
         match self.stage {
-            Stage::Watching | Stage::Settling { .. } if has_copies => {
-                self.stage = Stage::Settling { until: now + RETURN_DELAY };
+            DefragmenterStage::Watching | DefragmenterStage::Settling { .. } if has_copies => {
+                self.stage = DefragmenterStage::Settling { until: now + RETURN_DELAY };
             }
-            Stage::Settling { until } if now < until => {}
-            Stage::Watching | Stage::Settling { .. } => {
-                self.stage = Stage::Watching;
+            DefragmenterStage::Settling { until } if now < until => {}
+            DefragmenterStage::Watching | DefragmenterStage::Settling { .. } => {
+                self.stage = DefragmenterStage::Watching;
                 self.explained_bytes = Some(excess - unexplained);
                 if is_large {
-                    self.stage = Stage::Moving { pass: Defragmentation::default(), step_at: Some(now) };
+                    self.stage = DefragmenterStage::Moving { pass: Defragmentation::default(), step_at: Some(now) };
                     self.estimated_before = estimated;
                     self.resident_before = memory.resident;
                 }
             }
-            Stage::Returning { until } if until <= now => {
+            DefragmenterStage::Returning { until } if until <= now => {
                 // Deletes during the pass have left new holes.
                 let deleted = self.estimated_before.saturating_sub(estimated);
                 self.explained_bytes = Some(excess.saturating_sub(deleted));
-                self.stage = Stage::Watching;
+                self.stage = DefragmenterStage::Watching;
                 let [before, after] = [self.resident_before, memory.resident].map(mebibytes);
                 log::info!("defragmented the memory: {before} were resident before, and {after} are now");
             }
-            Stage::Moving { .. } | Stage::Returning { .. } => {}
+            DefragmenterStage::Moving { .. } | DefragmenterStage::Returning { .. } => {}
         }
         is_large
     }
 
     pub fn tick(&mut self, state: &StateMachine, now: Moment) {
         let Defragmenter { stage, is_tight, .. } = self;
-        let Stage::Moving { pass, step_at } = stage else { return };
+        let DefragmenterStage::Moving { pass, step_at } = stage else { return };
         if step_at.is_some_and(|at| now < at) {
             return;
         }
@@ -138,12 +138,12 @@ impl Defragmenter {
         state.served().write().store.defragment(pass);
         *step_at = Some(now + if *is_tight { HURRIED_STEP_INTERVAL } else { STEP_INTERVAL });
         if matches!(pass, Defragmentation::Done) {
-            *stage = Stage::Returning { until: now + RETURN_DELAY };
+            *stage = DefragmenterStage::Returning { until: now + RETURN_DELAY };
         }
     }
 
     pub fn percent_done(&self, state: &StateMachine) -> Option<u32> {
-        let Stage::Moving { pass, .. } = &self.stage else { return None };
+        let DefragmenterStage::Moving { pass, .. } = &self.stage else { return None };
         Some(state.store().defragmented_percent(pass))
     }
 }
@@ -166,7 +166,7 @@ mod tests {
         defragmenter.update_stage(Moment::ZERO, memory, estimated * MIB, has_copies);
         let has_begun = defragmenter.step_at().is_some();
         if has_begun {
-            defragmenter.stage = Stage::Returning { until: Moment::ZERO };
+            defragmenter.stage = DefragmenterStage::Returning { until: Moment::ZERO };
         }
         has_begun
     }

@@ -37,7 +37,7 @@ pub enum ConfirmedBy {
 
 /// Reads that wait for the same confirmation.
 #[derive(Debug)]
-struct ReadBatch {
+struct ReadIndexBatch {
     reads: Vec<(Recipient, Request)>,
     answers: Vec<(Recipient, Answer)>,
     confirmed_by: ConfirmedBy,
@@ -53,9 +53,9 @@ pub struct PendingReads {
     follower_reads: Vec<(Recipient, Request)>,
     /// The answers to writes without their rights, and to scripts without effects. They hold only if this node still leads.
     answers: Vec<(Recipient, Answer)>,
-    unconfirmed: BTreeMap<ReadId, ReadBatch>,
+    unconfirmed: BTreeMap<ReadId, ReadIndexBatch>,
     /// Confirmed reads by the index that must be applied first.
-    confirmed: BTreeMap<LogIndex, Vec<ReadBatch>>,
+    confirmed: BTreeMap<LogIndex, Vec<ReadIndexBatch>>,
     read_id_next: u64,
     request_timeout: Duration,
 }
@@ -137,7 +137,7 @@ impl PendingReads {
         out: &mut Outputs,
     ) {
         let deadline = now + self.request_timeout;
-        let id = self.add_batch(ReadBatch { reads, answers, confirmed_by, deadline });
+        let id = self.add_batch(ReadIndexBatch { reads, answers, confirmed_by, deadline });
         let input = match confirmed_by {
             ConfirmedBy::Majority => Input::Read { id },
             ConfirmedBy::Leader => Input::ReadHere { id },
@@ -145,7 +145,7 @@ impl PendingReads {
         cluster.raft_mut().step(now, input, out);
     }
 
-    fn add_batch(&mut self, reads: ReadBatch) -> ReadId {
+    fn add_batch(&mut self, reads: ReadIndexBatch) -> ReadId {
         self.read_id_next += 1;
         let id = ReadId(self.read_id_next);
         self.unconfirmed.insert(id, reads);
@@ -168,7 +168,7 @@ impl PendingReads {
     }
 
     /// Removes the confirmed reads whose index is applied.
-    fn take_readable(&mut self, applied: LogIndex) -> Vec<ReadBatch> {
+    fn take_readable(&mut self, applied: LogIndex) -> Vec<ReadIndexBatch> {
         let mut readable = Vec::new();
         while let Some(entry) = self.confirmed.first_entry() {
             if *entry.key() > applied {
@@ -260,10 +260,10 @@ impl PendingReads {
 
     /// Refuses the reads whose deadline is `cutoff` or earlier.
     pub fn expire(&mut self, cluster: &ClusterState, now: Moment, cutoff: Moment, effects: &mut Effects) {
-        let is_late = |batch: &ReadBatch| batch.deadline <= cutoff;
+        let is_late = |batch: &ReadIndexBatch| batch.deadline <= cutoff;
         let unconfirmed = self.unconfirmed.extract_if(.., |_, batch| is_late(batch)).map(|(_, batch)| batch);
         let confirmed = self.confirmed.values_mut().flat_map(|batches| batches.extract_if(.., |batch| is_late(batch)));
-        for ReadBatch { reads, answers, .. } in unconfirmed.chain(confirmed) {
+        for ReadIndexBatch { reads, answers, .. } in unconfirmed.chain(confirmed) {
             let why = why_term_uncommitted(cluster, now);
             for (recipient, _) in reads {
                 effects.reply(recipient, reply::read_expired(why.as_deref(), cluster.leader()));
@@ -276,15 +276,15 @@ impl PendingReads {
     }
 }
 
-/// Nobody has confirmed these reads. They wait for the next leader, unless the current one does not answer.
+/// The confirmation of these reads has failed. They wait for the next leader, unless the current one does not answer.
 fn on_reads_failed(
     cluster: &ClusterState,
     forwarder: &mut Forwarder,
     now: Moment,
-    failed: ReadBatch,
+    failed: ReadIndexBatch,
     effects: &mut Effects,
 ) {
-    let ReadBatch { reads, answers, confirmed_by, deadline } = failed;
+    let ReadIndexBatch { reads, answers, confirmed_by, deadline } = failed;
     for (recipient, _) in answers {
         effects.reply(recipient, reply::write_replaced(cluster.id(), cluster.leader()));
     }
@@ -342,7 +342,7 @@ mod tests {
     fn reads_wait_for_their_confirmation_and_then_for_their_index() {
         let mut waiting = PendingReads::default();
         let reads = vec![(client(1), Request::Status)];
-        let id = waiting.add_batch(ReadBatch {
+        let id = waiting.add_batch(ReadIndexBatch {
             reads,
             answers: Vec::new(),
             confirmed_by: ConfirmedBy::Majority,

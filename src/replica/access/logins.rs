@@ -25,16 +25,16 @@ use crate::state_machine::StateMachine;
 const DEFAULT_USER: &str = "default";
 
 #[derive(Debug)]
-struct PendingLogin {
+struct QueuedLogin {
     recipient: Recipient,
     /// The name that the client has sent, if a user has it. Any other name may be a password in the wrong field.
     user: Option<String>,
-    rules: Rules,
+    rules: RulesFreshness,
 }
 
 /// Whether the node has each acknowledged change of the users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rules {
+enum RulesFreshness {
     Confirmed,
     Unconfirmed,
 }
@@ -50,7 +50,7 @@ fn is_logout(Credentials { user, secret, .. }: &Credentials) -> bool {
 
 #[derive(Debug)]
 pub struct Authenticator {
-    logins: Logins<PendingLogin>,
+    logins: Logins<QueuedLogin>,
     /// A copy from the applied state.
     mode: AccessMode,
     request_timeout: Duration,
@@ -97,7 +97,7 @@ impl Authenticator {
             state,
             auditor,
             now,
-            PendingLogin { recipient, user: None, rules: Rules::Unconfirmed },
+            QueuedLogin { recipient, user: None, rules: RulesFreshness::Unconfirmed },
             credentials,
         )
     }
@@ -117,7 +117,7 @@ impl Authenticator {
             state,
             auditor,
             now,
-            PendingLogin { recipient, user: None, rules: Rules::Confirmed },
+            QueuedLogin { recipient, user: None, rules: RulesFreshness::Confirmed },
             credentials,
         )
     }
@@ -128,7 +128,7 @@ impl Authenticator {
         state: &StateMachine,
         auditor: &mut Auditor,
         now: Moment,
-        mut login: PendingLogin,
+        mut login: QueuedLogin,
         credentials: &Credentials,
     ) -> Option<Reply> {
         let Credentials { user, secret, .. } = credentials;
@@ -153,7 +153,7 @@ impl Authenticator {
     }
 
     pub fn hash_password(&mut self, now: Moment, recipient: Recipient, password: Secret) {
-        let login = PendingLogin { recipient, user: None, rules: Rules::Confirmed };
+        let login = QueuedLogin { recipient, user: None, rules: RulesFreshness::Confirmed };
         self.logins.add_new_password(password, login, now + self.request_timeout);
     }
 
@@ -238,14 +238,14 @@ fn finish_login(
     cluster: &ClusterState,
     state: &StateMachine,
     auditor: &mut Auditor,
-    login: PendingLogin,
+    login: QueuedLogin,
     result: Result<Identity, Error>,
 ) -> Reply {
     if result.is_ok() {
         state.served().access_counters.count_login();
     }
     let result = match result {
-        Err(error) if error.code == ErrorCode::LoginFailed && login.rules == Rules::Unconfirmed => {
+        Err(error) if error.code == ErrorCode::LoginFailed && login.rules == RulesFreshness::Unconfirmed => {
             let message = format!(
                 "node {} can't confirm this login yet, because it may lack the latest users; try again, or ask another node",
                 cluster.id()

@@ -135,7 +135,7 @@ impl AccessControl {
         (has_turned_on || old_prefix != access.redis_prefix()).then_some(state.applied())
     }
 
-    /// By the rules that this node has applied.
+    /// Checks the rights for `request` by the rules that this node has applied.
     pub fn enforce(&self, state: &StateMachine, recipient: Recipient, request: &impl Needs) -> Result<(), Error> {
         if self.is_in_use() { state.store().view().judge(recipient.caller()).enforce(request) } else { Ok(()) }
     }
@@ -157,7 +157,7 @@ impl AccessControl {
         if description.handling == Handling::AboutNode || origin.requester.caller.is_anonymous() {
             judge.enforce(request)?;
         }
-        // An image and the log have whole keys, so a home rules them out in each mode.
+        // An image and the log have whole keys, so a user with a home prefix never gets them, in any mode.
         if Route::of(request).exports_data() && judge.rights().is_some_and(|rights| !rights.home.is_none()) {
             judge.decide(request)?;
         }

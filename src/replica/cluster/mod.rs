@@ -27,7 +27,7 @@ use crate::cluster::levels::Levels;
 use crate::cluster::peers::Peers;
 use crate::effects::Effects;
 
-/// What a node does after it was told to stop.
+/// The stage of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stopping {
     No,

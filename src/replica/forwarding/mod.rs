@@ -303,8 +303,8 @@ impl Forwarder {
         }
     }
 
-    /// A forwarded request is back. Returns whether no earlier write of its connection is still away. If none is away at all,
-    /// the later ones go on at the end of the turn.
+    /// A forwarded request is back. Returns whether no earlier write of its connection is still away. If no write is away,
+    /// the held requests go on at the end of the turn.
     fn on_returned(&mut self, forward: &PendingForward) -> bool {
         let origin = forward.recipient.origin().filter(|_| forward.is_write && self.held.awaits_old_leader());
         let is_next = origin.is_none_or(|origin| self.held.on_answered(origin));

@@ -57,7 +57,7 @@ struct PendingChange {
 }
 
 #[derive(Debug)]
-pub struct Membership {
+pub struct MembershipManager {
     cluster_name: String,
     cluster_id: Option<ClusterId>,
     /// The cluster's id, and the last entry of the state that names it, until this entry is durable.
@@ -69,9 +69,9 @@ pub struct Membership {
     request_timeout: Duration,
 }
 
-impl Membership {
-    pub fn new(config: &ReplicaConfig, recovered: &Recovered) -> Membership {
-        Membership {
+impl MembershipManager {
+    pub fn new(config: &ReplicaConfig, recovered: &Recovered) -> MembershipManager {
+        MembershipManager {
             cluster_name: config.cluster_name.clone(),
             cluster_id: recovered.members.last().map(|(_, members)| members.cluster).or(config.cluster),
             unrecorded: None,
@@ -126,7 +126,7 @@ impl Membership {
         self.changes.push(PendingChange { recipient, index, term, deadline: now + self.request_timeout });
     }
 
-    /// `Ok(None)`: the members are like that already.
+    /// `Ok(None)`: the change is in effect already.
     pub fn begin_change(
         &self,
         cluster: &mut ClusterState,
@@ -237,7 +237,7 @@ impl Membership {
     }
 
     /// Tells the net thread about the members in the log, also before they are committed. A change can need the new nodes, so
-    /// somebody must connect to them first.
+    /// this node must connect to them first.
     pub fn announce(&mut self, cluster: &mut ClusterState, effects: &mut Effects) {
         let (members, index) = (connected_members(cluster), cluster.raft().members_index());
         let committed = cluster.raft().members_committed();

@@ -41,7 +41,7 @@ pub fn older_members(cluster: &ClusterState, wanted: &Members, is_strict: bool) 
     ))
 }
 
-/// Whether the member runs a version that knows all that the log may have.
+/// Whether the member runs a version that can read every entry of the log.
 pub fn can_read_log(cluster: &ClusterState, member: &Member) -> bool {
     cluster.levels().below(cluster.level(), cluster.id(), [member]).is_empty()
 }
@@ -122,7 +122,7 @@ fn has_moved(cluster: &ClusterState, members: &Members) -> bool {
     is_listed_elsewhere && is_dialable(cluster.own_address())
 }
 
-/// Why a learner that keeps up gets no vote yet. While a voter is missing, another one makes the cluster weaker: more nodes
+/// Why a learner that keeps up gets no vote yet. While a voter is missing, a further voter makes the cluster weaker: more nodes
 /// must then be up.
 pub fn why_no_vote_yet(
     cluster: &ClusterState,

@@ -31,13 +31,13 @@ use crate::health::NodeHealth;
 use crate::health::problems::is_intact;
 use crate::members::transfer::Transfers;
 use crate::members::urls::MemberUrls;
-use crate::members::{Membership, is_only_for_learners};
+use crate::members::{MembershipManager, is_only_for_learners};
 use crate::node_requests::NodeRequests;
 use crate::reads::PendingReads;
 use crate::scripts::Scripts;
 use crate::snapshots::SnapshotScheduler;
 use crate::state_machine::StateMachine;
-use crate::state_machine::replay::Replay;
+use crate::state_machine::replay::StartupReplay;
 use crate::time::ClusterTime;
 use crate::time::expiry::ExpiryScheduler;
 use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
@@ -96,7 +96,7 @@ pub struct Replica {
 
     access: AccessControl,
     auditor: Auditor,
-    membership: Membership,
+    membership: MembershipManager,
     transfers: Transfers,
     urls: MemberUrls,
 
@@ -112,12 +112,12 @@ impl Replica {
     pub fn new(config: ReplicaConfig, recovered: Recovered, now: Moment) -> Replica {
         let request_timeout = config.request_timeout;
         let last_at_start = recovered.log.last_index;
-        let membership = Membership::new(&config, &recovered);
+        let membership = MembershipManager::new(&config, &recovered);
         let forwarder = Forwarder::new(config.raft.seed, request_timeout);
         let cluster = ClusterState::new(config.raft, recovered, config.level, now);
         config.served.write().me = Some(cluster.me());
         let mut replica = Replica {
-            state: StateMachine::new(config.served, Replay::new(&cluster, last_at_start)),
+            state: StateMachine::new(config.served, StartupReplay::new(&cluster, last_at_start)),
             cluster,
             time: ClusterTime::at_start(),
             proposer: Proposer::default(),

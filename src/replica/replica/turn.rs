@@ -134,7 +134,7 @@ impl Replica {
         self.access.authenticator().on_password_result(result)
     }
 
-    /// Takes the result of a regular look at the memory of this process.
+    /// Takes a periodic sample of the memory of this process.
     pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
         self.budget.on_memory(memory.is_short().then_some(memory));
         self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, effects);

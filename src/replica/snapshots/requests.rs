@@ -21,10 +21,10 @@ use crate::state_machine::StateMachine;
 
 /// The net thread limits the number of requests.
 #[derive(Debug, Default)]
-pub struct SnapshotRequests(Vec<SnapshotRequest>);
+pub struct SnapshotRequests(Vec<PendingSnapshot>);
 
 #[derive(Debug)]
-struct SnapshotRequest {
+struct PendingSnapshot {
     recipient: Recipient,
     /// The snapshot must include this entry.
     at_least: LogIndex,
@@ -47,7 +47,7 @@ impl SnapshotRequests {
             return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, cluster.leader()));
         }
         let at_least = if at_least == LogIndex::ZERO { state.applied() } else { at_least };
-        self.0.push(SnapshotRequest { recipient, at_least, deadline, is_passed_on: false });
+        self.0.push(PendingSnapshot { recipient, at_least, deadline, is_passed_on: false });
     }
 
     /// Passes on the requests whose entry is applied.
@@ -56,7 +56,7 @@ impl SnapshotRequests {
             return;
         }
         let applied = state.applied();
-        let is_ready = |request: &&mut SnapshotRequest| !request.is_passed_on && request.at_least <= applied;
+        let is_ready = |request: &&mut PendingSnapshot| !request.is_passed_on && request.at_least <= applied;
         for request in self.0.iter_mut().filter(is_ready) {
             request.is_passed_on = true;
             effects.snapshot_wanted = effects.snapshot_wanted.max(Some(request.at_least));
@@ -66,7 +66,7 @@ impl SnapshotRequests {
     /// Answers the requests that the snapshot satisfies. If the snapshot has failed, the next one would fail too.
     pub fn on_snapshot_ended(&mut self, cluster: &ClusterState, ended: &EndedSnapshot, effects: &mut Effects) {
         let leader = cluster.leader();
-        let is_over = |request: &mut SnapshotRequest| {
+        let is_over = |request: &mut PendingSnapshot| {
             request.is_passed_on && (ended.result.is_err() || request.at_least <= ended.index)
         };
         for request in self.0.extract_if(.., is_over) {
@@ -85,7 +85,7 @@ impl SnapshotRequests {
 
     pub fn expire(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
         let expired = self.0.extract_if(.., |request| request.deadline <= now);
-        let expired: Vec<SnapshotRequest> = expired.collect();
+        let expired: Vec<PendingSnapshot> = expired.collect();
         for request in expired {
             let (code, why) = why_late(cluster, state, &request);
             effects.reply(request.recipient, Reply::refused(code, why, cluster.leader()));
@@ -93,7 +93,7 @@ impl SnapshotRequests {
     }
 }
 
-fn why_late(cluster: &ClusterState, state: &StateMachine, request: &SnapshotRequest) -> (ErrorCode, String) {
+fn why_late(cluster: &ClusterState, state: &StateMachine, request: &PendingSnapshot) -> (ErrorCode, String) {
     let id = cluster.id();
     if let Some(shortage) = cluster.shortage() {
         // The log must be durable up to the end of the snapshot.

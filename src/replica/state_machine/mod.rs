@@ -22,7 +22,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
 use crate::effects::Effects;
 use crate::state_machine::apply::AppliedEntry;
-use crate::state_machine::replay::Replay;
+use crate::state_machine::replay::StartupReplay;
 
 /// An entry whose last command takes several turns. It counts as applied only after them, and nobody reads the store meanwhile.
 #[derive(Debug)]
@@ -53,11 +53,11 @@ pub struct StateMachine {
     unsettled: Option<Box<UnsettledEntry>>,
     settled: StateSummary,
     /// `None`: the node has caught up once since its start.
-    replay: Option<Replay>,
+    replay: Option<StartupReplay>,
 }
 
 impl StateMachine {
-    pub fn new(served: Arc<Served>, replay: Replay) -> StateMachine {
+    pub fn new(served: Arc<Served>, replay: StartupReplay) -> StateMachine {
         StateMachine {
             served,
             applied: LogIndex::ZERO,
@@ -166,7 +166,7 @@ impl StateMachine {
         self.replay.is_some()
     }
 
-    /// See [`Replay::has_missed`].
+    /// See [`StartupReplay::has_missed`].
     pub fn has_missed(&self, index: LogIndex) -> bool {
         self.replay.as_ref().is_some_and(|replay| replay.has_missed(index))
     }

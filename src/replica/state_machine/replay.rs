@@ -13,7 +13,7 @@ use raftkv_raft::Raft;
 use crate::cluster::ClusterState;
 
 #[derive(Debug)]
-pub struct Replay {
+pub struct StartupReplay {
     last_at_start: LogIndex,
     /// The commit index in the first append that has had one.
     first_commit: LogIndex,
@@ -21,10 +21,10 @@ pub struct Replay {
     is_founder: bool,
 }
 
-impl Replay {
-    pub fn new(cluster: &ClusterState, last_at_start: LogIndex) -> Replay {
+impl StartupReplay {
+    pub fn new(cluster: &ClusterState, last_at_start: LogIndex) -> StartupReplay {
         let is_founder = last_at_start == LogIndex::ZERO && cluster.raft().view().members.is_voter(cluster.id());
-        Replay { last_at_start, first_commit: LogIndex::ZERO, is_founder }
+        StartupReplay { last_at_start, first_commit: LogIndex::ZERO, is_founder }
     }
 
     /// Whether the entry was committed before this node heard of a leader. The founders of a cluster miss nothing.

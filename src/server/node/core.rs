@@ -23,9 +23,9 @@ use raftkv_tls::TlsMode;
 
 use super::background::images::Images;
 use super::background::report::Reporter;
-use super::background::scrubbing::Scrubbing;
+use super::background::scrubbing::Scrubber;
 use super::background::slow_log::SlowLog;
-use super::background::snapshotting::Snapshotting;
+use super::background::snapshotting::Snapshotter;
 use super::background::{Background, BackgroundEvent, BackgroundLoop};
 use super::consensus::{Consensus, ConsensusEvent, ConsensusLoop};
 use super::end::{End, Ender, spawn};
@@ -49,7 +49,7 @@ pub struct CoreParts {
     pub seed: u64,
     /// The data is lost when the node ends. The core then has no wal thread, which triples the rate of writes compared
     /// with a log on a disk in memory.
-    pub keeps_nothing: bool,
+    pub is_volatile: bool,
     /// The consensus thread calls this function after each change of the role or the leader. It must not block.
     pub on_role_change: Box<dyn Fn() + Send>,
     /// The settings of the network, for reports. Empty in an embedded cluster.
@@ -89,7 +89,7 @@ impl CoreParts {
             audit: more.audit_scope,
             audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
         });
-        Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now).keeping_nothing(self.keeps_nothing)
+        Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now).volatile(self.is_volatile)
     }
 }
 
@@ -143,13 +143,13 @@ impl OpenedCore {
         let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
         let (id, now) = (parts.data_dir.node(), raftkv_clock::now());
         let consensus = parts.consensus(recovered, state, Arc::clone(&served), peer_credit, now);
-        let CoreParts { tuning, more, data_dir, seed, keeps_nothing, on_role_change, network, .. } = parts;
+        let CoreParts { tuning, more, data_dir, seed, is_volatile, on_role_change, network, .. } = parts;
         let (to_wal, wal_inbox) = inbox(wakes.spin());
         let (to_background, background_inbox) = inbox(Spin::OFF);
         let (ender, ended) = Ender::new();
-        let scrubbing = Scrubbing::new(tuning.scrub_interval, now).after(report.damaged.len());
+        let scrubber = Scrubber::new(tuning.scrub_interval, now).after(report.damaged.len());
         if !report.damaged.is_empty() {
-            to_consensus.send(ConsensusEvent::Scrubbed { status: scrubbing.status(), beyond_repair: None });
+            to_consensus.send(ConsensusEvent::Scrubbed { status: scrubber.status(), beyond_repair: None });
         }
         let exits = |on_role_change| Channels {
             to_consensus: to_consensus.clone(),
@@ -171,8 +171,8 @@ impl OpenedCore {
         };
         let reporter = Reporter::new(&data_dir, network, &tuning, &more, now);
         let images = Images::numbered_after(Random::new(seed.rotate_left(16)).next() >> 1);
-        let snapshotting = Snapshotting::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
-        let background = Background::new(data_dir, reader, repairer, scrubbing, snapshotting, Pace::WithRests);
+        let snapshotter = Snapshotter::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
+        let background = Background::new(data_dir, reader, repairer, scrubber, snapshotter, Pace::WithRests);
         let slow_log = stages.clone().map(|stages| SlowLog::new(id, stages, served.clone(), more.slow_threshold));
         let background = background.explaining(slow_log);
         let background = BackgroundLoop {
@@ -185,7 +185,7 @@ impl OpenedCore {
             spawn(format!("background-{id}"), ender.clone(), move || background.run())?,
             spawn(format!("consensus-{id}"), ender.clone(), move || consensus.run())?,
         ];
-        if !keeps_nothing {
+        if !is_volatile {
             let wal = WalLoop {
                 work: WalWork::new(wal).measured(stages.clone()),
                 inbox: wal_inbox,

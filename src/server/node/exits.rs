@@ -93,10 +93,10 @@ impl Exits for Channels {
 
 /// Nobody gets the events of the thread under test.
 #[cfg(test)]
-pub struct Nowhere;
+pub struct DiscardingExits;
 
 #[cfg(test)]
-impl Exits for Nowhere {
+impl Exits for DiscardingExits {
     fn to_consensus(&mut self, _: ConsensusEvent) {}
     fn to_wal(&mut self, _: WalEvent) {}
     fn to_background(&mut self, _: BackgroundEvent) {}

@@ -4,7 +4,7 @@
 //!
 //! # For maintainers
 //!
-//! The replica, the threads that pass events to it, and the start and stop of a node. `replica` is a node
+//! The threads that pass events to the replica, and the start and stop of a node. `raftkv_replica` is a node
 //! without threads, and does no input or output. Each thread consists of a plain struct and a loop. The loop takes
 //! events from the thread's inbox, calls the struct, and passes the results on. `start` connects the threads to the
 //! real network and disk. `embedded` connects the threads of all nodes in one process.
@@ -22,9 +22,8 @@
 //! |---|---|
 //! | `start`, `core` | the start and the end of a node; its threads, and the channels between them |
 //! | `consensus`, `wal`, `background` | the three threads in the table above |
-//! | `passwords` | the thread that hashes passwords |
+//! | `passwords`, `scripts` | the threads that hash passwords and run scripts |
 //! | `exits`, `end` | the ways from a thread to the others; the reason why a node ends |
-//! | `replica` | a node without threads: requests, writes, reads, watches, members and problems |
 //! | `settings` | the settings, and the rules for them |
 //! | `logging` | the log lines for the operator |
 //! | `host` | facts and limits of the machine and of this process |

@@ -51,7 +51,7 @@ impl PasswordWorker {
     }
 }
 
-/// `last_hash`: when the last real hash has begun, and how long it took. A decoy rests that long.
+/// `last_hash`: when the last real hash has begun, and how long it took. A decoy sleeps that long.
 fn work_on(job: &PasswordJob, last_hash: &mut Option<(Instant, Duration)>) -> JobResult {
     if let (PasswordJob::Decoy, Some((began, time))) = (job, *last_hash)
         && began.elapsed() < HASH_TIME_KEPT

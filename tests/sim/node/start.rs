@@ -11,8 +11,8 @@ use raftkv_net::NetLimits;
 use raftkv_replica::script_work::ScriptWork;
 use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
 use raftkv_server::node::background::Background;
-use raftkv_server::node::background::scrubbing::Scrubbing;
-use raftkv_server::node::background::snapshotting::Snapshotting;
+use raftkv_server::node::background::scrubbing::Scrubber;
+use raftkv_server::node::background::snapshotting::Snapshotter;
 use raftkv_server::node::consensus::Consensus;
 use raftkv_server::node::wal::WalWork;
 use raftkv_shared::events::KnownMembers;
@@ -128,8 +128,8 @@ impl World {
         let replica = replica.running_scripts(true);
         let view = replica.view();
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
-        let snapshotting = Snapshotting::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
-        let scrubbing = Scrubbing::new(Some(self.plan.scrub_interval), now);
+        let snapshotting = Snapshotter::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
+        let scrubbing = Scrubber::new(Some(self.plan.scrub_interval), now);
         let actors = Actors {
             consensus: Consensus::new(replica, net.credit.clone(), self.plan.heartbeat / 5, now),
             wal: WalWork::new(wal),

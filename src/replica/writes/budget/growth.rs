@@ -47,23 +47,23 @@ pub struct Room {
 
 /// The change of the data's size by one request.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Growth {
+pub struct DataGrowth {
     net: i64,
     /// Without the memory that the request frees. An earlier request that is not applied yet may free the same memory.
     gross: u64,
 }
 
-impl Growth {
+impl DataGrowth {
     /// The room that the request needs. `None`: it adds no data.
     pub fn added_bytes(&self) -> Option<u64> {
         (self.net > 0).then_some(self.net.cast_unsigned())
     }
 
     /// `stored` is the state before the commands.
-    pub fn of(commands: &[Command], stored: View) -> Growth {
+    pub fn of(commands: &[Command], stored: View) -> DataGrowth {
         let mut sizes: BTreeMap<&[u8], u64> = BTreeMap::new();
         let gross = of_routines(commands.iter(), stored);
-        let mut growth = Growth { net: gross as i64, gross };
+        let mut growth = DataGrowth { net: gross as i64, gross };
         let stored_bytes =
             |key: &[u8]| stored.get(key).map_or(0, |record| record_bytes(key.len(), record.value().len()));
         // The conditions are not decided yet. So all puts of a transaction count, and none of its deletes.
@@ -91,7 +91,7 @@ impl Room {
     }
 
     /// Reserves memory for a request. Returns false if there is not enough.
-    pub fn take(&mut self, growth: &Growth) -> bool {
+    pub fn take(&mut self, growth: &DataGrowth) -> bool {
         let after = self.data.saturating_add(self.reserved).saturating_add_signed(growth.net);
         let adds_nothing = growth.gross == 0 || (growth.net <= 0 && self.reserved == 0);
         let fits = adds_nothing || after <= self.limit;
@@ -174,6 +174,6 @@ mod tests {
         let mut store = Store::new();
         store.on_level(EXPIRY_LEVEL);
         store.apply(&commands[0]);
-        assert_eq!(Growth::of(&commands, store.view()).gross, 0);
+        assert_eq!(DataGrowth::of(&commands, store.view()).gross, 0);
     }
 }

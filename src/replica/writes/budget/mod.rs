@@ -37,7 +37,7 @@ use crate::defragmenter::Defragmenter;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
-use crate::writes::budget::growth::{Growth, Reserved, Room};
+use crate::writes::budget::growth::{DataGrowth, Reserved, Room};
 use crate::writes::proposer::Proposer;
 
 /// The memory of this process, in bytes.
@@ -188,7 +188,7 @@ impl DataBudget {
         } else {
             let mut refused_bytes = None;
             proposer.refuse_if(&refusal, effects, |commands: &[Command]| {
-                let growth = Growth::of(commands, store.view());
+                let growth = DataGrowth::of(commands, store.view());
                 let is_refused = !room.take(&growth);
                 if is_refused {
                     refused_bytes = refused_bytes.max(growth.added_bytes());

@@ -26,7 +26,7 @@ fn share((done, total): (u64, u64), percent: u64) -> u64 {
 }
 
 #[derive(Default)]
-pub struct Installing {
+pub struct SnapshotInstaller {
     /// With the number of the transfer.
     incoming: Option<(u64, Incoming)>,
     /// Sound snapshots that the wal may install. Consensus decides about each.
@@ -41,7 +41,7 @@ pub struct Installing {
     said: Moment,
 }
 
-impl Installing {
+impl SnapshotInstaller {
     /// Tells consensus and the log how much of the install is done. To receive the data and to check it are two thirds of the
     /// bytes, and to load it is the last third.
     fn report(&mut self, now: Moment, exits: &mut impl Exits) {
@@ -183,7 +183,7 @@ mod tests {
     use raftkv_replica::testing::{members, node, noop};
 
     use super::*;
-    use crate::node::exits::Nowhere;
+    use crate::node::exits::DiscardingExits;
 
     fn open(disk: &MemoryDisk) -> OpenedLog {
         Wal::open(disk.attach(), WalSettings::default(), None).unwrap()
@@ -221,15 +221,15 @@ mod tests {
     fn a_received_snapshot_stays_until_consensus_refuses_it() {
         let disk = MemoryDisk::new();
         let (opened, part) = (open(&disk), part());
-        let mut installing = Installing::default();
-        installing.store(Moment::ZERO, 1, &part, &opened.snapshots, &mut Nowhere).unwrap();
-        while let Some(due) = installing.due_at() {
-            installing.step(due, Pace::AtOnce, &mut Nowhere).unwrap();
+        let mut installer = SnapshotInstaller::default();
+        installer.store(Moment::ZERO, 1, &part, &opened.snapshots, &mut DiscardingExits).unwrap();
+        while let Some(due) = installer.due_at() {
+            installer.step(due, Pace::AtOnce, &mut DiscardingExits).unwrap();
         }
         let received = || disk.files().iter().filter(|name| name.starts_with("snapshot/")).count();
-        installing.forget(2);
+        installer.forget(2);
         assert_eq!(received(), 1);
-        installing.forget(1);
+        installer.forget(1);
         assert_eq!(received(), 0);
     }
 }

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use images::Images;
-use installing::Installing;
+use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
 use raftkv_base::limits::{FETCH_BYTES_MAX, PROBLEMS_REPORT_INTERVAL};
 use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Shortage};
@@ -42,12 +42,12 @@ use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
 use raftkv_replica::jobs::{FrozenState, NodeRequest};
 use raftkv_threads::Inbox;
-use repairing::tell_mended;
+use repairing::report_mended;
 use report::Reporter;
-use scrubbing::Scrubbing;
-use sending::{Sending, WantedPart};
+use scrubbing::Scrubber;
+use sending::{SnapshotSender, WantedPart};
 use slow_log::SlowLog;
-use snapshotting::{AWAITED_RESTS, Snapshotting};
+use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, Ender};
@@ -132,10 +132,10 @@ pub struct Background {
     data_dir: DataDir,
     reader: LogReader,
     repairer: Repairer,
-    scrubbing: Scrubbing,
-    snapshotting: Snapshotting,
-    sending: Sending,
-    installing: Installing,
+    scrubber: Scrubber,
+    snapshotter: Snapshotter,
+    sender: SnapshotSender,
+    installer: SnapshotInstaller,
     images: Images,
     reporter: Reporter,
     memory: MemoryWatch,
@@ -168,8 +168,8 @@ impl Background {
         data_dir: DataDir,
         reader: LogReader,
         repairer: Repairer,
-        scrubbing: Scrubbing,
-        snapshotting: Snapshotting,
+        scrubber: Scrubber,
+        snapshotter: Snapshotter,
         pace: Pace,
     ) -> Background {
         Background {
@@ -177,10 +177,10 @@ impl Background {
             data_dir,
             reader,
             repairer,
-            scrubbing,
-            snapshotting,
-            sending: Sending::default(),
-            installing: Installing::default(),
+            scrubber,
+            snapshotter,
+            sender: SnapshotSender::default(),
+            installer: SnapshotInstaller::default(),
             images: Images::default(),
             reporter: Reporter::default(),
             memory: MemoryWatch::default(),
@@ -219,42 +219,42 @@ impl Background {
                 self.segment = Some((job, now));
                 self.prepare(now, exits);
                 // The wal wants a segment each time it has begun another one. That is often enough for this question.
-                self.snapshotting.on_growth(exits);
+                self.snapshotter.on_growth(exits);
             }
             BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX, exits),
             BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), exits),
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
             BackgroundEvent::Repair { entries } => self.repair(&entries, exits)?,
             BackgroundEvent::MendGivenUp => {
-                tell_mended(self.repairer.mend_given_up(), exits)?;
+                report_mended(self.repairer.mend_given_up(), exits)?;
             }
             BackgroundEvent::WriteInterrupted { error } => self.on_write_interrupted(now, &error, exits),
             BackgroundEvent::WriteResumed => {
                 self.write_shortage = None;
-                self.tell_shortage(exits);
+                self.report_shortage(exits);
             }
             BackgroundEvent::ClearMark => self.maybe_clear_mark()?,
-            BackgroundEvent::Scrub => self.scrubbing.begin_now(now),
-            BackgroundEvent::SnapshotWanted { at_least } => self.snapshotting.on_wanted(now, at_least, exits)?,
-            BackgroundEvent::WriteSnapshot(state) => self.snapshotting.begin(now, *state),
-            BackgroundEvent::SnapshotAwaited => self.snapshotting.rest_at_most(AWAITED_RESTS),
+            BackgroundEvent::Scrub => self.scrubber.begin_now(now),
+            BackgroundEvent::SnapshotWanted { at_least } => self.snapshotter.on_wanted(now, at_least, exits)?,
+            BackgroundEvent::WriteSnapshot(state) => self.snapshotter.begin(now, *state),
+            BackgroundEvent::SnapshotAwaited => self.snapshotter.limit_pause_factor(AWAITED_PAUSE_FACTOR),
             BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, exits),
-            BackgroundEvent::DropLog { last } => self.snapshotting.drop_before(now, last)?,
+            BackgroundEvent::DropLog { last } => self.snapshotter.drop_before(now, last)?,
             BackgroundEvent::ReadSnapshot(wanted) => self.send(now, WantedPart::Snapshot(wanted), exits),
             BackgroundEvent::StorePart { transfer, part } => {
-                self.installing.store(now, transfer, &part, &self.snapshotting.snapshots, exits)?;
+                self.installer.store(now, transfer, &part, &self.snapshotter.snapshots, exits)?;
             }
-            BackgroundEvent::ForgetParts { transfer } => self.installing.forget(transfer),
-            BackgroundEvent::FreeState(old) => self.installing.free(now, old),
+            BackgroundEvent::ForgetParts { transfer } => self.installer.forget(transfer),
+            BackgroundEvent::FreeState(old) => self.installer.free(now, old),
             BackgroundEvent::Installed(snapshot) => {
-                if let Some(state) = self.snapshotting.on_installed(snapshot.last(), exits) {
-                    self.installing.free(now, state);
+                if let Some(state) = self.snapshotter.on_installed(snapshot.last(), exits) {
+                    self.installer.free(now, state);
                 }
-                self.installing.on_installed(now, snapshot, &mut self.snapshotting.snapshots)?;
+                self.installer.on_installed(now, snapshot, &mut self.snapshotter.snapshots)?;
             }
             BackgroundEvent::StateIsWrong { right_until } => {
-                if let Some(state) = self.snapshotting.on_wrong_state(right_until)? {
-                    self.installing.free(now, state);
+                if let Some(state) = self.snapshotter.on_wrong_state(right_until)? {
+                    self.installer.free(now, state);
                 }
                 self.images.on_wrong_state(right_until, exits);
             }
@@ -279,7 +279,7 @@ impl Background {
                 };
             }
             NodeRequest::Storage(known) => {
-                let mut stored = storage::describe(now, *known, &*self.disk, &mut self.snapshotting, exits)?;
+                let mut stored = storage::describe(now, *known, &*self.disk, &mut self.snapshotter, exits)?;
                 stored.progress.backup = self.images.percent(now);
                 Outcome::Storage(Box::new(stored))
             }
@@ -298,7 +298,7 @@ impl Background {
 
     fn free_images(&mut self, now: Moment) {
         for state in self.images.take_unneeded() {
-            self.installing.free(now, state);
+            self.installer.free(now, state);
         }
     }
 
@@ -307,14 +307,13 @@ impl Background {
         let segment = self.segment.as_ref().map(|(_, at)| *at);
         let unrecorded = self.unrecorded.map(|(_, at)| at);
         let write = self.write_shortage.as_ref().map(|(_, at)| *at);
-        let jobs =
-            [self.scrubbing.due_at(), self.snapshotting.due_at(), self.installing.due_at(), self.images.due_at()];
+        let jobs = [self.scrubber.due_at(), self.snapshotter.due_at(), self.installer.due_at(), self.images.due_at()];
         let others = [
             segment,
             unrecorded,
             write,
             self.repairs_at,
-            self.sending.due_at(),
+            self.sender.due_at(),
             self.memory.due_at(),
             self.slow_log.as_ref().map(SlowLog::due_at),
         ];
@@ -332,14 +331,14 @@ impl Background {
             exits.to_wal(WalEvent::WriteAgain);
         }
         if self.repairs_at.take_if(|at| *at <= now).is_some() {
-            tell_mended(self.repairer.go_on(), exits)?;
+            report_mended(self.repairer.go_on(), exits)?;
         }
-        if self.scrubbing.due_at().is_some_and(|at| at <= now) {
-            self.scrubbing.step(now, &self.reader, &mut self.repairer, &mut self.snapshotting, exits)?;
+        if self.scrubber.due_at().is_some_and(|at| at <= now) {
+            self.scrubber.step(now, &self.reader, &mut self.repairer, &mut self.snapshotter, exits)?;
         }
-        if self.snapshotting.due_at().is_some_and(|at| at <= now) {
-            let writing_since = self.snapshotting.writing_since();
-            self.snapshotting.step(now, exits)?;
+        if self.snapshotter.due_at().is_some_and(|at| at <= now) {
+            let writing_since = self.snapshotter.writing_since();
+            self.snapshotter.step(now, exits)?;
             if let Some((slow_log, since)) = self.slow_log.as_ref().zip(writing_since) {
                 slow_log.on_snapshot_step(since);
             }
@@ -347,28 +346,27 @@ impl Background {
         if let Some(slow_log) = self.slow_log.as_mut().filter(|slow_log| slow_log.due_at() <= now) {
             slow_log.step();
         }
-        if self.sending.due_at().is_some()
-            && let Some((wanted, bytes_max)) =
-                self.sending.take_due(now, self.snapshotting.snapshots.log_bytes_written())
+        if self.sender.due_at().is_some()
+            && let Some((wanted, bytes_max)) = self.sender.take_due(now, self.snapshotter.snapshots.log_bytes_written())
         {
             self.read_part(now, wanted, bytes_max, exits);
         }
-        if self.installing.due_at().is_some_and(|at| at <= now) {
-            self.installing.step(now, self.pace, exits)?;
+        if self.installer.due_at().is_some_and(|at| at <= now) {
+            self.installer.step(now, self.pace, exits)?;
         }
         if self.memory.due_at().is_some_and(|at| at <= now) {
             self.memory.step(now, exits);
             self.images.on_memory(self.memory.is_short(), exits);
             if self.memory.is_tight() {
-                self.snapshotting.rest_at_most(0);
+                self.snapshotter.limit_pause_factor(0);
             }
         }
         if self.images.due_at().is_some_and(|at| at <= now) {
-            self.images.step(now, self.pace, self.snapshotting.snapshots.log_bytes_written(), exits);
+            self.images.step(now, self.pace, self.snapshotter.snapshots.log_bytes_written(), exits);
         }
         self.free_images(now);
         self.plan_repair(now);
-        self.snapshotting.tell_writing(exits);
+        self.snapshotter.report_writing(exits);
         Ok(())
     }
 
@@ -385,13 +383,13 @@ impl Background {
     fn send(&mut self, now: Moment, wanted: WantedPart, exits: &mut impl Exits) {
         match self.pace {
             Pace::AtOnce => self.read_part(now, wanted, u64::MAX, exits),
-            Pace::WithRests => self.sending.ask(wanted),
+            Pace::WithRests => self.sender.ask(wanted),
         }
     }
 
     fn read_part(&mut self, now: Moment, wanted: WantedPart, bytes_max: u64, exits: &mut impl Exits) {
         match wanted {
-            WantedPart::Snapshot(read) => self.snapshotting.read(&read, bytes_max, exits),
+            WantedPart::Snapshot(read) => self.snapshotter.read(&read, bytes_max, exits),
             WantedPart::Log(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX.min(bytes_max as usize), exits),
         }
     }
@@ -404,7 +402,7 @@ impl Background {
                 self.silent_until = now + PROBLEMS_REPORT_INTERVAL;
             }
             if error.kind() == io::ErrorKind::InvalidData {
-                self.scrubbing.on_unreadable(now);
+                self.scrubber.on_unreadable(now);
             }
             Vec::new()
         });

@@ -30,7 +30,7 @@ impl Background {
                 Offered::Repaired(repaired) => done.extend(repaired),
             }
         }
-        tell_repaired(done, refused, exits);
+        report_repaired(done, refused, exits);
         Ok(())
     }
 
@@ -48,15 +48,15 @@ fn unrepaired(error: io::Error) -> End {
 }
 
 /// Reports the result of a repair that consensus did not ask for.
-pub(super) fn tell_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Exits) -> Result<(), End> {
+pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl Exits) -> Result<(), End> {
     let done = done.map_err(unrepaired)?;
     if !done.is_empty() {
-        tell_repaired(done, Vec::new(), exits);
+        report_repaired(done, Vec::new(), exits);
     }
     Ok(())
 }
 
-fn tell_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl Exits) {
+fn report_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl Exits) {
     if !done.is_empty() {
         log::info!("restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
     }

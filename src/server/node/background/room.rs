@@ -25,7 +25,7 @@ impl Background {
         }
         self.no_segments_until = now + SEGMENT_AFTER_FULL;
         self.write_shortage = Some((shortage, now + FULL_RETRY));
-        self.tell_shortage(exits);
+        self.report_shortage(exits);
     }
 
     /// Makes the next step of the segment if it is due. A failure does not end the node, because the disk may be full only
@@ -49,7 +49,7 @@ impl Background {
             }
             Ok(Some(segment)) => {
                 self.segment_shortage = None;
-                self.tell_shortage(exits);
+                self.report_shortage(exits);
                 exits.to_wal(WalEvent::SegmentPrepared { segment });
             }
             Err(error) => {
@@ -63,7 +63,7 @@ impl Background {
                     );
                 }
                 self.segment_shortage = Some(shortage);
-                self.tell_shortage(exits);
+                self.report_shortage(exits);
                 self.segment = Some((job, now + FULL_RETRY));
                 exits.to_wal(WalEvent::NoRoom);
             }
@@ -81,7 +81,7 @@ impl Background {
         Shortage { is_full, what }
     }
 
-    pub(super) fn tell_shortage(&mut self, exits: &mut impl Exits) {
+    pub(super) fn report_shortage(&mut self, exits: &mut impl Exits) {
         let write = self.write_shortage.as_ref().map(|(shortage, _)| shortage);
         let shortage = write.or(self.segment_shortage.as_ref()).cloned();
         if shortage != self.shortage {

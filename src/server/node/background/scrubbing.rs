@@ -14,16 +14,16 @@ use raftkv_base::{Moment, counted, mebibytes};
 use raftkv_disk::{LogReader, Repairer, Scrub, ScrubStep, SnapshotScrub};
 use raftkv_raft::DiskEvent;
 
-use super::snapshotting::Snapshotting;
+use super::snapshotting::Snapshotter;
 use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
 use crate::node::exits::Exits;
 use crate::node::wal::WalEvent;
 
-pub struct Scrubbing {
+pub struct Scrubber {
     /// The duration of a normal pass. `None`: there are only urgent passes.
     interval: Option<Duration>,
-    pass: Option<Pass>,
+    pass: Option<ScrubPass>,
     status: ScrubStatus,
     /// Damage of the last pass that no other node's copy can repair.
     beyond_repair: Option<String>,
@@ -31,10 +31,10 @@ pub struct Scrubbing {
     is_urgent: bool,
     due_at: Option<Moment>,
     /// Until then, an unreadable part of the log starts no pass.
-    rests_until: Moment,
+    paused_until: Moment,
 }
 
-struct Pass {
+struct ScrubPass {
     /// `None` after the end of the log.
     log: Option<Scrub>,
     snapshots: SnapshotScrub,
@@ -46,11 +46,11 @@ struct Pass {
     found: usize,
 }
 
-impl Pass {
+impl ScrubPass {
     /// Reads the next part of the log, or of a snapshot.
-    fn step(&mut self, repairer: &mut Repairer, snapshotting: &mut Snapshotting) -> io::Result<ScrubStep> {
+    fn step(&mut self, repairer: &mut Repairer, snapshotter: &mut Snapshotter) -> io::Result<ScrubStep> {
         let Some(log) = &mut self.log else {
-            let step = self.snapshots.step(&mut snapshotting.snapshots, SCRUB_STEP_BYTES)?;
+            let step = self.snapshots.step(&mut snapshotter.snapshots, SCRUB_STEP_BYTES)?;
             let (bytes_done, bytes_total) = (self.log_bytes + step.bytes_done, self.log_bytes + step.bytes_total);
             return Ok(ScrubStep { bytes_done, bytes_total, ..step });
         };
@@ -68,23 +68,23 @@ impl Pass {
     }
 }
 
-impl Scrubbing {
+impl Scrubber {
     /// A normal pass takes `interval`.
-    pub fn new(interval: Option<Duration>, now: Moment) -> Scrubbing {
+    pub fn new(interval: Option<Duration>, now: Moment) -> Scrubber {
         let due_at = interval.map(|interval| now + interval.min(SCRUB_PAUSE_MAX));
-        Scrubbing {
+        Scrubber {
             interval,
             pass: None,
             status: ScrubStatus::default(),
             beyond_repair: None,
             is_urgent: false,
             due_at,
-            rests_until: now,
+            paused_until: now,
         }
     }
 
     /// Adds the number of damaged places that recovery has found.
-    pub fn after(mut self, damaged: usize) -> Scrubbing {
+    pub fn after(mut self, damaged: usize) -> Scrubber {
         self.status.damaged = damaged as u64;
         self
     }
@@ -107,17 +107,17 @@ impl Scrubbing {
     }
 
     /// Begins an urgent pass, because the log was readable at the start and a part of it no longer is. The pass finds
-    /// out which entries are lost. After a pass there is a rest, so that repeated attempts to read the same part don't
+    /// out which entries are lost. After a pass there is a pause, so that repeated attempts to read the same part don't
     /// keep the disk busy.
     pub fn on_unreadable(&mut self, now: Moment) {
-        if now >= self.rests_until {
+        if now >= self.paused_until {
             self.begin_now(now);
         }
     }
 
     /// Ends an urgent pass that began at `begun`.
-    fn rest(&mut self, begun: Moment, now: Moment) {
-        self.rests_until = now + now.since(begun) * SUSPICION_REST_FACTOR;
+    fn pause(&mut self, begun: Moment, now: Moment) {
+        self.paused_until = now + now.since(begun) * SUSPICION_REST_FACTOR;
     }
 
     pub fn step(
@@ -125,13 +125,13 @@ impl Scrubbing {
         now: Moment,
         reader: &LogReader,
         repairer: &mut Repairer,
-        snapshotting: &mut Snapshotting,
+        snapshotter: &mut Snapshotter,
         exits: &mut impl Exits,
     ) -> Result<(), End> {
         let is_urgent = std::mem::take(&mut self.is_urgent);
-        let pass = self.pass.get_or_insert_with(|| Pass {
+        let pass = self.pass.get_or_insert_with(|| ScrubPass {
             log: Some(reader.scrub()),
-            snapshots: snapshotting.snapshots.scrub(),
+            snapshots: snapshotter.snapshots.scrub(),
             log_bytes: 0,
             beyond_repair: None,
             begun: now,
@@ -139,7 +139,7 @@ impl Scrubbing {
             found: 0,
         });
         let is_of_log = pass.log.is_some();
-        let step = pass.step(repairer, snapshotting).map_err(|error| match error.kind() {
+        let step = pass.step(repairer, snapshotter).map_err(|error| match error.kind() {
             ErrorKind::InvalidData => End::Damaged(format!("the disk was scrubbed: {error}")),
             _ => End::Io(format!("the disk was scrubbed: {error}")),
         })?;
@@ -170,7 +170,7 @@ impl Scrubbing {
         }
         if !is_of_log && !step.damaged.is_empty() {
             // Consensus must know this problem before the end of the pass, because the client then asks for problems.
-            snapshotting.replace_damaged(now, exits)?;
+            snapshotter.replace_damaged(now, exits)?;
         }
         let beyond_repair = self.beyond_repair.clone();
         exits.to_consensus(ConsensusEvent::Scrubbed { status: self.status, beyond_repair });
@@ -190,8 +190,8 @@ impl Scrubbing {
         let urgent = self.pass.take().filter(|pass| pass.is_urgent);
         let took = urgent.map_or(Duration::ZERO, |pass| now.since(pass.begun));
         self.is_urgent = true;
-        self.rests_until = now + rest_without_room(took);
-        self.due_at = Some(self.rests_until);
+        self.paused_until = now + pause_without_room(took);
+        self.due_at = Some(self.paused_until);
     }
 
     /// Ends the pass after its last step. Returns the time of the next step or pass. The steps of a normal pass are
@@ -203,7 +203,7 @@ impl Scrubbing {
             let found = counted(pass.found as u64, "place", "places");
             log::info!("the log and the snapshots were scrubbed: {}, damage in {found}", mebibytes(step.bytes_total));
             if is_urgent {
-                self.rest(begun, now);
+                self.pause(begun, now);
             }
             self.pass = None;
             return self.interval.map(|interval| now.max(begun + interval));
@@ -215,7 +215,7 @@ impl Scrubbing {
 }
 
 /// The time until the next pass, if the last urgent one took `took`. A disk that stays full is not kept busy by passes.
-fn rest_without_room(took: Duration) -> Duration {
+fn pause_without_room(took: Duration) -> Duration {
     (took * SUSPICION_REST_FACTOR).max(SCRUB_ROOM_RETRY)
 }
 
@@ -239,40 +239,40 @@ mod tests {
 
     #[test]
     fn damage_that_recovery_has_found_is_counted() {
-        let scrubbing = Scrubbing::new(None, Moment::ZERO).after(3);
-        assert_eq!(scrubbing.status().damaged, 3);
+        let scrubber = Scrubber::new(None, Moment::ZERO).after(3);
+        assert_eq!(scrubber.status().damaged, 3);
     }
 
     #[test]
     fn an_unreadable_part_does_not_start_pass_after_pass() {
         let ms = |ms| Moment::ZERO + Duration::from_millis(ms);
-        let mut scrubbing = Scrubbing::new(None, ms(0));
-        scrubbing.on_unreadable(ms(10));
-        assert_eq!(scrubbing.due_at(), Some(ms(10)));
-        scrubbing.rest(ms(10), ms(110));
-        scrubbing.on_unreadable(ms(1009));
-        assert_eq!(scrubbing.due_at(), Some(ms(10)), "a pass took 100 ms, and 900 are to be left to others");
-        scrubbing.on_unreadable(ms(1010));
-        assert_eq!(scrubbing.due_at(), Some(ms(1010)));
+        let mut scrubber = Scrubber::new(None, ms(0));
+        scrubber.on_unreadable(ms(10));
+        assert_eq!(scrubber.due_at(), Some(ms(10)));
+        scrubber.pause(ms(10), ms(110));
+        scrubber.on_unreadable(ms(1009));
+        assert_eq!(scrubber.due_at(), Some(ms(10)), "a pass took 100 ms, and 900 are to be left to others");
+        scrubber.on_unreadable(ms(1010));
+        assert_eq!(scrubber.due_at(), Some(ms(1010)));
     }
 
     #[test]
     fn damage_without_space_for_its_mark_does_not_start_pass_after_pass() {
         let now = Moment::ZERO + Duration::from_secs(1);
-        let mut scrubbing = Scrubbing::new(None, Moment::ZERO);
-        scrubbing.on_unreadable(now);
-        scrubbing.postpone(now, "the disk is full");
-        scrubbing.on_unreadable(now + Duration::from_millis(10));
-        assert_eq!(scrubbing.due_at(), Some(now + SCRUB_ROOM_RETRY));
+        let mut scrubber = Scrubber::new(None, Moment::ZERO);
+        scrubber.on_unreadable(now);
+        scrubber.postpone(now, "the disk is full");
+        scrubber.on_unreadable(now + Duration::from_millis(10));
+        assert_eq!(scrubber.due_at(), Some(now + SCRUB_ROOM_RETRY));
     }
 
     #[test]
     fn damage_without_space_for_its_mark_is_checked_again_after_a_rest() {
         let seconds = Duration::from_secs;
-        assert_eq!(rest_without_room(seconds(0)), SCRUB_ROOM_RETRY);
-        assert_eq!(rest_without_room(seconds(10)), seconds(90));
-        let mut scrubbing = Scrubbing::new(Some(seconds(3600)), Moment::ZERO);
-        scrubbing.postpone(Moment::ZERO, "the disk is full");
-        assert!(scrubbing.is_urgent, "what is known to be damaged is not looked for at leisure");
+        assert_eq!(pause_without_room(seconds(0)), SCRUB_ROOM_RETRY);
+        assert_eq!(pause_without_room(seconds(10)), seconds(90));
+        let mut scrubber = Scrubber::new(Some(seconds(3600)), Moment::ZERO);
+        scrubber.postpone(Moment::ZERO, "the disk is full");
+        assert!(scrubber.is_urgent, "what is known to be damaged is not looked for at leisure");
     }
 }

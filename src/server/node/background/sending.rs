@@ -30,7 +30,7 @@ pub(super) enum WantedPart {
 }
 
 #[derive(Default)]
-pub(super) struct Sending {
+pub(super) struct SnapshotSender {
     /// At most one request of each node for a snapshot.
     asked: VecDeque<WantedPart>,
     sent_at: Moment,
@@ -40,7 +40,7 @@ pub(super) struct Sending {
     paced_until: Moment,
 }
 
-impl Sending {
+impl SnapshotSender {
     pub fn ask(&mut self, wanted: WantedPart) {
         if let WantedPart::Snapshot(read) = &wanted {
             self.asked.retain(|earlier| !matches!(earlier, WantedPart::Snapshot(earlier) if earlier.to == read.to));
@@ -83,12 +83,12 @@ mod tests {
 
     /// The MiB that a receiver gets in 1 s, if it needs `round_trip` to ask for the next part.
     fn mebibytes_sent(round_trip: Duration, log_mib_per_second: u64) -> u64 {
-        let (mut sending, mut now, mut sent) = (Sending::default(), Moment::ZERO, 0);
+        let (mut sender, mut now, mut sent) = (SnapshotSender::default(), Moment::ZERO, 0);
         while now < Moment::ZERO + Duration::from_secs(1) {
-            sending.ask(request(2));
-            now = sending.due_at().unwrap().max(now + round_trip);
+            sender.ask(request(2));
+            now = sender.due_at().unwrap().max(now + round_trip);
             let log_bytes = (log_mib_per_second << 20) * now.0 / 1_000_000_000;
-            sent += sending.take_due(now, log_bytes).unwrap().1.min(SNAPSHOT_PART_BYTES as u64);
+            sent += sender.take_due(now, log_bytes).unwrap().1.min(SNAPSHOT_PART_BYTES as u64);
         }
         sent >> 20
     }
@@ -104,19 +104,19 @@ mod tests {
 
     #[test]
     fn each_of_many_receivers_gets_more_than_the_log_grows_between_its_turns() {
-        let mut sending = Sending::default();
-        (2..=8).map(request).for_each(|wanted| sending.ask(wanted));
+        let mut sender = SnapshotSender::default();
+        (2..=8).map(request).for_each(|wanted| sender.ask(wanted));
         let grown = 100_000;
-        let (_, bytes_max) = sending.take_due(Moment::ZERO + PART_INTERVAL, grown).unwrap();
+        let (_, bytes_max) = sender.take_due(Moment::ZERO + PART_INTERVAL, grown).unwrap();
         assert!(bytes_max > 7 * grown, "{bytes_max}");
     }
 
     #[test]
     fn receivers_take_turns_and_a_repeated_request_replaces_the_first() {
-        let mut sending = Sending::default();
+        let mut sender = SnapshotSender::default();
         let log = |lo| WantedPart::Log(Fetch { lo: LogIndex(lo), hi: LogIndex(9) });
-        [request(2), request(3), log(1), log(5), request(3)].into_iter().for_each(|wanted| sending.ask(wanted));
-        let mut next = |now| match sending.take_due(now, 1) {
+        [request(2), request(3), log(1), log(5), request(3)].into_iter().for_each(|wanted| sender.ask(wanted));
+        let mut next = |now| match sender.take_due(now, 1) {
             Some((WantedPart::Snapshot(read), _)) => format!("node {}", read.to),
             Some((WantedPart::Log(fetch), _)) => format!("entry {}", fetch.lo),
             None => "none".to_string(),

@@ -2,7 +2,7 @@
 //!
 //! When the log has grown enough, this thread asks consensus for a frozen copy of the state. Consensus may first wait for
 //! this node's turn, or until the node has caught up. The thread writes the copy in small steps. Between two steps it
-//! rests, and does its other work.
+//! pauses, and does its other work.
 //!
 //! A client may ask for a snapshot although nothing has changed since the last one. The thread then reads the snapshots
 //! again before it answers, because the disk may have damaged them.
@@ -24,18 +24,18 @@ use crate::node::consensus::ConsensusEvent;
 use crate::node::end::End;
 use crate::node::exits::Exits;
 
-/// The pause before the next look at a log that is not durable far enough yet.
+/// The pause before the next check of a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
 
-/// While clients write, the thread rests this many times as long as a step took. With three nodes on one disk and two
-/// cores, the 99th percentile of the writes is then 1.2 times that without a snapshot. With one rest it is 2.7 times that.
-pub(crate) const RESTS: u32 = 7;
+/// While clients write, the thread pauses this many times as long as a step took. With three nodes on one disk and two
+/// cores, the 99th percentile of the writes is then 1.2 times that without a snapshot. With the factor 1, it is 2.7 times that.
+pub(crate) const PAUSE_FACTOR: u32 = 7;
 
-/// Like [`RESTS`], while another node waits for its turn. One such node works as much as three nodes that don't take turns.
-pub(super) const AWAITED_RESTS: u32 = 2;
+/// Like [`PAUSE_FACTOR`], while another node waits for its turn. One such node works as much as three nodes that don't take turns.
+pub(super) const AWAITED_PAUSE_FACTOR: u32 = 2;
 
-/// Like [`RESTS`], for the steps that free the dropped files.
-const FREEING_RESTS: u32 = 3;
+/// Like [`PAUSE_FACTOR`], for the steps that free the dropped files.
+const FREEING_PAUSE_FACTOR: u32 = 3;
 
 /// The pause between two attempts to replace a damaged snapshot. An attempt fails while the disk is full, or while the log
 /// has no entry after the last sound snapshot.
@@ -52,14 +52,14 @@ struct SnapshotCheck {
     due_at: Moment,
 }
 
-pub struct Snapshotting {
+pub struct Snapshotter {
     pub(crate) snapshots: Snapshots,
     /// See [`Snapshots::is_due`]. `None`: the node takes a snapshot only for a client or another node.
     log_bytes_min: Option<u64>,
     pace: Pace,
     job: Option<SnapshotJob>,
-    /// The most rests after a step of the job.
-    rests: u32,
+    /// The longest pause after a step of the job, as a multiple of the time of that step.
+    pause_factor: u32,
     /// Consensus knows that there is a job.
     is_job_told: bool,
     /// The time at which the job began.
@@ -77,15 +77,15 @@ pub struct Snapshotting {
     free_at: Option<Moment>,
 }
 
-impl Snapshotting {
-    pub fn new(snapshots: Snapshots, log_bytes_min: Option<u64>, pace: Pace) -> Snapshotting {
+impl Snapshotter {
+    pub fn new(snapshots: Snapshots, log_bytes_min: Option<u64>, pace: Pace) -> Snapshotter {
         let replace_at = snapshots.has_lost_one().then_some(Moment::ZERO);
-        Snapshotting {
+        Snapshotter {
             snapshots,
             log_bytes_min,
             pace,
             job: None,
-            rests: RESTS,
+            pause_factor: PAUSE_FACTOR,
             is_job_told: false,
             begun: Moment::ZERO,
             due_at: None,
@@ -108,12 +108,12 @@ impl Snapshotting {
     }
 
     /// Hurries the snapshot in progress.
-    pub fn rest_at_most(&mut self, rests: u32) {
-        self.rests = self.rests.min(rests);
+    pub fn limit_pause_factor(&mut self, pause_factor: u32) {
+        self.pause_factor = self.pause_factor.min(pause_factor);
     }
 
     /// Tells consensus when a snapshot has begun or ended, for whatever reason.
-    pub fn tell_writing(&mut self, exits: &mut impl Exits) {
+    pub fn report_writing(&mut self, exits: &mut impl Exits) {
         if self.is_job_told != self.job.is_some() {
             self.is_job_told = self.job.is_some();
             exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
@@ -136,12 +136,12 @@ impl Snapshotting {
         removed.map_err(|error| End::Io(format!("a damaged snapshot can't be removed: {error}")))?;
         self.replace_at = Some(now);
         exits.to_consensus(ConsensusEvent::SnapshotDamaged(true));
-        self.tell_newest(exits);
+        self.report_newest(exits);
         Ok(())
     }
 
     /// Tells consensus which snapshot could replace lost entries, after another one turned out to be damaged.
-    fn tell_newest(&self, exits: &mut impl Exits) {
+    fn report_newest(&self, exits: &mut impl Exits) {
         let newest = self.snapshots.newest();
         exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotDamaged { newest }));
     }
@@ -152,7 +152,7 @@ impl Snapshotting {
         }
     }
 
-    /// The wal has installed another node's snapshot, which ends with `last`. An older one that is being written is of no use.
+    /// The wal has installed another node's snapshot, which ends with `last`. An older snapshot in progress is then useless.
     /// Returns its state, for the caller to free.
     pub fn on_installed(&mut self, last: EntryId, exits: &mut impl Exits) -> Option<Frozen> {
         self.on_replaced(exits);
@@ -222,7 +222,7 @@ impl Snapshotting {
         Ok(())
     }
 
-    /// Reads what the newest snapshot contains, and the size of its file. `None`: no snapshot includes the entry `at_least`.
+    /// Reads the description of the newest snapshot, and the size of its file. `None`: no snapshot includes the entry `at_least`.
     pub fn newest(
         &mut self,
         now: Moment,
@@ -265,7 +265,7 @@ impl Snapshotting {
         if self.job.is_none() && is_new {
             self.job = Some(self.snapshots.begin(state.about, state.records));
             (self.begun, self.due_at) = (now, Some(now));
-            self.rests = RESTS;
+            self.pause_factor = PAUSE_FACTOR;
         }
     }
 
@@ -290,8 +290,8 @@ impl Snapshotting {
         };
         match step {
             SnapshotStep::More => {
-                let rests = if job.may_hurry() { self.rests.min(1) } else { self.rests };
-                self.due_at = Some(now + self.pace.interval(begun, rests));
+                let pause_factor = if job.may_hurry() { self.pause_factor.min(1) } else { self.pause_factor };
+                self.due_at = Some(now + self.pace.interval(begun, pause_factor));
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
             SnapshotStep::Done(snapshot) => {
@@ -332,7 +332,7 @@ impl Snapshotting {
     pub fn read(&mut self, wanted: &SnapshotRead, bytes_max: u64, exits: &mut impl Exits) {
         let (newest, read) = (self.snapshots.newest(), self.snapshots.read_at_most(wanted, bytes_max));
         if self.snapshots.newest() != newest {
-            self.tell_newest(exits);
+            self.report_newest(exits);
         }
         match read {
             Ok(Some(part)) => {
@@ -360,8 +360,8 @@ impl Snapshotting {
         }
         let (obsolete, begun) = (&mut self.snapshots.obsolete, Instant::now());
         obsolete.step().map_err(unremoved)?;
-        let rests = if obsolete.is_overdue() { 0 } else { FREEING_RESTS };
-        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun, rests));
+        let pause_factor = if obsolete.is_overdue() { 0 } else { FREEING_PAUSE_FACTOR };
+        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun, pause_factor));
         Ok(())
     }
 }
@@ -382,7 +382,7 @@ mod tests {
 
     use super::*;
     use crate::node::background::BackgroundEvent;
-    use crate::node::exits::Nowhere;
+    use crate::node::exits::DiscardingExits;
     use crate::node::wal::WalEvent;
 
     fn id(index: u64) -> EntryId {
@@ -412,8 +412,8 @@ mod tests {
     #[test]
     fn a_growing_log_first_asks_for_a_turn_and_then_for_a_snapshot_at_once() {
         let mut opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
-        let (snapshotting, mut asked) =
-            (Snapshotting::new(opened.snapshots, Some(1_000_000), Pace::AtOnce), SnapshotRequestsSeen::default());
+        let (snapshotter, mut asked) =
+            (Snapshotter::new(opened.snapshots, Some(1_000_000), Pace::AtOnce), SnapshotRequestsSeen::default());
         for index in 1..=3 {
             let entries = vec![entry(index, 1, EntryKind::Commands, vec![0; 500_000].into())];
             let hard_state = Some(HardState { term: Term(1), vote: None });
@@ -421,7 +421,7 @@ mod tests {
                 .wal
                 .persist(&[Persist { seq: PersistSeq(index), hard_state, entries, ..Persist::default() }])
                 .unwrap();
-            snapshotting.on_growth(&mut asked);
+            snapshotter.on_growth(&mut asked);
         }
         assert_eq!(asked.0, [true, false]);
     }
@@ -430,18 +430,18 @@ mod tests {
     #[test]
     fn an_install_ends_an_older_snapshot_that_is_being_written() {
         let opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
-        let mut snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
-        snapshotting.begin(Moment::ZERO, state(5));
+        let mut snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
+        snapshotter.begin(Moment::ZERO, state(5));
         for _ in 0..9 {
-            let due = snapshotting.due_at().expect("it goes on");
-            snapshotting.step(due, &mut Nowhere).unwrap();
+            let due = snapshotter.due_at().expect("it goes on");
+            snapshotter.step(due, &mut DiscardingExits).unwrap();
         }
-        snapshotting.on_installed(id(4), &mut Nowhere);
-        assert!(snapshotting.due_at().is_some(), "it is newer than the installed one");
-        snapshotting.on_installed(id(9), &mut Nowhere);
-        assert_eq!(snapshotting.due_at(), None);
-        snapshotting.begin(Moment::ZERO, state(10));
-        assert!(snapshotting.due_at().is_some(), "the next one begins");
+        snapshotter.on_installed(id(4), &mut DiscardingExits);
+        assert!(snapshotter.due_at().is_some(), "it is newer than the installed one");
+        snapshotter.on_installed(id(9), &mut DiscardingExits);
+        assert_eq!(snapshotter.due_at(), None);
+        snapshotter.begin(Moment::ZERO, state(10));
+        assert!(snapshotter.due_at().is_some(), "the next one begins");
     }
 
     /// Counts the answers to clients.
@@ -462,13 +462,13 @@ mod tests {
     #[test]
     fn only_the_result_of_a_long_check_answers_another_request() {
         for (check_ms, is_known) in [(900, false), (1100, true)] {
-            let mut snapshotting = Snapshotting::new(two_snapshots(), None, Pace::AtOnce);
+            let mut snapshotter = Snapshotter::new(two_snapshots(), None, Pace::AtOnce);
             let (mut answers, mut now) = (Answers::default(), Moment::ZERO);
             let mut ask = |now, answers: &mut Answers| {
                 let before = answers.0;
-                snapshotting.on_wanted(now, LogIndex(6), answers).unwrap();
+                snapshotter.on_wanted(now, LogIndex(6), answers).unwrap();
                 let is_answered = answers.0 > before;
-                snapshotting.step(now + Duration::from_millis(check_ms), answers).unwrap();
+                snapshotter.step(now + Duration::from_millis(check_ms), answers).unwrap();
                 assert_eq!(answers.0, before + 1);
                 is_answered
             };

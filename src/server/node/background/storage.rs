@@ -9,7 +9,7 @@ use raftkv_base::{LogIndex, Moment, Revision};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{Disk, OpenError, SnapshotAbout, log_bytes, may_lose_names, read_last_backup, write_last_backup};
 
-use super::snapshotting::Snapshotting;
+use super::snapshotting::Snapshotter;
 use crate::node::end::End;
 use crate::node::exits::Exits;
 
@@ -19,11 +19,11 @@ pub fn describe(
     now: Moment,
     mut stored: StoredData,
     disk: &dyn Disk,
-    snapshotting: &mut Snapshotting,
+    snapshotter: &mut Snapshotter,
     exits: &mut impl Exits,
 ) -> Result<StoredData, End> {
-    let newest = newest(now, snapshotting, exits)?;
-    let taken_ms = snapshotting.snapshots.newest_written_at().map_or(0, unix_ms);
+    let newest = newest(now, snapshotter, exits)?;
+    let taken_ms = snapshotter.snapshots.newest_written_at().map_or(0, unix_ms);
     let snapshot = newest.map(|(about, bytes)| {
         let mut snapshot = StoredSnapshot::default();
         snapshot.index = about.last.index;
@@ -33,7 +33,7 @@ pub fn describe(
         snapshot.taken_ms = taken_ms;
         snapshot
     });
-    stored.progress.snapshot = snapshotting.percent();
+    stored.progress.snapshot = snapshotter.percent();
     stored.snapshot = snapshot;
     stored.backup = read_last_backup(disk).ok().flatten();
     stored.log_bytes = log_bytes(disk).unwrap_or(0);
@@ -42,21 +42,21 @@ pub fn describe(
     Ok(stored)
 }
 
-/// What the newest snapshot contains, and the size of its file. `None`: there is none, or the system can't open it now, for
+/// The description of the newest snapshot, and the size of its file. `None`: there is none, or the system can't open it now, for
 /// example because the process has no free file descriptor. That must not end the node, because `raftkv status` asks all
 /// nodes at the same time. A damaged snapshot is replaced at once.
 fn newest(
     now: Moment,
-    snapshotting: &mut Snapshotting,
+    snapshotter: &mut Snapshotter,
     exits: &mut impl Exits,
 ) -> Result<Option<(SnapshotAbout, u64)>, End> {
-    if snapshotting.snapshots.newest().is_none() {
+    if snapshotter.snapshots.newest().is_none() {
         return Ok(None);
     }
-    match snapshotting.snapshots.describe_newest() {
+    match snapshotter.snapshots.describe_newest() {
         Ok(described) => Ok(Some(described)),
         Err(OpenError::Io(error)) if error.kind() != ErrorKind::NotFound => Ok(None),
-        Err(_) => snapshotting.newest(now, LogIndex::ZERO, exits),
+        Err(_) => snapshotter.newest(now, LogIndex::ZERO, exits),
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
     use raftkv_replica::testing::{members, noop};
 
     use super::*;
-    use crate::node::exits::Nowhere;
+    use crate::node::exits::DiscardingExits;
 
     #[test]
     fn a_new_node_has_a_log_and_neither_a_snapshot_nor_a_backup() {
@@ -93,9 +93,9 @@ mod tests {
         memory.set_capacity(1 << 30);
         let disk = memory.attach();
         let opened = Wal::open(disk.clone(), WalSettings::default(), None).unwrap();
-        let mut snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
+        let mut snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
         let mut describe =
-            || describe(Moment::ZERO, StoredData::default(), &*disk, &mut snapshotting, &mut Nowhere).unwrap();
+            || describe(Moment::ZERO, StoredData::default(), &*disk, &mut snapshotter, &mut DiscardingExits).unwrap();
         let storage = describe();
         assert_eq!((storage.snapshot, storage.backup), (None, None));
         assert!(storage.log_bytes >= WalSettings::default().segment_bytes, "{storage:?}");
@@ -109,28 +109,29 @@ mod tests {
     }
 
     /// A node whose snapshot includes its only log entry.
-    fn with_snapshot(memory: &MemoryDisk) -> Snapshotting {
+    fn with_snapshot(memory: &MemoryDisk) -> Snapshotter {
         let mut opened = Wal::open(memory.attach(), WalSettings::default(), None).unwrap();
         let hard_state = Some(HardState { term: Term(1), vote: None });
         let persist = Persist { seq: PersistSeq(1), hard_state, entries: vec![noop(1, 1)], ..Persist::default() };
         opened.wal.persist(&[persist]).unwrap();
         let (records, last) = (Store::new().freeze(), EntryId { index: LogIndex(1), term: Term(1) });
         let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
-        let mut snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
-        snapshotting.begin(Moment::ZERO, FrozenState { about, records });
-        while let Some(due) = snapshotting.due_at() {
-            snapshotting.step(due, &mut Nowhere).unwrap();
+        let mut snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
+        snapshotter.begin(Moment::ZERO, FrozenState { about, records });
+        while let Some(due) = snapshotter.due_at() {
+            snapshotter.step(due, &mut DiscardingExits).unwrap();
         }
-        snapshotting
+        snapshotter
     }
 
     /// `raftkv status` asks all nodes. If this ended a node without free file descriptors, it could end all of them.
     #[test]
     fn a_snapshot_that_can_not_be_opened_costs_only_its_own_figures() {
         let memory = MemoryDisk::new();
-        let mut snapshotting = with_snapshot(&memory);
+        let mut snapshotter = with_snapshot(&memory);
         let mut describe = || {
-            describe(Moment::ZERO, StoredData::default(), &*memory.attach(), &mut snapshotting, &mut Nowhere).unwrap()
+            describe(Moment::ZERO, StoredData::default(), &*memory.attach(), &mut snapshotter, &mut DiscardingExits)
+                .unwrap()
         };
         memory.fail_nth(DiskOperation::Read, 1);
         let storage = describe();

@@ -38,9 +38,9 @@ fn background(memory: &MemoryDisk) -> (Background, Wal) {
     let data_dir = DataDir::on(memory.attach(), &wanted, InstanceId(1)).unwrap();
     let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
     let opened = Wal::open(data_dir.disk(), settings, None).unwrap();
-    let scrubbing = Scrubbing::new(None, Moment::ZERO);
-    let snapshotting = Snapshotting::new(opened.snapshots, None, Pace::AtOnce);
-    (Background::new(data_dir, opened.reader, opened.repairer, scrubbing, snapshotting, Pace::AtOnce), opened.wal)
+    let scrubber = Scrubber::new(None, Moment::ZERO);
+    let snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
+    (Background::new(data_dir, opened.reader, opened.repairer, scrubber, snapshotter, Pace::AtOnce), opened.wal)
 }
 
 /// The reports to consensus while two attempts to create a segment fail and the third succeeds.

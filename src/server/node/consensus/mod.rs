@@ -8,9 +8,9 @@
 //! entries of many appends together, while the store is in the processor's cache. Every other kind of turn begins by
 //! applying the deferred entries, so no read, election or snapshot notices the delay.
 
+mod incidents;
 mod passing_on;
 mod tracer;
-mod witness;
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
-use raftkv_base::guard::{Guard, holds};
+
 use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
 use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Shortage};
 use raftkv_disk::LoadedState;
@@ -31,11 +31,11 @@ use raftkv_replica::{Effects, LogGrowth, MemoryUse, Replica};
 use raftkv_shared::events::{FromNet, PeerCredit, ToNet};
 use raftkv_threads::{Inbox, WokenBy};
 
+use self::incidents::IncidentDetector;
 use self::tracer::Tracer;
-use self::witness::Witness;
 use super::end::{End, Ender};
 use super::exits::{Channels, Exits};
-use super::logging::journal::Journal;
+use super::logging::journal::OperatorLog;
 
 /// The inbox of the consensus thread.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub enum ConsensusEvent {
     },
     /// Why the disk can't take the next data of the log, after the reason has changed. `None`: the disk can take it.
     Shortage(Option<Shortage>),
-    /// The result of a regular look at the memory of this process.
+    /// A periodic sample of the memory of this process.
     Memory(MemoryUse),
     /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
     Scrubbed {
@@ -103,7 +103,7 @@ impl ConsensusEvent {
 pub struct Consensus {
     replica: Replica,
     peer_credit: PeerCredit,
-    journal: Journal,
+    operator_log: OperatorLog,
     tick: Duration,
     tick_at: Moment,
     stop_at: Option<Moment>,
@@ -113,11 +113,11 @@ pub struct Consensus {
     effects: Effects,
     meter: ConsensusMeter,
     /// `None`: the node does not measure.
-    observers: Option<(Witness, Tracer)>,
-    keeps_nothing: bool,
+    observers: Option<(IncidentDetector, Tracer)>,
+    is_volatile: bool,
 }
 
-/// What the loop does after a turn.
+/// The loop's next action after a turn.
 #[derive(Debug, PartialEq, Eq)]
 pub enum AfterTurn {
     Another,
@@ -131,7 +131,7 @@ impl Consensus {
     /// The replica gets a tick at least once every `tick`.
     pub fn new(replica: Replica, peer_credit: PeerCredit, tick: Duration, now: Moment) -> Consensus {
         Consensus {
-            journal: Journal::new(),
+            operator_log: OperatorLog::new(),
             replica,
             peer_credit,
             tick,
@@ -142,20 +142,21 @@ impl Consensus {
             effects: Effects::default(),
             meter: ConsensusMeter::default(),
             observers: None,
-            keeps_nothing: false,
+            is_volatile: false,
         }
     }
 
     /// For a node that keeps nothing, and so has no wal thread. This struct then acknowledges each persist at once.
-    pub fn keeping_nothing(self, keeps_nothing: bool) -> Consensus {
-        Consensus { keeps_nothing, ..self }
+    pub fn volatile(self, is_volatile: bool) -> Consensus {
+        Consensus { is_volatile, ..self }
     }
 
     /// Measures the stages of requests.
     pub fn measured(self, stages: Option<Arc<Stages>>) -> Consensus {
         // A node that keeps nothing commits within its turn, and has no port.
-        let observed = stages.clone().filter(|_| !self.keeps_nothing);
-        let observers = observed.map(|stages| (Witness::new(stages.clone()), Tracer::new(stages, self.replica.id())));
+        let observed = stages.clone().filter(|_| !self.is_volatile);
+        let observers =
+            observed.map(|stages| (IncidentDetector::new(stages.clone()), Tracer::new(stages, self.replica.id())));
         Consensus { meter: stages.map(ConsensusMeter::new).unwrap_or_default(), observers, ..self }
     }
 
@@ -187,7 +188,8 @@ impl Consensus {
         exits: &mut impl Exits,
     ) -> AfterTurn {
         let mut taken = std::mem::take(&mut self.taken);
-        let early = (!holds(Guard::ClockAfterEvents)).then(&clock);
+        #[cfg(feature = "mutants")]
+        let clock = clock_read_early(clock);
         let mut room = TURN_INBOX_EVENTS_MAX;
         while room > 0
             && let Some(event) = events.next()
@@ -199,7 +201,7 @@ impl Consensus {
             room = room.saturating_sub(commands);
             taken.push(event);
         }
-        let now = early.unwrap_or_else(&clock);
+        let now = clock();
         let after = self.turn_at(now, &mut taken, exits);
         self.taken = taken;
         after
@@ -251,9 +253,9 @@ impl Consensus {
         let only_replicates =
             now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
         if now >= self.tick_at
-            && let Some((witness, _)) = &mut self.observers
+            && let Some((detector, _)) = &mut self.observers
         {
-            witness.on_tick(now, self.tick_at, !self.requests.is_empty(), &self.replica, &mut self.effects.net);
+            detector.on_tick(now, self.tick_at, !self.requests.is_empty(), &self.replica, &mut self.effects.net);
         }
         if !only_replicates {
             self.replica.apply_committed(now, &mut self.effects);
@@ -266,7 +268,7 @@ impl Consensus {
             self.tick_at = now + self.tick;
         }
         self.take_requests(now);
-        if only_replicates && !self.keeps_nothing && self.replica.may_apply_later(&self.effects) {
+        if only_replicates && !self.is_volatile && self.replica.may_apply_later(&self.effects) {
             self.end_turn_deferring(now);
         } else {
             self.end_turn(now);
@@ -277,7 +279,7 @@ impl Consensus {
         } else if let Some(at) = self.replica.wakes_at(now) {
             self.tick_at = self.tick_at.min(at);
         }
-        self.journal.on_turn(now, &self.replica, &self.effects);
+        self.operator_log.on_turn(now, &self.replica, &self.effects);
         if let Some(error) = self.effects.fatal.take() {
             return AfterTurn::End(End::Damaged(error.to_string()));
         }
@@ -293,10 +295,10 @@ impl Consensus {
 
     fn end_turn(&mut self, now: Moment) {
         self.replica.end_turn(now, &mut self.effects);
-        while self.keeps_nothing && self.acknowledge_persists(now) {
+        while self.is_volatile && self.acknowledge_persists(now) {
             self.replica.end_turn(now, &mut self.effects);
         }
-        if self.keeps_nothing && self.effects.snapshot_wanted.take().is_some() {
+        if self.is_volatile && self.effects.snapshot_wanted.take().is_some() {
             let why = "this node keeps its data only in memory, so it takes no snapshots";
             self.replica.refuse_snapshots(ErrorCode::NoSnapshot, why, &mut self.effects);
         }
@@ -344,8 +346,8 @@ impl Consensus {
                 }
             }
         }
-        if let Some((witness, tracer)) = &mut self.observers {
-            witness.end_turn(now, at, &self.replica, &self.effects);
+        if let Some((detector, tracer)) = &mut self.observers {
+            detector.end_turn(now, at, &self.replica, &self.effects);
             if tracer.is_busy() {
                 tracer.end_turn(now, at, &self.replica, &mut self.effects);
             }
@@ -353,10 +355,10 @@ impl Consensus {
     }
 
     fn on_peer(&mut self, now: Moment, event: FromNet) {
-        self.journal.on_net(now, &event, &self.replica);
+        self.operator_log.on_net(now, &event, &self.replica);
         self.peer_credit.give_back(event.credit_bytes());
-        if let Some((witness, tracer)) = &mut self.observers {
-            witness.on_peer(now, &event, &mut self.effects.net);
+        if let Some((detector, tracer)) = &mut self.observers {
+            detector.on_peer(now, &event, &mut self.effects.net);
             if tracer.is_busy() || matches!(event, FromNet::Told { .. }) {
                 tracer.on_peer(now, &event);
             }
@@ -371,8 +373,8 @@ impl Consensus {
     /// The replica has just heard from the disk of `node`. So that disk has completed the majority for any new commit.
     #[inline]
     fn observe_commit(&mut self, now: Moment, node: NodeId) {
-        if let (Some((witness, tracer)), Some(entry)) = (&mut self.observers, self.effects.raft.committed.last()) {
-            witness.on_committed(now, node, entry.index);
+        if let (Some((detector, tracer)), Some(entry)) = (&mut self.observers, self.effects.raft.committed.last()) {
+            detector.on_committed(now, node, entry.index);
             if tracer.is_busy() {
                 tracer.on_committed(now, node, entry.index);
             }
@@ -388,6 +390,14 @@ impl Consensus {
         self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
         true
     }
+}
+
+/// Plants a bug for a mutant: the clock stands still from this call on.
+#[cfg(feature = "mutants")]
+fn clock_read_early(clock: impl Fn() -> Moment) -> impl Fn() -> Moment {
+    use raftkv_base::guard::{Guard, holds};
+    let early = (!holds(Guard::ClockAfterEvents)).then(&clock);
+    move || early.unwrap_or_else(&clock)
 }
 
 /// The share of a turn's limit that an event uses.

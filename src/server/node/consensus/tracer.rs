@@ -29,13 +29,13 @@ pub struct Tracer {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asker {
+enum TracedRequest {
     Client(FlightId),
     Peer(NodeId, u64),
 }
 
 struct OpenTrace {
-    asker: Asker,
+    request: TracedRequest,
     node: NodeId,
     /// The starts of the spans count from here.
     arrived: Moment,
@@ -73,24 +73,26 @@ impl Tracer {
     /// Consensus takes the traced request of a client.
     #[cold]
     pub fn on_request(&mut self, now: Moment, flight: FlightId, handed_on: Moment) {
-        if let Some(trace) = self.begin(Asker::Client(flight), handed_on, now) {
+        if let Some(trace) = self.begin(TracedRequest::Client(flight), handed_on, now) {
             trace.add(SpanKind::InboxWait, None, handed_on, now);
         }
     }
 
-    fn begin(&mut self, asker: Asker, arrived: Moment, now: Moment) -> Option<&mut OpenTrace> {
+    fn begin(&mut self, request: TracedRequest, arrived: Moment, now: Moment) -> Option<&mut OpenTrace> {
         if self.open.len() == TRACES_MAX {
             return None;
         }
         let (node, step, timeline) = (self.id, TraceStep::Taken, Timeline::default());
-        self.open.push(OpenTrace { asker, node, arrived, since: now, step, timeline });
+        self.open.push(OpenTrace { request, node, arrived, since: now, step, timeline });
         self.open.last_mut()
     }
 
     #[cold]
     pub fn on_peer(&mut self, now: Moment, event: &FromNet) {
         match event {
-            FromNet::Told { from, note: PeerNote::Trace { id } } => drop(self.begin(Asker::Peer(*from, *id), now, now)),
+            FromNet::Told { from, note: PeerNote::Trace { id } } => {
+                drop(self.begin(TracedRequest::Peer(*from, *id), now, now))
+            }
             FromNet::Told { from, note: PeerNote::Traced { id, timeline } } => {
                 self.open.iter_mut().for_each(|trace| trace.on_traced((*from, *id), timeline));
             }
@@ -136,7 +138,7 @@ impl Tracer {
     pub fn end_turn(&mut self, now: Moment, done: Moment, replica: &Replica, effects: &mut Effects) {
         let done = if done == Moment::ZERO { self.stages.now() } else { done };
         for mut trace in std::mem::take(&mut self.open) {
-            if effects.net.iter().any(|event| trace.asker.gets(event)) {
+            if effects.net.iter().any(|event| trace.request.gets(event)) {
                 trace.go_on(TraceStep::Taken, done);
                 trace.timeline.took = done.since(trace.arrived);
                 self.pass_on(trace, &mut effects.net);
@@ -147,14 +149,14 @@ impl Tracer {
         }
     }
 
-    fn pass_on(&self, OpenTrace { asker, mut timeline, .. }: OpenTrace, net: &mut Vec<ToNet>) {
+    fn pass_on(&self, OpenTrace { request, mut timeline, .. }: OpenTrace, net: &mut Vec<ToNet>) {
         timeline.spans.sort_by_key(|span| (span.start, std::cmp::Reverse(span.took)));
         timeline.spans.truncate(SPANS_MAX);
-        match asker {
-            Asker::Client(flight) => {
+        match request {
+            TracedRequest::Client(flight) => {
                 self.stages.recorder.put_timeline(flight.place().expect("a traced flight has one"), timeline);
             }
-            Asker::Peer(peer, id) => {
+            TracedRequest::Peer(peer, id) => {
                 let note = PeerNote::Traced { id, timeline: Box::new(timeline) };
                 net.insert(0, ToNet::Tell { to: Some(peer), note });
             }
@@ -162,19 +164,19 @@ impl Tracer {
     }
 }
 
-impl Asker {
+impl TracedRequest {
     fn is(self, recipient: Recipient) -> bool {
         match recipient {
-            Recipient::Client(origin, _) => self == Asker::Client(origin.flight),
-            Recipient::Peer { from, id, .. } => self == Asker::Peer(from, id),
+            Recipient::Client(origin, _) => self == TracedRequest::Client(origin.flight),
+            Recipient::Peer { from, id, .. } => self == TracedRequest::Peer(from, id),
             Recipient::Script { .. } => false,
         }
     }
 
     fn gets(self, event: &ToNet) -> bool {
         match event {
-            ToNet::Reply { origin, .. } => self == Asker::Client(origin.flight),
-            ToNet::ForwardReply { to, id, .. } => self == Asker::Peer(*to, *id),
+            ToNet::Reply { origin, .. } => self == TracedRequest::Client(origin.flight),
+            ToNet::ForwardReply { to, id, .. } => self == TracedRequest::Peer(*to, *id),
             _ => false,
         }
     }
@@ -236,7 +238,7 @@ impl OpenTrace {
             TraceStep::Forwarded { id, .. } => Some(id),
             TraceStep::Appended { .. } | TraceStep::Committed => return,
         };
-        match replica.locate(|recipient| self.asker.is(recipient)) {
+        match replica.locate(|recipient| self.request.is(recipient)) {
             Some(RequestLocation::Forwarded { to, id }) if forwarded_as != Some(id) => {
                 effects.net.insert(0, ToNet::Tell { to: Some(to), note: PeerNote::Trace { id } });
                 self.go_on(TraceStep::Forwarded { to, id, at_leader: None }, now);

@@ -11,7 +11,7 @@ use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester};
 use raftkv_shared::reads::Served;
 use raftkv_threads::{Gone, Inbox, Spin, inbox};
 
-use super::routes::{Answers, Routes};
+use super::routes::{ReplyChannel, Routes};
 
 /// Carries requests to a node and answers back. A request does not wait for earlier ones.
 pub struct EmbeddedConnection {
@@ -41,9 +41,9 @@ pub enum AfterKill {
 impl EmbeddedConnection {
     /// The client polls for an answer for the time `spin` before it sleeps.
     pub fn open(node: NodeId, routes: Arc<Routes>, spin: Spin, after_kill: AfterKill) -> EmbeddedConnection {
-        let (entrance, answers) = inbox(spin);
+        let (sender, answers) = inbox(spin);
         let closes_with = (after_kill == AfterKill::Closes).then_some(node);
-        let slot = routes.clients.write().add(Answers { entrance, closes_with });
+        let slot = routes.clients.write().add(ReplyChannel { sender, closes_with });
         let id = ConnectionId { slot, generation: 0 };
         EmbeddedConnection {
             node,

@@ -162,7 +162,7 @@ impl EmbeddedCluster {
             data_dir,
             bootstrap: self.bootstrap(),
             seed,
-            keeps_nothing: matches!(self.settings.storage, Storage::Volatile),
+            is_volatile: matches!(self.settings.storage, Storage::Volatile),
             on_role_change: Box::new(move || routes.note_role_change()),
             network: Vec::new(),
             peers_awaited: Duration::ZERO,

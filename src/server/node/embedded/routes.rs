@@ -36,18 +36,18 @@ impl RunningNode {
 #[derive(Default)]
 pub(super) struct Clients {
     made: u32,
-    pub answers: BTreeMap<u32, Answers>,
+    pub answers: BTreeMap<u32, ReplyChannel>,
 }
 
-pub(super) struct Answers {
-    pub entrance: InboxSender<(u64, Reply)>,
+pub(super) struct ReplyChannel {
+    pub sender: InboxSender<(u64, Reply)>,
     /// The connection closes when this node is killed.
     pub closes_with: Option<NodeId>,
 }
 
 impl Clients {
     /// Returns the new slot.
-    pub fn add(&mut self, answers: Answers) -> u32 {
+    pub fn add(&mut self, answers: ReplyChannel) -> u32 {
         let slot = self.made;
         self.made = slot.checked_add(1).expect("fewer clients than 2^32");
         self.answers.insert(slot, answers);
@@ -107,7 +107,7 @@ impl Outbox for Router {
             match event {
                 ToNet::Reply { origin, reply, .. } => {
                     if let Some(client) = self.routes.clients.read().answers.get(&origin.connection.slot) {
-                        client.entrance.send((origin.sequence, reply));
+                        client.sender.send((origin.sequence, reply));
                     }
                 }
                 ToNet::Send { message } => {

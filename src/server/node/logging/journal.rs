@@ -12,7 +12,7 @@ use raftkv_shared::events::FromNet;
 
 use super::link_lines::LinkLines;
 
-pub struct Journal {
+pub struct OperatorLog {
     links: LinkLines,
     /// The last logged feature level.
     level: u32,
@@ -31,9 +31,9 @@ struct Leaderless {
     reported: Moment,
 }
 
-impl Journal {
-    pub fn new() -> Journal {
-        Journal {
+impl OperatorLog {
+    pub fn new() -> OperatorLog {
+        OperatorLog {
             links: LinkLines::default(),
             level: 0,
             leaderless: None,
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_peer_that_falls_silent_and_one_that_answers_again_are_reported_once() {
-        let (mut journal, mut rig) = (Journal::new(), Rig::start(0));
+        let (mut operator_log, mut rig) = (OperatorLog::new(), Rig::start(0));
         rig.lead();
         (2..=5).for_each(|peer| drop(rig.on_net(link_up(peer))));
         let mut answering = |rig: &mut Rig, peers: &[u32]| {
@@ -220,7 +220,7 @@ mod tests {
                 );
             }
             rig.tick();
-            journal.silences(rig.now, &rig.replica)
+            operator_log.silences(rig.now, &rig.replica)
         };
         assert_eq!(answering(&mut rig, &[2, 3, 4]), []);
         let lines = answering(&mut rig, &[2, 3, 4]);
@@ -232,19 +232,19 @@ mod tests {
 
     #[test]
     fn every_five_seconds_without_a_leader_the_missing_peers_are_named_with_their_reasons() {
-        let (mut journal, mut rig) = (Journal::new(), Rig::recovered(Recovered::default(), 0));
+        let (mut operator_log, mut rig) = (OperatorLog::new(), Rig::recovered(Recovered::default(), 0));
         let at_ms = |ms| Moment::ZERO + Duration::from_millis(ms);
         let hear = |rig: &mut Rig, event| drop(rig.on_net(event));
         hear(&mut rig, FromNet::LinkDown { peer: node(2), why: "connection refused".to_string() });
         (3..=5).for_each(|peer| hear(&mut rig, link_up(peer)));
-        assert_eq!(journal.missing(at_ms(1000), &rig.replica), None);
-        assert_eq!(journal.missing(at_ms(5999), &rig.replica), None);
-        let report = journal.missing(at_ms(6000), &rig.replica).expect("it is time");
+        assert_eq!(operator_log.missing(at_ms(1000), &rig.replica), None);
+        assert_eq!(operator_log.missing(at_ms(5999), &rig.replica), None);
+        let report = operator_log.missing(at_ms(6000), &rig.replica).expect("it is time");
         assert!(report.starts_with("no leader for 5 s; a new cluster forms once all"), "{report}");
         assert!(report.ends_with("; node 2 at h:2: connection refused"), "{report}");
-        assert_eq!(journal.missing(at_ms(10_999), &rig.replica), None);
+        assert_eq!(operator_log.missing(at_ms(10_999), &rig.replica), None);
         hear(&mut rig, link_up(2));
-        let report = journal.missing(at_ms(11_000), &rig.replica).expect("it is time again");
+        let report = operator_log.missing(at_ms(11_000), &rig.replica).expect("it is time again");
         assert!(
             report.starts_with("no leader for 10 s; ") && report.ends_with("; all peers are connected"),
             "{report}"
@@ -252,7 +252,7 @@ mod tests {
 
         // A leader resets the count.
         rig.follow();
-        assert_eq!(journal.missing(at_ms(30_000), &rig.replica), None);
-        assert!(journal.leaderless.is_none());
+        assert_eq!(operator_log.missing(at_ms(30_000), &rig.replica), None);
+        assert!(operator_log.leaderless.is_none());
     }
 }

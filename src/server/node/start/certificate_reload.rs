@@ -9,12 +9,12 @@ use raftkv_base::limits::TLS_RELOAD_INTERVAL;
 use raftkv_tls::Certificates;
 
 /// A drop ends the thread.
-pub struct Reloading {
+pub struct CertificateReloader {
     _ends: Sender<()>,
 }
 
-impl Reloading {
-    pub fn begin(certificates: Certificates) -> io::Result<Reloading> {
+impl CertificateReloader {
+    pub fn begin(certificates: Certificates) -> io::Result<CertificateReloader> {
         let (_ends, ended) = bounded(0);
         let (mut trust, mut said) = (certificates.trust(), Vec::new());
         std::thread::Builder::new().name("certificates".into()).spawn(move || {
@@ -28,6 +28,6 @@ impl Reloading {
                 said = problems;
             }
         })?;
-        Ok(Reloading { _ends })
+        Ok(CertificateReloader { _ends })
     }
 }

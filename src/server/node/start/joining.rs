@@ -16,13 +16,13 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The thread that asks.
-pub struct Joining {
+/// The thread that asks a cluster to add this node.
+pub struct JoinThread {
     ends: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
-impl Joining {
+impl JoinThread {
     /// Asks the nodes at `addresses`. `change` names this node, and `cluster_name` the cluster in its options.
     pub fn begin(
         addresses: Vec<String>,
@@ -30,7 +30,7 @@ impl Joining {
         cluster_name: String,
         seed: u64,
         certificates: Option<Certificates>,
-    ) -> io::Result<Joining> {
+    ) -> io::Result<JoinThread> {
         let ends = Arc::new(AtomicBool::new(false));
         let interrupt = Some(Arc::clone(&ends));
         let settings = ClientSettings { timeout: ATTEMPT, seed, interrupt, ..ClientSettings::default() };
@@ -39,7 +39,7 @@ impl Joining {
             let ends = Arc::clone(&ends);
             move || ask(client, change, &cluster_name, &ends)
         };
-        Ok(Joining { ends, thread: thread::Builder::new().name("join".into()).spawn(ask)? })
+        Ok(JoinThread { ends, thread: thread::Builder::new().name("join".into()).spawn(ask)? })
     }
 
     /// Ends the thread, even if the cluster has not taken the node in.

@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use certificate_reload::Reloading;
-use joining::Joining;
+use certificate_reload::CertificateReloader;
+use joining::JoinThread;
 use loops::{Mailboxes, PortLoops};
 use peer_check::{CheckedNode, PeerCheck};
 use raftkv_api::MemberChange;
@@ -73,9 +73,9 @@ pub struct Node {
     net_threads: usize,
     address: SocketAddr,
     /// `None`: the node needs no cluster to take it in.
-    joining: Option<Joining>,
+    joining: Option<JoinThread>,
     peer_check: Option<PeerCheck>,
-    _reloading: Option<Reloading>,
+    _reloading: Option<CertificateReloader>,
 }
 
 /// Asks a running node to stop. Any thread may use it, any number of times.
@@ -168,7 +168,7 @@ impl Node {
         }
         let (bootstrap, seed) = (bootstrap(settings, joins)?, draw("a seed")? as u64);
         let flags = peers_of(settings, &bootstrap);
-        let opening = Opening::new(name(settings, address, &limits, instance));
+        let opening = RecoveryProgress::new(name(settings, address, &limits, instance));
         let more = memory::with_limits(more);
         let parts = CoreParts {
             tuning: settings.tuning.clone(),
@@ -176,7 +176,7 @@ impl Node {
             data_dir,
             bootstrap,
             seed,
-            keeps_nothing: false,
+            is_volatile: false,
             on_role_change: Box::new(|| {}),
             network: settings_of_network(settings, &limits),
             peers_awaited: PEERS_AWAITED,
@@ -225,7 +225,7 @@ impl Node {
         let Me { id, instance, cluster_name, advertise, .. } = self.me.clone();
         let change = MemberChange::Join { id, address: advertise, instance };
         let certificates = self.access.tls.as_ref().map(|tls| tls.certificates.clone());
-        let joining = Joining::begin(addresses, change, cluster_name, seed, certificates);
+        let joining = JoinThread::begin(addresses, change, cluster_name, seed, certificates);
         self.joining = Some(joining.map_err(|source| io("the thread that asks to join can't be started", source))?);
         Ok(())
     }
@@ -238,7 +238,7 @@ impl Node {
     ) -> Result<Node, NodeError> {
         let (me, peer_credit) = (config.me.clone(), PeerCredit::default());
         let tls = config.tls.clone();
-        let reloading = tls.as_ref().map(|tls| Reloading::begin(tls.certificates.clone())).transpose();
+        let reloading = tls.as_ref().map(|tls| CertificateReloader::begin(tls.certificates.clone())).transpose();
         let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
         let unprepared = |source| io("the network loop can't be set up", source);
         let first = Net::new(config, ToConsensus::boxed(&opened.inbox), peer_credit.clone()).map_err(unprepared)?;
@@ -307,17 +307,17 @@ impl Node {
 
 /// Reports the progress while the node reads its log and loads its snapshot, if that takes long. It logs nothing before
 /// the first report. So a start that fails at once logs only its error.
-struct Opening {
+struct RecoveryProgress {
     /// The first line of the log, until it is written.
     name: Option<String>,
     said: Instant,
 }
 
-impl Opening {
+impl RecoveryProgress {
     const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
-    fn new(name: String) -> Opening {
-        Opening { name: Some(name), said: Instant::now() }
+    fn new(name: String) -> RecoveryProgress {
+        RecoveryProgress { name: Some(name), said: Instant::now() }
     }
 
     fn announce(&mut self) {
@@ -327,7 +327,7 @@ impl Opening {
     }
 
     fn on_read(&mut self, read: ReadSoFar) {
-        if self.said.elapsed() >= Opening::REPORT_INTERVAL {
+        if self.said.elapsed() >= RecoveryProgress::REPORT_INTERVAL {
             self.said = Instant::now();
             self.announce();
             log::info!("{}", line(&read));
@@ -421,7 +421,7 @@ fn check_join(settings: &Settings, join: &[String]) -> Result<(), NodeError> {
 }
 
 /// Recovers the log, and reports the progress.
-fn open_core(settings: &Settings, parts: CoreParts, mut opening: Opening) -> Result<OpenedCore, NodeError> {
+fn open_core(settings: &Settings, parts: CoreParts, mut opening: RecoveryProgress) -> Result<OpenedCore, NodeError> {
     let opened = OpenedCore::open(parts, &mut |read| opening.on_read(read));
     let opened = opened.and_then(|opened| check_help(settings, opened));
     let opened = opened.map_err(|error| error.in_directory(&settings.data_dir))?;

@@ -1,7 +1,7 @@
 //! Images of the state for clients, for example for a backup. Runs on the background thread.
 //!
 //! An image is a frozen copy of the state. The thread makes a chunk when a client asks for it, and writes nothing to
-//! the disk. While clients write, it rests between two chunks, as it does between two steps of a snapshot.
+//! the disk. While clients write, it pauses between two chunks, as it does between two steps of a snapshot.
 //!
 //! ```text
 //! begin --first chunk--> held --next chunk--> ... --last chunk--> the copy is freed --confirmation--> forgotten
@@ -26,12 +26,12 @@ use raftkv_disk::{ChunkMaker, Pace, SnapshotAbout};
 use raftkv_kv::Frozen;
 use raftkv_replica::jobs::{FrozenState, ImageStart};
 
-use super::snapshotting::RESTS;
+use super::snapshotting::PAUSE_FACTOR;
 use crate::node::consensus::ConsensusEvent;
 use crate::node::exits::Exits;
 
-/// Longest rest between two chunks.
-const REST_MAX: Duration = Duration::from_secs(1);
+/// Longest pause between two chunks.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// An incomplete image gives way only after this time without a request. Otherwise one reader too many would end an
 /// image between two chunks, and the readers would displace each other in turn.
 const IDLE_MIN: Duration = Duration::from_secs(1);
@@ -81,10 +81,10 @@ fn estimate(data_bytes: u64, records: u64) -> u64 {
     data_bytes.saturating_sub(32 * records) / 100 * 95
 }
 
-/// The rest after a chunk that was begun at this time. If the process was stopped meanwhile, for example with its virtual
+/// The pause after a chunk that was begun at this time. If the process was stopped meanwhile, for example with its virtual
 /// machine, the chunk seems to have taken long, and the node would give no image for minutes.
-fn rest_after(begun: Instant, pace: Pace, rests: u32) -> Duration {
-    pace.interval(begun, rests).min(REST_MAX)
+fn pause_after(begun: Instant, pace: Pace, pause_factor: u32) -> Duration {
+    pace.interval(begun, pause_factor).min(PAUSE_MAX)
 }
 
 fn answer(request: u64, result: Result<ImageChunk, Error>, exits: &mut impl Exits) {
@@ -239,7 +239,7 @@ impl Images {
         image.made = Some(made);
         image.asked_at = now;
         let is_idle = std::mem::replace(&mut self.log_bytes, log_bytes) == log_bytes;
-        self.due_at = now + rest_after(begun, pace, if is_idle { 1 } else { RESTS });
+        self.due_at = now + pause_after(begun, pace, if is_idle { 1 } else { PAUSE_FACTOR });
     }
 
     /// While the memory is scarce, the node holds no copies.

@@ -34,7 +34,7 @@ pub struct SlowLog {
     /// `None`: the operator has set the threshold.
     adaptive: Option<AdaptiveThreshold>,
     quota: QuotaFiles,
-    /// The last look at the quota, and its figure.
+    /// The time and the value of the last sample of the quota.
     throttled: (Moment, Option<Duration>),
     /// The oldest comes first. The keys include the homes of their users.
     settled: Vec<SlowRequest>,
@@ -64,7 +64,7 @@ impl SlowLog {
     }
 
     pub fn step(&mut self) {
-        let now = self.look_at_quota();
+        let now = self.sample_quota();
         let recorder = &self.stages.recorder;
         if let Some((adaptive, took)) = self.adaptive.as_mut().zip(recorder.take_last_write()) {
             adaptive.on_write(now, took);
@@ -100,8 +100,8 @@ impl SlowLog {
         SlowList::new(self.id, Some(recorder.threshold()), requests)
     }
 
-    /// Returns the time of the look. The quota may stop this thread too, so the clock is read after the figure.
-    fn look_at_quota(&mut self) -> Moment {
+    /// Returns the time of the sample. The quota may stop this thread too, so the clock is read after the figure.
+    fn sample_quota(&mut self) -> Moment {
         let throttled = self.quota.throttled();
         let now = self.stages.now();
         let (from, before) = std::mem::replace(&mut self.throttled, (now, throttled));
@@ -137,7 +137,7 @@ impl SlowLog {
     }
 }
 
-/// Adds a request. A full list drops one of its older half: one that is not recent any more, or else the fastest.
+/// Adds a request. A full list drops a request of its older half: an outdated request, or else the fastest.
 fn keep(list: &mut Vec<SlowRequest>, slow: SlowRequest) {
     let recent_from_ms = slow.arrived_ms.saturating_sub(RECENT_MS);
     list.push(slow);

@@ -1,7 +1,7 @@
 //! Notes the incidents that the consensus thread can see, and exchanges incidents with the peers.
 //!
-//! The witness uses the times of turns. At each tick, it also reads the processor time of its thread: a late tick is a
-//! pause only if the thread did not work meanwhile. In a node that does not measure, the thread has no witness.
+//! The detector uses the times of turns. At each tick, it also reads the processor time of its thread: a late tick is a
+//! pause only if the thread did not work meanwhile. In a node that does not measure, the thread has no detector.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use raftkv_shared::events::{FromNet, ToNet};
 /// A late thread has paused if it has run for a smaller part of that time. A working thread that shares its processor runs more.
 const PAUSED_BELOW_ONE_IN: u32 = 8;
 
-pub struct Witness {
+pub struct IncidentDetector {
     stages: Arc<Stages>,
     /// The last tick, and the processor time of the thread at that moment.
     ticked: (Moment, Duration),
     /// The last known leader and its term.
     leader: Option<(Term, NodeId)>,
-    standing: Leadership,
+    leadership: Leadership,
     /// The last message of the leader. On the leader: of any follower.
     heard_at: Moment,
     /// The leader's last entry, and the time of its append.
     appended: (LogIndex, Moment),
-    /// The witness follows one uncommitted entry at a time. That covers each long wait for a majority.
+    /// The detector follows one uncommitted entry at a time. That covers each long wait for a majority.
     awaited: Option<(LogIndex, Moment)>,
     /// The leader's large entries that are not applied yet, each with the time of its append and its size.
     large: VecDeque<(LogIndex, Moment, u64)>,
@@ -41,14 +41,14 @@ enum Leadership {
     Leaderless,
 }
 
-impl Witness {
-    pub fn new(stages: Arc<Stages>) -> Witness {
+impl IncidentDetector {
+    pub fn new(stages: Arc<Stages>) -> IncidentDetector {
         let now = stages.now();
-        Witness {
+        IncidentDetector {
             stages,
             ticked: (now, Duration::ZERO),
             leader: None,
-            standing: Leadership::Leaderless,
+            leadership: Leadership::Leaderless,
             heard_at: now,
             appended: (LogIndex::ZERO, now),
             awaited: None,
@@ -60,7 +60,7 @@ impl Witness {
     #[inline]
     pub fn on_peer(&mut self, now: Moment, event: &FromNet, net: &mut Vec<ToNet>) {
         let FromNet::Raft { message } = event else { return self.on_link_event(now, event, net) };
-        let is_sign_of_life = match self.standing {
+        let is_sign_of_life = match self.leadership {
             Leadership::Leading => true,
             Leadership::Following(leader) => leader == message.from,
             Leadership::Leaderless => false,
@@ -113,7 +113,7 @@ impl Witness {
         for (kind, _) in states.into_iter().filter(|(_, holds)| *holds) {
             recorder.note(Incident::new(kind, last_tick, now));
         }
-        if self.standing == Leadership::Leaderless {
+        if self.leadership == Leadership::Leaderless {
             recorder.note(Incident::new(IncidentKind::Election, self.heard_at, now));
         }
         let incidents = recorder.take_untold();
@@ -128,7 +128,7 @@ impl Witness {
         if !effects.raft.role_changes.is_empty() {
             self.on_role_change(now, replica);
         }
-        if self.standing != Leadership::Leading {
+        if self.leadership != Leadership::Leading {
             return;
         }
         // A change of the members can commit an entry without a disk.
@@ -150,15 +150,15 @@ impl Witness {
     fn on_role_change(&mut self, now: Moment, replica: &Replica) {
         let view = replica.view();
         let Some(leader) = view.leader else {
-            self.standing = Leadership::Leaderless;
+            self.leadership = Leadership::Leaderless;
             return;
         };
         if self.leader.replace((view.term, leader)) != self.leader {
             self.stages.recorder.note(Incident::new(IncidentKind::Election, self.heard_at, now));
-        } else if self.standing == Leadership::Leaderless {
+        } else if self.leadership == Leadership::Leaderless {
             self.stages.recorder.withdraw_election(self.heard_at);
         }
-        self.standing = if leader == replica.id() { Leadership::Leading } else { Leadership::Following(leader) };
+        self.leadership = if leader == replica.id() { Leadership::Leading } else { Leadership::Following(leader) };
         self.heard_at = now;
         self.awaited = None;
         self.large.clear();
