@@ -12,6 +12,7 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `apply` | decodes a committed entry, and applies it |
 //! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
 //! | `script` | turns the commands of a script into conditions and effects |
 //! | `access`, `quotas` | the callers of commands; the use of quotas |
@@ -32,6 +33,7 @@
 
 mod access;
 mod annex;
+pub mod apply;
 mod backlog;
 mod builder;
 mod changes;

@@ -7,13 +7,13 @@ use raftkv_api::{Answer, IfNotLeading, Reply};
 use raftkv_auth::logins::PasswordJob;
 use raftkv_base::{ClusterId, LogIndex, Members, Moment, NodeId, Step};
 use raftkv_kv::Frozen;
+use raftkv_kv::apply::ApplyError;
 use raftkv_raft::Outputs;
 use raftkv_shared::audit::AuditEvent;
 use raftkv_shared::events::{KnownMembers, Origin, ToNet};
 
 use crate::jobs::{FrozenState, NodeRequest};
 use crate::script_work::ScriptJob;
-use crate::state_machine::apply::ApplyError;
 
 /// The address of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

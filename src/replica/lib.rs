@@ -66,6 +66,5 @@ pub use effects::{Effects, Recipient};
 pub use health::problems::describe_silence;
 pub use replica::{Replica, ReplicaConfig, RequestLocation};
 pub use snapshots::catching_up::LogGrowth;
-pub use state_machine::apply::{ApplyError, Results, apply};
 pub use time::trimming::HistoryBudget;
 pub use writes::budget::MemoryUse;

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
+use raftkv_kv::apply::AppliedEntry;
 use raftkv_redis::{Notice, switch_messages};
 use raftkv_shared::events::ToNet;
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
-use crate::state_machine::apply::AppliedEntry;
 
 /// An entry with more changes, such as a large flush, would stall this thread.
 const ENTRY_CHANGES_MAX: usize = 32 * 1024;

@@ -7,7 +7,7 @@ use raftkv::base::access::AccessChange;
 use raftkv::base::{EntryId, Instruction, LogIndex, Term};
 use raftkv::client::Client;
 use raftkv::kv::Store;
-use raftkv::replica::{Results, apply};
+use raftkv::kv::apply::{Results, apply};
 
 use crate::common::{Processes, disk_commands};
 use crate::logins::protect;

@@ -10,6 +10,7 @@ use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use raftkv_base::{Entry, EntryId, Moment, NodeId, Revision, Shortage, Space};
 use raftkv_disk::{LoadedState, SnapshotAbout};
 use raftkv_kv::Store;
+use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
 use raftkv_raft::{DiskEvent, Input, StateDigest};
 use raftkv_shared::events::{FromNet, ToNet};
 
@@ -24,7 +25,6 @@ use crate::replica::Replica;
 use crate::reply;
 use crate::script_work::ScriptResult;
 use crate::snapshots::catching_up::LogGrowth;
-use crate::state_machine::apply::{AppliedEntry, Results, begin_apply};
 use crate::writes::budget::MemoryUse;
 
 impl Replica {

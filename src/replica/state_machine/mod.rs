@@ -2,10 +2,8 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `apply` | applies a committed entry to a store |
 //! | `replay` | hides the keys until a restarted node has caught up |
 
-pub(crate) mod apply;
 pub(crate) mod replay;
 
 use std::ops::Deref;
@@ -14,6 +12,7 @@ use std::sync::Arc;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryId, LogIndex, Revision, Role};
 use raftkv_disk::SnapshotAbout;
+use raftkv_kv::apply::AppliedEntry;
 use raftkv_kv::{Frozen, Store, View};
 use raftkv_raft::StateDigest;
 use raftkv_shared::reads::{Served, UsersState};
@@ -21,7 +20,6 @@ use raftkv_shared::reads::{Served, UsersState};
 use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
 use crate::effects::Effects;
-use crate::state_machine::apply::AppliedEntry;
 use crate::state_machine::replay::StartupReplay;
 
 /// An entry whose last command takes several turns. It counts as applied only after them, and nobody reads the store meanwhile.

@@ -11,8 +11,8 @@ use raftkv_base::limits::LOG_MEMORY_BYTES_MAX;
 use raftkv_base::{ClusterId, EntryId, LogIndex};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{Disk, LoadedState, OpenError, ReadSoFar, SnapshotAbout, StoredLog};
+use raftkv_kv::apply::{Results, apply};
 use raftkv_kv::{Frozen, Store};
-use raftkv_replica::{Results, apply};
 
 /// The way to treat a log with a lost entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

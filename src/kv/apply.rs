@@ -1,4 +1,4 @@
-//! Step 7: applies a committed entry to the key-value state.
+//! Applies a committed entry to the state. A node, a recovery and the replay of a continuous backup share this code.
 //!
 //! This step is total and deterministic, so all nodes with the same log have the same state. An entry that this version
 //! can't decode stops the node. If the node skipped it, the nodes' states would differ.
@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_api::protobuf::LoggedCommand;
+use raftkv_api::protobuf::{LoggedCommand, read_envelope};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, Step, decode_level};
-use raftkv_kv::{CommandResult, Store};
+
+use crate::{CommandResult, Store};
 
 /// The results of an applied entry.
 #[derive(Debug, Default)]
@@ -57,7 +58,7 @@ pub fn begin_apply(store: &mut Store, entry: &Entry, results: Results) -> Result
             Ok(AppliedEntry { members: Some(Arc::new(members)), ..AppliedEntry::default() })
         }
         EntryKind::Commands => {
-            let envelope = raftkv_api::protobuf::read_envelope(&entry.data).map_err(fail)?;
+            let envelope = read_envelope(&entry.data).map_err(fail)?;
             let mut results = (results == Results::Wanted).then(|| Vec::with_capacity(envelope.commands.len()));
             store.on_time(envelope.cluster_time_ms);
             store.on_date(envelope.date_ms);
