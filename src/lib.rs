@@ -165,9 +165,10 @@
 //! | 1 | `tls` | certificates and TLS sessions |
 //! | 2 | `kv` | the key-value state machine |
 //! | 3 | `client` | the client library |
-//! | 3 | `disk` | the log, snapshots and backups on disk |
+//! | 3 | `disk` | the log and the snapshots on disk, and the format of a backup |
 //! | 3 | `wire` | the frames of peers, the line protocol and Redis's protocol |
 //! | 4 | `lua` | the sandbox for Redis's scripts; only the program names it |
+//! | 4 | `backup` | takes, encrypts, verifies and restores backups; converts etcd's snapshots |
 //! | 4 | `args` | the arguments that `raftkv` shares with the tools |
 //! | 4 | `etcd` | the meaning of etcd's services, for gRPC and the JSON gateway |
 //! | 6 | `server` | a node: its threads and its replica. Its modules have the layers 4 to 6 |
@@ -226,7 +227,7 @@ pub use raftkv_server::node;
 pub use raftkv_tls as tls;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
-pub use {raftkv_cli as cli, raftkv_http as http};
+pub use {raftkv_backup as backup, raftkv_cli as cli, raftkv_http as http};
 #[cfg(feature = "node")]
 #[doc(hidden)]
 pub use {

@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use raftkv_api::ErrorCode;
-
 /// A command with several results exits with the highest of their statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -51,9 +49,4 @@ impl From<&raftkv_client::Error> for Exit {
             _ => Exit::OutcomeUnknown,
         }
     }
-}
-
-/// Whether the client lacks a login, a right or a certificate. The node has answered, so this is never [`Exit::Unreachable`].
-pub(crate) fn is_denial(error: &raftkv_client::Error) -> bool {
-    error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) || error.is(ErrorCode::TlsRequired)
 }

@@ -9,7 +9,7 @@
 //!   snapshot/     snapshots of the state (see `snapshot`)
 //!   backup        the last backup of the data (see `last_backup`)
 //!   suspect       exists while the node can't vouch for its whole log (see `mark`)
-//!   before-recovery-ID/   the files of an earlier cluster (see `image::replaced_directory`)
+//!   before-recovery-ID/   the files of an earlier cluster (see `replaced_directory`)
 //! ```
 
 use std::fs::{DirBuilder, File, Permissions};

@@ -34,7 +34,8 @@
 //! | `wal` | group commit: term and vote first, then all queued entries as one batch |
 //! | `snapshot/` | snapshots of the state, which replace the beginning of the log |
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
-//! | `image/` | files with the state of a cluster, which depend on no data directory |
+//! | `image/` | the format of a backup |
+//! | `new_directory`, `replaced_directory` | put the files of a restore or of a recovery in place, safely across a crash |
 //! | `inspect/`, `read_only` | says what a directory holds, without changing it |
 //! | `repair` | remakes damaged batches from entries that peers still have |
 //! | `scrub` | reads all durable data again while the node runs |
@@ -66,6 +67,7 @@ mod lock;
 mod map;
 mod mark;
 mod memory;
+mod new_directory;
 mod obsolete;
 mod prepare;
 mod read_only;
@@ -74,6 +76,7 @@ mod real;
 mod record;
 mod recovery;
 mod repair;
+mod replaced_directory;
 mod replay;
 mod salvage;
 mod scan;
@@ -91,28 +94,27 @@ pub use data_dir::{DataDir, Wanted, random_u128};
 pub use disk::{Disk, DiskFile, is_full, may_lose_names, may_write_again};
 pub use error::{Damage, OpenError, WalError};
 pub use identity::Identity;
-pub use image::{
-    EtcdImage, ImageError, ImageHead, ImageKind, ImageReader, ImageSource, NewDirectory, ReplacedDirectory,
-    RestoreError, Restored, Restoring, Workspace, begins_like_etcd, convert_etcd, packed_with, records_of_chunk,
-};
+pub use image::{ImageChunks, ImageError, ImageHead, ImageKind, packed_with, records_of_chunk};
 pub use inspect::{
     InspectedEntry, InspectedLog, InspectedSegment, Inspection, Scope, SegmentState, Segments, StoppedDir, inspect,
 };
 pub use last_backup::{read_last_backup, write_last_backup};
 pub use mark::{Mark, MarkedPlace};
 pub use memory::{Crash, DiskOperation, Fate, HeldSyncs, MemoryDisk, NameTable};
+pub use new_directory::NewDirectory;
 pub use obsolete::{OBSOLETE_ENDING, ObsoleteFiles};
 pub use prepare::{Pace, PreparedSegment, SegmentJob};
 pub use raftkv_base::Space;
 pub use reader::LogReader;
-pub use real::{RealDisk, sync_directory};
+pub use real::{RealDisk, is_same_file, sync_directory};
 pub use recovery::{Cut, ReadSoFar, RecoveryReport, StoredLog};
 pub use repair::{Offered, RepairProgress, Repairer};
+pub use replaced_directory::ReplacedDirectory;
 pub use scrub::{Scrub, ScrubStep};
 pub use sector::BLOCK_BYTES;
 pub use snapshot::{
-    ChunkContent, ChunkMaker, ExaminedSnapshot, Incoming, IncomingStep, LoadedState, Loading, LoadingStep,
-    SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots,
+    ChunkContent, ChunkMaker, ChunkSink, ExaminedSnapshot, Incoming, IncomingStep, LoadedState, Loading, LoadingStep,
+    SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST,
 };
 pub use usage::log_bytes;
 pub use wal::{OpenedLog, SyncTimer, Wal, WalSettings};

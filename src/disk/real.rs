@@ -12,7 +12,7 @@
 //! On btrfs, each new file gets the flag that turns off copy-on-write. Otherwise an overwrite would need new space, and
 //! a full disk would refuse it. btrfs keeps no checksums for such files; the log has its own.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -67,6 +67,11 @@ impl RealDisk {
 
 fn shown(doing: &'static str, path: &Path, error: io::Error) -> io::Error {
     file_error(doing, path.display().to_string(), error)
+}
+
+/// Whether both describe the same file, under any names.
+pub fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
 /// Makes a directory's entries durable. Returns false if the file system can't do that and answers `EINVAL`. Examples

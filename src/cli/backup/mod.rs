@@ -1,57 +1,45 @@
-//! `raftkv backup`: writes an image of the cluster's data to a file, once or again and again.
+//! `raftkv backup`: writes an image of the cluster's data to a file, once or as a service.
+//!
+//! The crate `backup` does the work. This module has the arguments, the prompts, the output and the exit statuses.
 //!
 //! | file | content |
 //! |---|---|
-//! | `copy` | gets an image from a node, and checks it |
-//! | `service` | `--every`: makes backups for as long as it runs |
-//! | `continuous` | `--follow`: keeps a base and every later change, and restores any moment |
-//! | `names` | the names of the service's files |
-//! | `directory`, `inventory` | notice that a service has lost its directory, or a file |
-//! | `relogin` | reads the secret of a service again |
-//!
-//! `verify` and `restore` hold the commands with these names. `file` opens a backup for them, and `crypt` has the keys
-//! of encrypted backups. `etcd` converts a snapshot of etcd, and `hash` checks the end of a file of `etcdctl snapshot save`.
+//! | `service` | runs the services of `--every` and `--follow` |
+//! | `report` | prints the result of a backup |
+//! | `verify`, `restore` | the commands with these names |
+//! | `file` | opens the backup that an argument names |
+//! | `restore_points` | the messages of point-in-time recovery |
+//! | `key_args` | the options, files and prompts for the key of an encrypted backup |
 
-pub(crate) mod continuous;
-mod copy;
-pub(crate) mod crypt;
-mod directory;
-mod etcd;
 pub(crate) mod file;
-mod hash;
-mod inventory;
-mod names;
-mod relogin;
+pub(crate) mod key_args;
+mod report;
 pub(crate) mod restore;
+mod restore_points;
 mod service;
 pub(crate) mod verify;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use clap::{ArgGroup, Args};
-use continuous::{CHANGES_BYTES_MIN, Schedule};
-use copy::{Begun, Failure, begin_again};
-use crypt::{Encryption, KeyArgs};
-use directory::LockedDirectory;
-use raftkv_base::{LogIndex, Revision, counted};
+use raftkv_backup::continuous::CHANGES_BYTES_MIN;
+use raftkv_backup::encryption::Encryption;
+use raftkv_backup::new_file::IfExists;
+use raftkv_backup::{Backup, BackupError, Cancellation, Download, ReadObserver, retry_on_node_failure};
 use raftkv_client::Client;
-use serde_json::{Value, json};
-use service::{Service, ServiceSetup};
 
-use super::Exit;
-use super::arguments::client::{TransferArgs, time_within};
-use super::input::interrupt::Interrupt;
-use super::output::destination::{self, Destination};
-use super::output::new_file::IfExists;
-use super::output::progress::Progress;
-use super::output::{self, complain, emit, emit_json};
+use self::file::TerminalObserver;
+use self::key_args::KeyArgs;
+use crate::Exit;
+use crate::arguments::client::{TransferArgs, time_within};
+use crate::input::interrupt::Interrupt;
+use crate::output::destination::Destination;
+use crate::output::progress::Waiting;
+use crate::output::{complain, destination};
 
 /// The longest interval of the service: 366 days.
 const INTERVAL_SECONDS_MAX: u64 = 366 * 86_400;
-/// The interval of `--follow` without `--every`.
-const BASE_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// Writes all keys and values to a file while the cluster runs
 #[derive(Args, Debug)]
@@ -122,43 +110,6 @@ fn backup_count(text: &str) -> Result<usize, String> {
     text.parse().ok().filter(|count| *count > 0).ok_or_else(|| "use a whole number of backups, 1 or more".to_string())
 }
 
-/// A complete backup.
-struct Backup {
-    file: String,
-    index: LogIndex,
-    revision: Revision,
-    keys: u64,
-    bytes: u64,
-    /// The node that gave it.
-    address: String,
-}
-
-impl Backup {
-    fn new(file: String, begun: &Begun, bytes: u64) -> Backup {
-        let (index, revision, keys) = (begun.index(), begun.revision(), begun.keys());
-        Backup { file, index, revision, keys, bytes, address: begun.address().to_string() }
-    }
-
-    fn sentence(&self) -> String {
-        let Backup { file, index, revision, keys, bytes, .. } = self;
-        format!(
-            "{file}: backup after entry {index}, revision {revision}, {}, {bytes} bytes",
-            counted(*keys, "key", "keys")
-        )
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "file": self.file,
-            "index": self.index.0,
-            "revision": self.revision.0,
-            "keys": self.keys,
-            "bytes": self.bytes,
-            "address": self.address,
-        })
-    }
-}
-
 pub fn run(args: BackupArgs) -> Exit {
     let destination = args.file.as_deref().map(Destination::claim);
     if destination.as_ref().is_some_and(Destination::is_terminal) {
@@ -179,28 +130,14 @@ pub fn run(args: BackupArgs) -> Exit {
         Err(exit) => return exit,
     };
     let mut client = args.cluster.client(&interrupt);
-    let (json, keep) = (args.json, args.keep);
-    let follows = args.follow.is_some();
-    if let Some(path) = args.follow.or(args.directory) {
-        let option = if follows { "--follow" } else { "--directory" };
-        let Ok(directory) = LockedDirectory::open(option, path).inspect_err(|why| complain(why)) else {
-            return Exit::Refused;
-        };
-        service::logger().init();
-        let setup = ServiceSetup { client, encryption, interrupt, directory, json };
-        let every = args.every.unwrap_or(BASE_INTERVAL);
-        if follows {
-            return continuous::follow(setup, Schedule { every, keep, changes_bytes_min: args.changes_bytes_min });
-        }
-        return Service::new(setup, every, keep).run();
-    }
-    let Some(destination) = destination else { return Exit::Usage };
+    let cancellation = Cancellation::new(interrupt.flag());
+    let Some(destination) = destination else { return service::run(&args, client, encryption, cancellation) };
     let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
-    let result = store(&destination, if_exists, &mut client, &encryption, &interrupt);
+    let result = store(&destination, if_exists, &mut client, &encryption, &cancellation);
     if result.is_err() {
         destination::give_up();
     }
-    let exit = report(&result, json, destination.shares_stdout());
+    let exit = report::print(&result, args.json, destination.shares_stdout());
     interrupt.pass_on();
     exit
 }
@@ -210,55 +147,24 @@ fn store(
     if_exists: IfExists,
     client: &mut Client,
     encryption: &Encryption,
-    interrupt: &Interrupt,
-) -> Result<Backup, Failure> {
+    cancellation: &Cancellation,
+) -> Result<Backup, BackupError> {
     // A pipe or a device keeps a part of each attempt, and does not say whether anybody stores the backup.
     let is_stream = destination.is_stream();
     let mut attempt = |failed: &[String]| {
         // Before the image, so that a wrong path costs the cluster no work.
         let file = destination.open(if_exists)?;
-        let mut begun = Begun::begin(client, failed)?;
-        let tally = begun.write_to(file, encryption, interrupt, Some(Progress::new("backup")))?;
-        let bytes = tally.bytes;
-        tally.output.publish()?;
-        let stored = Backup::new(destination.name(), &begun, bytes);
-        if !is_stream && let Err(error) = begun.confirm() {
+        let waiting = Waiting::of(client);
+        let mut download = Download::begin(client, failed)?;
+        drop(waiting);
+        let progress = Some(TerminalObserver.begin_task("backup"));
+        let stored = download.save(file, destination.name(), encryption, cancellation, progress)?;
+        if !is_stream && let Err(error) = download.confirm() {
             complain(&format!("the backup is complete, but raftkv status will not show it: {}", error.message()));
         }
         Ok(stored)
     };
-    if is_stream { attempt(&[]) } else { begin_again(complain, attempt) }
-}
-
-/// Prints the result: to standard error if standard output has the backup.
-fn report(result: &Result<Backup, Failure>, as_json: bool, to_stdout: bool) -> Exit {
-    let exit = result.as_ref().map_or_else(Failure::exit, |_| Exit::Done);
-    let said = match (result, as_json) {
-        (Err(failure), false) => {
-            complain(&failure.sentence());
-            return exit;
-        }
-        (Ok(stored), false) if to_stdout => {
-            complain(&stored.sentence());
-            return exit;
-        }
-        (Ok(stored), false) => {
-            return output::confirm(emit(format!("{}\n", stored.sentence()).as_bytes()), &stored.sentence());
-        }
-        (Ok(stored), true) => stored.json(),
-        (Err(failure), true) => failure.json(),
-    };
-    if to_stdout {
-        let mut line = BytesMut::new();
-        output::line(&mut line, &said);
-        output::tell(&line);
-        return exit;
-    }
-    let printed = emit_json(&said);
-    match result {
-        Ok(stored) => output::confirm(printed, &stored.sentence()),
-        Err(_) => exit.max(printed),
-    }
+    if is_stream { attempt(&[]) } else { retry_on_node_failure(complain, attempt) }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `raftkv restore`: makes the data directory of a new cluster from a backup.
 
-use std::io::{self, Read};
+use std::io;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -8,15 +9,17 @@ use clap::Args;
 use raftkv_api::access::AccessMode;
 use raftkv_api::restored_revision::{RevisionFloor, SHORT_REVISION_MAX, is_restored_after};
 use raftkv_args::addresses::{Address, parse_id};
+use raftkv_backup::continuous::{ReplayPosition, SearchPurpose};
+use raftkv_backup::{BackupFile, FromEtcd, RestoreError, Restored, Restoring};
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{NodeId, Revision, counted};
 use raftkv_clock::unix_ms;
-use raftkv_disk::{DataDir, NewDirectory, RestoreError, Restored, Restoring, WalSettings, Wanted};
+use raftkv_disk::{DataDir, NewDirectory, WalSettings, Wanted};
 use serde_json::json;
 
-use super::continuous::{Position, SearchPurpose};
-use super::crypt::KeyArgs;
-use super::file::{BackupFile, FromEtcd, Refusal};
+use super::file::{Refusal, open_for};
+use super::key_args::KeyArgs;
+use super::restore_points::{point_json, point_text};
 use crate::Exit;
 use crate::arguments::client::number_within;
 use crate::input::interrupt::Interrupt;
@@ -110,7 +113,7 @@ struct NewCluster {
     name: String,
     restored: Restored,
     etcd: Option<FromEtcd>,
-    position: Option<Position>,
+    position: Option<ReplayPosition>,
 }
 
 /// After an error, the directory is as it was before.
@@ -122,7 +125,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     // This comes first, because it needs no passphrase.
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     let interrupted = || refused("interrupted; nothing was restored".to_string());
-    let opened = BackupFile::open_for(SearchPurpose::Restore, &args.file, args.to, &args.keys, &args.data_dir);
+    let opened = open_for(SearchPurpose::Restore, &args.file, args.to, &args.keys, &args.data_dir);
     let BackupFile { name: file, bytes, image, etcd, position } =
         opened.map_err(|refusal| if interrupt.is_set() { interrupted() } else { refusal })?;
     let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());
@@ -131,7 +134,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     let data_dir = DataDir::open(&directory.unfinished(), &wanted).map_err(|error| refused(error.to_string()))?;
     let failed = |error| match error {
         _ if interrupt.is_set() => interrupted(),
-        RestoreError::Image(error) => Refusal::new(&file, &error),
+        RestoreError::Image(error) => Refusal::new(&file, error),
         RestoreError::Directory(error) => refused(error.to_string()),
     };
     let address = args.address.to_string();
@@ -148,7 +151,8 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     Ok(NewCluster { name, restored, etcd, position })
 }
 
-/// Shows the progress, and tells if the new cluster demands a login. Ends with an error after Ctrl-C. The files are closed when this returns, so that they can move.
+/// Shows the progress, and tells if the new cluster demands a login. Ends with an error after Ctrl-C.
+/// The files are closed when this returns, so that they can move.
 pub fn finish(
     mut restoring: Restoring<impl Read>,
     bytes_total: u64,
@@ -201,13 +205,14 @@ impl NewCluster {
                 object["warnings"] = json!(warnings);
             }
             if let Some(position) = &self.position {
-                object["restored"] = position.point.json();
+                object["restored"] = point_json(position.point);
                 object["restored"]["cluster_id"] = json!(position.cluster().to_string());
             }
             return confirm(emit_json(&object), &complete);
         }
         let (name, keys) = (&self.name, counted(keys, "key", "keys"));
-        let as_of = self.position.as_ref().map(|position| format!(" as of {}", position.point)).unwrap_or_default();
+        let as_of =
+            self.position.as_ref().map(|position| format!(" as of {}", point_text(position.point))).unwrap_or_default();
         let about =
             format!("{keys} restored{as_of}; the new cluster {name} ({cluster}) begins with revision {revision}");
         confirm(emit(format!("{about}\nstart its node: {start}\n").as_bytes()), &complete)

@@ -3,13 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use raftkv_backup::continuous::{GapCause, RestorableSpan, Verification};
+use raftkv_backup::{BackupFile, FromEtcd, ReadError, continuous};
 use raftkv_base::{counted, mebibytes};
-use raftkv_disk::{ImageHead, SnapshotAbout};
-use serde_json::json;
+use raftkv_disk::SnapshotAbout;
+use serde_json::{Value, json};
 
-use super::continuous;
-use super::crypt::KeyArgs;
-use super::file::{BackupFile, FromEtcd, Refusal};
+use super::file::{Refusal, TerminalObserver, is_directory, open_backup};
+use super::key_args::KeyArgs;
+use super::restore_points::{point_json, point_text};
 use crate::Exit;
 use crate::output::progress::Progress;
 use crate::output::utc::Utc;
@@ -40,35 +42,25 @@ pub struct VerifyArgs {
 
 pub fn run(args: VerifyArgs) -> Exit {
     let report = |path: &PathBuf| {
-        let said = if continuous::is_directory(path) {
-            continuous::verify(path, &args.keys).map(|survey| survey.say(args.json))
-        } else {
-            check(path, &args.keys).map(|intact| say(&intact, args.json))
-        };
+        let said = if is_directory(path) { verify_directory(path, &args) } else { verify_file(path, &args) };
         said.unwrap_or_else(|unreadable| fail(path, &unreadable, args.json))
     };
     args.files.iter().map(report).max().unwrap_or(Exit::Usage)
 }
 
-/// A backup whose bytes are those that were written.
-struct Intact {
-    name: String,
-    head: ImageHead,
-    about: SnapshotAbout,
-    bytes: u64,
-    etcd: Option<FromEtcd>,
-}
-
-fn check(path: &Path, keys: &KeyArgs) -> Result<Intact, Refusal> {
-    let BackupFile { name, bytes, mut image, etcd, .. } = BackupFile::open(path, keys, &std::env::temp_dir())?;
+fn verify_file(path: &Path, args: &VerifyArgs) -> Result<Exit, Refusal> {
+    let mut file = open_backup(path, None, &args.keys)?;
     let mut progress = Progress::new("verify");
-    while image.next(|_| ()).map_err(|error| Refusal::new(&name, &error))? {
-        progress.at(image.bytes_read(), bytes);
-    }
-    Ok(Intact { name, head: image.head().clone(), about: image.about().clone(), bytes: image.bytes_read(), etcd })
+    file.verify(|done, total| {
+        progress.at(done, total);
+        Ok(())
+    })?;
+    drop(progress);
+    Ok(say(&file, args.json))
 }
 
-fn say(Intact { name, head, about, bytes, etcd }: &Intact, json: bool) -> Exit {
+fn say(BackupFile { name, image, etcd, .. }: &BackupFile, json: bool) -> Exit {
+    let (head, about, bytes) = (image.head(), image.about(), image.bytes_read());
     if let Some(etcd) = etcd {
         return say_of_etcd(name, about, etcd, json);
     }
@@ -91,7 +83,7 @@ fn say(Intact { name, head, about, bytes, etcd }: &Intact, json: bool) -> Exit {
         "{name}: intact; cluster {}, {taken}, index {}, revision {revision}, {keys}, {}",
         head.cluster_name,
         last.index,
-        mebibytes(*bytes)
+        mebibytes(bytes)
     );
     emit(format!("{}\n", raftkv_wire::sentence(&line)).as_bytes())
 }
@@ -125,4 +117,71 @@ fn fail(path: &Path, Refusal { code, message }: &Refusal, json: bool) -> Exit {
         complain(message);
     }
     Exit::Refused
+}
+
+/// Gaps don't make the command fail, because nothing can repair them.
+fn verify_directory(path: &Path, args: &VerifyArgs) -> Result<Exit, Refusal> {
+    let verification = continuous::verify(path, args.keys.keyring(), &TerminalObserver)?;
+    let name = path.display().to_string();
+    let printed = if args.json {
+        emit_json(&directory_json(&name, &verification))
+    } else {
+        emit(directory_text(&name, &verification).as_bytes())
+    };
+    Ok(printed.max(if verification.damage.is_empty() { Exit::Done } else { Exit::Refused }))
+}
+
+fn directory_text(name: &str, verification: &Verification) -> String {
+    let verdict = if verification.damage.is_empty() { "intact" } else { "damaged" };
+    let spans = counted(verification.spans.len() as u64, "span", "spans");
+    let mut lines = vec![format!("{name}: {verdict}; continuous backup with {spans}")];
+    for (at, span) in verification.spans.iter().enumerate() {
+        if let Some(earlier) = verification.spans[..at].last() {
+            lines.push(format!("gap: {}", cause(earlier, span).1));
+        }
+        let RestorableSpan { cluster_name, cluster, .. } = span;
+        let [from, to] = [span.from, span.to].map(point_text);
+        let bases = counted(span.bases, "base", "bases");
+        lines.push(format!("span: {from} to {to}, {bases}, cluster {cluster_name} ({cluster})"));
+    }
+    lines.extend(verification.damage.iter().map(|fault| format!("damage: {fault}")));
+    lines.extend(verification.unfinished.iter().map(|why| format!("note: {why}, as after a kill or during a write")));
+    lines.iter().map(|line| format!("{}\n", raftkv_wire::sentence(line))).collect()
+}
+
+fn directory_json(name: &str, verification: &Verification) -> Value {
+    let span = |span: &RestorableSpan| {
+        json!({
+            "cluster": span.cluster_name,
+            "cluster_id": span.cluster.to_string(),
+            "from": point_json(span.from),
+            "to": point_json(span.to),
+            "bases": span.bases,
+        })
+    };
+    let gap = |pair: &[RestorableSpan]| {
+        json!({
+            "after": point_json(pair[0].to),
+            "before": point_json(pair[1].from),
+            "cause": cause(&pair[0], &pair[1]).0,
+        })
+    };
+    json!({
+        "file": name,
+        "ok": verification.damage.is_empty(),
+        "format": "continuous",
+        "spans": verification.spans.iter().map(span).collect::<Vec<_>>(),
+        "gaps": verification.spans.windows(2).map(gap).collect::<Vec<_>>(),
+        "damage": verification.damage.iter().map(ReadError::to_string).collect::<Vec<_>>(),
+        "unfinished": verification.unfinished.iter().map(ReadError::to_string).collect::<Vec<_>>(),
+    })
+}
+
+/// The cause of the gap between two spans, for programs and for people.
+fn cause(earlier: &RestorableSpan, later: &RestorableSpan) -> (&'static str, &'static str) {
+    match earlier.gap_before(later) {
+        GapCause::AnotherCluster => ("another_cluster", "another cluster has answered"),
+        GapCause::Missed => ("missed", "the service has missed changes"),
+        GapCause::Lost => ("lost", "changes are damaged or missing"),
+    }
 }

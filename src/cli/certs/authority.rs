@@ -15,6 +15,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use raftkv_backup::new_file::{IfExists, NewFile};
 use raftkv_base::text::decode_file;
 use raftkv_http::json::hex;
 use raftkv_tls::{AUTHORITY_NAME, Block, BlockKind, RevocationList, pem_blocks, pem_text};
@@ -22,8 +23,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
 };
-
-use crate::output::new_file::{IfExists, NewFile};
 
 const AUTHORITY_DAYS: u64 = 30 * 365;
 /// Dates begin this early, because the clocks of the machines differ.

@@ -10,7 +10,6 @@ use raftkv_client::{Client, Error, Seen};
 use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;
-use crate::exit::is_denial;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
 
@@ -77,7 +76,7 @@ fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<
     loop {
         let status = match client.status(&asked.address) {
             Ok(status) => status,
-            Err(error) if is_denial(&error) => return Err(ScrubFailure::Request(error)),
+            Err(error) if error.is_denial() => return Err(ScrubFailure::Request(error)),
             Err(error) => return unfinished(error.why()),
         };
         if status.uptime < before.uptime {
@@ -147,7 +146,7 @@ fn fail(json: bool, asked: &NodeScrub, failure: ScrubFailure) -> Exit {
         complain(&format!("{}: {why}", asked.address));
     }
     match failure {
-        ScrubFailure::Request(error) if is_denial(&error) || error.is(ErrorCode::RateLimited) => Exit::Refused,
+        ScrubFailure::Request(error) if error.is_denial() || error.is(ErrorCode::RateLimited) => Exit::Refused,
         _ => Exit::Unreachable,
     }
 }

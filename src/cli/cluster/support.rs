@@ -12,6 +12,7 @@ use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use raftkv_api::{Latency, Report, SlowList, StoredData};
+use raftkv_backup::new_file::IfExists;
 use raftkv_base::counted;
 use raftkv_client::{Census, ClientSettings, Error, Seen};
 use raftkv_clock::unix_ms;
@@ -26,7 +27,6 @@ use crate::arguments::client::ServerList;
 use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
-use crate::output::new_file::IfExists;
 use crate::output::utc::Utc;
 use crate::output::{complain, emit};
 use crate::{Exit, output};
@@ -133,7 +133,7 @@ fn verdict(nodes: &[NodeFacts]) -> Exit {
         complain("the nodes demand a login; use --user root");
         return Exit::Refused;
     }
-    let is_refused = nodes.iter().any(|node| node.seen.status.as_ref().is_err_and(crate::exit::is_denial));
+    let is_refused = nodes.iter().any(|node| node.seen.status.as_ref().is_err_and(Error::is_denial));
     if is_refused { Exit::Refused } else { Exit::Unreachable }
 }
 

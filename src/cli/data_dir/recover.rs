@@ -7,13 +7,11 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, ValueHint};
 use raftkv_api::ErrorCode;
 use raftkv_api::restored_revision::RevisionFloor;
+use raftkv_backup::{ImageReader, ImageSource, RestoreError, Restoring};
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
-use raftkv_disk::{
-    DataDir, Identity, ImageHead, ImageReader, ImageSource, OpenError, ReadSoFar, ReplacedDirectory, RestoreError,
-    Restoring, WalSettings, Wanted,
-};
+use raftkv_disk::{DataDir, Identity, ImageHead, OpenError, ReadSoFar, ReplacedDirectory, WalSettings, Wanted};
 use raftkv_server::node::survivor::{LostEntries, Survivor};
 
 use super::inspect::members_text;

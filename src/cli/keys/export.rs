@@ -16,6 +16,8 @@ use bytes::BytesMut;
 use clap::Args;
 use raftkv_api as api;
 use raftkv_api::{ErrorCode, KeyRange, RecordParts, Scan};
+use raftkv_backup::BackupFile;
+use raftkv_backup::new_file::{IfExists, NewFile};
 use raftkv_base::{Revision, counted, mebibytes};
 use raftkv_client::{Client, Error};
 use raftkv_disk::records_of_chunk;
@@ -25,11 +27,10 @@ use serde_json::json;
 
 use crate::access::own;
 use crate::arguments::client::TransferArgs;
-use crate::backup::crypt::KeyArgs;
-use crate::backup::file::{BackupFile, Refusal};
+use crate::backup::file::{Refusal, open_backup};
+use crate::backup::key_args::KeyArgs;
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
-use crate::output::new_file::{IfExists, NewFile};
 use crate::output::progress::{Progress, Waiting};
 use crate::output::{Format, complain, emit};
 use crate::when::When;
@@ -120,7 +121,7 @@ pub fn run(args: ExportArgs) -> Exit {
     }
     let destination = Destination::claim(args.output.as_deref().unwrap_or(Path::new("-")));
     // Before the signals are caught, so that they still end a question for a passphrase.
-    let backup = args.from.as_ref().map(|path| BackupFile::open_at(path, args.to, &args.keys, &std::env::temp_dir()));
+    let backup = args.from.as_ref().map(|path| open_backup(path, args.to, &args.keys));
     let interrupt = match Interrupt::watch() {
         Ok(interrupt) => interrupt,
         Err(exit) => return exit,
@@ -324,7 +325,7 @@ impl Text<'_> {
                     self.add(record);
                 }
             };
-            let is_more = image.next(add).map_err(|error| Refusal::new(&name, &error))?;
+            let is_more = image.next(add).map_err(|error| Refusal::new(&name, error))?;
             self.flush()?;
             if interrupt.is_set() {
                 return Err(Error::Interrupted.into());

@@ -13,13 +13,14 @@
 use std::fs::{File, Metadata};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use raftkv_backup::new_file::{IfExists, NewFile, folder_of};
+use raftkv_disk::is_same_file;
 
 use super::check_stdout;
-use super::new_file::{IfExists, NewFile, folder_of};
 
 /// Most links in a chain, as in Linux.
 const LINKS_MAX: usize = 40;
@@ -68,8 +69,7 @@ impl Destination {
         let is_dash = path == Path::new("-");
         let target = if is_dash { stdout.clone() } else { path.metadata().ok() };
         let shares = |stream: &Option<Metadata>| {
-            let identity = |file: &Metadata| (file.dev(), file.ino());
-            target.as_ref().zip(stream.as_ref()).is_some_and(|(target, stream)| identity(target) == identity(stream))
+            target.as_ref().zip(stream.as_ref()).is_some_and(|(target, stream)| is_same_file(target, stream))
         };
         // A device, such as a terminal or /dev/null, stores nothing that a message could damage.
         let is_device = target.as_ref().is_some_and(|target| target.file_type().is_char_device());

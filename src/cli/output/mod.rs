@@ -4,13 +4,12 @@
 //! |---|---|
 //! | `results` | prints the results of transactions, scans, leases and watches |
 //! | `table`, `utc` | tables; dates |
-//! | `progress`, `new_file` | for long commands: progress; files that appear when complete |
+//! | `progress` | shows the progress of long commands |
 //! | `destination` | keeps the messages of a command out of its data |
 //! | `log_filter` | reads the filters of `RUST_LOG` |
 
 pub(crate) mod destination;
 pub(crate) mod log_filter;
-pub(crate) mod new_file;
 pub(crate) mod progress;
 pub(crate) mod results;
 pub(crate) mod table;

@@ -11,6 +11,7 @@ use std::path::Path;
 use raftkv_api::access::Home;
 use raftkv_api::past::{DatedRevision, Difference, DifferencePage, PastAnswer, PastQuery};
 use raftkv_api::{ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, Request};
+use raftkv_backup::BackupFile;
 use raftkv_base::Revision;
 use raftkv_client::Client;
 use raftkv_kv::Store;
@@ -18,8 +19,8 @@ use raftkv_kv::Store;
 use super::{Failure, present_keys, recall, run, unexpected, with_way_to_backups};
 use crate::Exit;
 use crate::access::own;
-use crate::backup::crypt::KeyArgs;
-use crate::backup::file::{BackupFile, Refusal};
+use crate::backup::file::{Refusal, open_backup};
+use crate::backup::key_args::KeyArgs;
 use crate::output::complain;
 use crate::output::progress::Progress;
 use crate::when::{When, local_date};
@@ -54,14 +55,13 @@ pub struct LoadedBackup {
 impl LoadedBackup {
     /// `when` needs the directory of a continuous backup.
     fn load(path: &Path, when: Option<When>, keys: &KeyArgs) -> Result<LoadedBackup, Failure> {
-        let BackupFile { name, bytes, mut image, position, .. } =
-            BackupFile::open_at(path, when, keys, &std::env::temp_dir())?;
+        let BackupFile { name, bytes, mut image, position, .. } = open_backup(path, when, keys)?;
         let mut progress = Progress::new("reading the backup");
         let on_progress = |done| {
             progress.at(done, bytes);
             Ok(())
         };
-        let store = image.load(on_progress).map_err(|error| Refusal::new(&name, &error))?;
+        let store = image.load(on_progress).map_err(|error| Refusal::new(&name, error))?;
         let (revision, date) = (store.view().revision(), local_date(image.head().taken_ms));
         let name = format!("revision {revision} of the backup {name}, from {date} (local time)");
         let cluster = image.about().members.1.cluster.to_string();

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::comparison::{OldState, StateComparison};
 use super::{Failure, named_keys, run_interruptible};
 use crate::arguments::client::TransferArgs;
-use crate::backup::crypt::KeyArgs;
+use crate::backup::key_args::KeyArgs;
 use crate::input::interrupt::Interrupt;
 use crate::output::{complain, emit_part};
 use crate::when::When;

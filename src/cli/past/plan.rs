@@ -26,12 +26,12 @@ use bytes::Bytes;
 use raftkv_api::access::Home;
 use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_api::past::KeyState;
+use raftkv_backup::new_file::{IfExists, NewFile};
 use raftkv_base::Revision;
 use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Failure;
 use super::comparison::KeySpace;
-use crate::output::new_file::{IfExists, NewFile};
 
 const MAGIC: &[u8; 8] = b"raftkvRV";
 const VERSION: u32 = 1;

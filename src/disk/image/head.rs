@@ -12,7 +12,7 @@
 
 use raftkv_base::limits::CLUSTER_NAME_BYTES_MAX;
 
-use super::read::ImageError;
+use super::chunks::ImageError;
 use crate::sector::{BLOCK_BYTES, be_u32, be_u64};
 
 const MAGIC: &[u8; 8] = b"raftkvBK";
@@ -39,7 +39,7 @@ impl ImageKind {
     }
 }
 
-/// Where an image comes from. The rest is in its first chunk.
+/// The origin of an image. Its first chunk describes the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageHead {
     /// When the image was begun: Unix time, in milliseconds.
@@ -113,7 +113,7 @@ pub fn packed_with(beginning: &[u8]) -> Option<&'static str> {
     PACKED.iter().find(|(known, _)| beginning.starts_with(known)).map(|(_, program)| *program)
 }
 
-/// Says what a file is that does not begin like an image, and what helps.
+/// Names the format of a file that is no image, and the way out.
 fn what_begins_with(block: &[u8]) -> String {
     let begins = |beginnings: &[&[u8]]| beginnings.iter().any(|beginning| block.starts_with(beginning));
     let is_text = || block.iter().all(|byte| *byte >= b' ' || byte.is_ascii_whitespace());

@@ -1,4 +1,4 @@
-//! Images: files with the state of a whole cluster, which `raftkv backup` writes. They depend on no data directory.
+//! The format of an image: a file with the state of a whole cluster, which depends on no data directory.
 //!
 //! ```text
 //! | head: one block | About | Records | ... | Records | End |
@@ -9,28 +9,13 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `head` | the first block, and what other files begin with |
-//! | `read` | reads an image from any source in order, and checks every byte |
-//! | `restore` | makes a data directory from an image |
-//! | `new_directory` | a data directory that appears when it is complete |
-//! | `replaced_directory` | replaces the data directory of a stopped node by a new one |
-//! | `source` | the image of a state in memory |
-//! | `etcd/` | the image of a snapshot of etcd |
+//! | `head` | the first block, and the signatures of other formats |
+//! | `chunks` | splits an image into its chunks |
 //!
-//! Nothing here keeps more than a few chunks in memory, apart from the bounded buffers of `etcd/`.
+//! The crate `backup` verifies, restores, encrypts and converts images. A node needs only the format.
 
-mod etcd;
+mod chunks;
 mod head;
-mod new_directory;
-mod read;
-mod replaced_directory;
-mod restore;
-mod source;
 
-pub use etcd::{EtcdImage, Workspace, begins_like_etcd, convert_etcd};
+pub use chunks::{ImageChunks, ImageError, records_of_chunk};
 pub use head::{ImageHead, ImageKind, packed_with};
-pub use new_directory::NewDirectory;
-pub use read::{ImageError, ImageReader, records_of_chunk};
-pub use replaced_directory::ReplacedDirectory;
-pub use restore::{RestoreError, Restored, Restoring};
-pub use source::ImageSource;

@@ -216,7 +216,7 @@ pub enum ChunkContent {
 pub struct AnnexItems(Vec<u8>);
 
 impl AnnexItems {
-    pub(crate) fn try_for_each(&self, mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>) -> Result<(), BadRecord> {
+    pub fn try_for_each(&self, mut take: impl FnMut(&[u8]) -> Result<(), BadRecord>) -> Result<(), BadRecord> {
         let mut rest = &self.0[..];
         while !rest.is_empty() {
             let length = rest.split_off(..ITEM_HEADER_BYTES).map(|header| be_u32(header, 0) as usize);
@@ -334,7 +334,7 @@ impl SnapshotAbout {
     }
 
     /// The first chunk of a snapshot.
-    pub(in super::super) fn chunk(&self) -> Vec<u8> {
+    pub fn chunk(&self) -> Vec<u8> {
         let mut chunk = vec![0; CHUNK_HEADER_BYTES];
         self.put(&mut chunk);
         seal_chunk(&mut chunk, ChunkKind::About, 0);

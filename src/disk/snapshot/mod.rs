@@ -53,13 +53,13 @@ use raftkv_base::limits::{SNAPSHOT_OVERDUE_PERCENT, SNAPSHOT_PART_BYTES, SNAPSHO
 use raftkv_base::{EntryId, LogIndex, NodeId};
 use raftkv_kv::{Frozen, Store};
 use raftkv_raft::{SnapshotPart, SnapshotRead};
-pub(super) use read::WRONG_DIGEST;
+pub use read::WRONG_DIGEST;
 use read::{ChunkReader, read_about};
 pub use receive::{Incoming, IncomingStep};
 pub(super) use receive::{publish, received_level};
 pub(super) use remake::segments_on_disk;
 pub use scrub::SnapshotScrub;
-pub(super) use sink::ChunkSink;
+pub use sink::ChunkSink;
 pub use write::{SnapshotJob, SnapshotStep};
 
 use super::disk::{Disk, DiskFile, remove_if_there};

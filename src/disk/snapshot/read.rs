@@ -19,7 +19,7 @@ use crate::sector::BLOCK_BYTES;
 use crate::window::unreadable;
 
 /// The damage of a file whose chunks are sound, but not its content.
-pub(in super::super) const WRONG_DIGEST: &str = "its records have another digest than the state had";
+pub const WRONG_DIGEST: &str = "its records have another digest than the state had";
 
 pub(super) struct ChunkReader {
     file: Arc<dyn DiskFile>,

@@ -8,7 +8,7 @@ use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 use super::format::{CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, put_item, put_record, record_bytes, seal_chunk};
 
 /// Writes every chunk except the first one. The first chunk holds the digest, which the caller knows only at the end.
-pub(in super::super) struct ChunkSink<W> {
+pub struct ChunkSink<W> {
     output: W,
     /// The unfinished chunk, with its kind and its number.
     chunk: Vec<u8>,

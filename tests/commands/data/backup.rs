@@ -13,9 +13,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use raftkv::api::{Outcome, Request};
+use raftkv::backup::ImageReader;
 use raftkv::base::{Operation, Revision};
 use raftkv::client::Client;
-use raftkv::disk::ImageReader;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;

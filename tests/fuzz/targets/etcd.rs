@@ -2,7 +2,8 @@
 
 use std::io::{self, Cursor};
 
-use raftkv::disk::{ImageError, ImageHead, ImageReader, Workspace, convert_etcd};
+use raftkv::backup::{ImageReader, Workspace, convert_etcd};
+use raftkv::disk::{ImageError, ImageHead};
 
 use super::within_memory;
 

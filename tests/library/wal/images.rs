@@ -3,12 +3,12 @@
 
 use std::io::ErrorKind;
 
+use raftkv::backup::{ImageReader, RestoreError, Restored, Restoring};
 use raftkv::base::limits::{RESTORE_REVISION_GAP, RESTORE_REVISIONS_PER_MS};
 use raftkv::base::restored_revision::RevisionFloor;
 use raftkv::base::{Command, InstanceId, NodeId, Operation, Record, Revision};
 use raftkv::disk::{
-    DataDir, DiskOperation, ImageError, ImageHead, ImageReader, LoadedState, LoadingStep, MemoryDisk, OpenedLog,
-    RestoreError, Restored, Restoring, Wanted,
+    DataDir, DiskOperation, ImageError, ImageHead, LoadedState, LoadingStep, MemoryDisk, OpenedLog, Wanted,
 };
 use raftkv::kv::RevisionError;
 

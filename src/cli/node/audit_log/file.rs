@@ -8,6 +8,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use raftkv_base::LogIndex;
+use raftkv_disk::is_same_file;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 use serde_json::Value;
@@ -54,8 +55,9 @@ impl RotatedFile {
 
     /// A renamed file stays in use while no new one can be made. A deleted file would take the lines too, but keep none.
     fn follow_rotation(&mut self) -> io::Result<()> {
-        let identity = |metadata: io::Result<Metadata>| metadata.ok().map(|it| (it.dev(), it.ino()));
-        if identity(self.path.metadata()) == identity(self.file.metadata()) {
+        if let (Ok(named), Ok(open)) = (self.path.metadata(), self.file.metadata())
+            && is_same_file(&named, &open)
+        {
             return Ok(());
         }
         match RotatedFile::open(&self.path) {

@@ -19,7 +19,7 @@ use super::steps::{BATCH_BYTES_MAX, BATCH_STEPS_MAX, Obstacle, StepSender};
 use super::{Failure, named_keys, run_interruptible};
 use crate::Exit;
 use crate::arguments::client::TransferArgs;
-use crate::backup::crypt::KeyArgs;
+use crate::backup::key_args::KeyArgs;
 use crate::input::confirmation;
 use crate::output::progress::Progress;
 use crate::output::{complain, shell_word};

@@ -1,0 +1,453 @@
+//! The loop of `raftkv backup --follow`: asks a node for the next entries, stores them, and begins a base when one is due.
+//!
+//! | event | effect |
+//! |---|---|
+//! | a page arrives | it is durable before the next poll. An empty page is stored once a second |
+//! | no node has the next entry, the last one differs, or another cluster answers | a new chain begins with a new base |
+//! | the last base, later changes or the directory are lost | the same, as soon as the directory exists |
+//! | the interval is over, or the changes have outgrown the last base | a thread writes a base, and the changes go on |
+//! | a regular base is complete, and the changes have reached it | outdated files are removed |
+//! | a base fails | the changes go on; the next attempt follows after a growing pause |
+//! | the first poll is refused for its login, its rights or the version of the nodes | the service ends |
+//! | a later login fails | the service reads its secret again, and ends if the next login fails too |
+//! | any other failure | the log says why; the next attempt follows after a second |
+//! | the caller cancels the service | a half-written base is removed, and the service ends without an error |
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftkv_api::{ErrorCode, LogPage, LogPoll};
+use raftkv_base::{EntryId, LogIndex};
+use raftkv_client::LogFollower;
+
+use super::base::{BaseJob, OpenBase, StoredBase};
+use super::catalog::{BackupPart, Catalog, PartKind, PartNamer};
+use super::changes::FileStart;
+use super::continuity::check_since_last_base;
+use super::journal::ChangesJournal;
+use crate::directory::{DirectoryState, LockedDirectory};
+use crate::download::Download;
+use crate::encryption::{Encryption, Keyring};
+use crate::error::{BackupError, ReadError};
+use crate::host::{Cancellation, ServiceHost, ServiceSetup};
+use crate::inventory::{CHECK_INTERVAL, Inventory};
+use crate::names;
+use crate::new_file::remove_abandoned;
+use crate::relogin::Relogin;
+
+/// Fewer changes than this cause no extra base, because a restore applies them within seconds.
+pub const CHANGES_BYTES_MIN: u64 = 256 * 1024 * 1024;
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
+/// The interval of the pages that prove that an idle cluster has not changed.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a failed base doubles up to this time.
+const BASE_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The log repeats a lasting failure after this time.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// When bases are taken and removed.
+pub struct BaseSchedule {
+    pub every: Duration,
+    /// `None` keeps all files.
+    pub keep: Option<usize>,
+    pub changes_bytes_min: u64,
+}
+
+/// Why the service has ended before its cancellation.
+#[derive(Debug, thiserror::Error)]
+pub enum FollowError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Resume(#[from] ResumeError),
+    #[error("the nodes run an older version of raftkv, which gives no changes; upgrade the cluster")]
+    Unsupported,
+    /// The cluster has refused the login or the rights of the first poll.
+    #[error(transparent)]
+    Denied(BackupError),
+    /// The cluster has refused a later login twice. The log already has this error.
+    #[error(transparent)]
+    LoginLost(BackupError),
+}
+
+/// Why the service can't continue the files of an earlier run.
+#[derive(Debug, thiserror::Error)]
+pub enum ResumeError {
+    #[error(transparent)]
+    Unreadable(ReadError),
+    #[error("its files are not encrypted")]
+    NotEncrypted,
+}
+
+/// Runs the service until its cancellation.
+pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowError> {
+    let ServiceSetup { client, credentials, encryption, cancellation, directory, host } = setup;
+    let mut inventory = Inventory::default();
+    let (chain, encryption) = resume(directory.path(), encryption, &schedule, &mut inventory)?;
+    let service = FollowService {
+        log: LogFollower::new(client),
+        encryption: Arc::new(encryption),
+        cancellation,
+        directory,
+        inventory,
+        checked_at: Instant::now(),
+        relogin: Relogin::new(credentials),
+        schedule,
+        host,
+        chain,
+        job: None,
+        node_clock: None,
+        lag: (Duration::ZERO, Instant::now()),
+        base_failures: BaseFailures::default(),
+    };
+    service.run()
+}
+
+/// Finds the end of the chain that an earlier run has left.
+fn resume(
+    directory: &Path,
+    encryption: Encryption,
+    schedule: &BaseSchedule,
+    inventory: &mut Inventory,
+) -> Result<(Option<Chain>, Encryption), FollowError> {
+    if let Err(error) = remove_abandoned(directory, |name| BackupPart::parse(name.into()).is_some()) {
+        log::warn!("a half-written base of an earlier run can't be removed: {error}");
+    }
+    let catalog = Catalog::read(directory)?;
+    catalog.parts.iter().for_each(|part| inventory.accept(&part.path));
+    let has_key = !matches!(encryption, Encryption::None);
+    let mut keyring = Keyring::of(encryption);
+    let resumed = ChangesJournal::resume(directory, &catalog, &mut keyring).map_err(ResumeError::Unreadable)?;
+    let is_encrypted = match &resumed {
+        Some(resumed) => Some(resumed.is_encrypted),
+        None => OpenBase::is_newest_encrypted(&catalog, &mut keyring).map_err(ResumeError::Unreadable)?,
+    };
+    if has_key && is_encrypted == Some(false) {
+        return Err(ResumeError::NotEncrypted.into());
+    }
+    let mut chain = resumed.map(|resumed| Chain::new(resumed.journal, &catalog, schedule));
+    if let (Some(chain), Some(parts)) = (&mut chain, catalog.chains().next_back())
+        && let Err(why) = check_since_last_base(parts, &mut keyring)
+    {
+        log::warn!("{why}; a new base begins");
+        chain.base_bytes = None;
+    }
+    Ok((chain, keyring.into_encryption()?))
+}
+
+/// The chain to which the service appends.
+struct Chain {
+    journal: ChangesJournal,
+    /// The size of the last base. `None`: no base is complete, so nothing can be restored yet.
+    base_bytes: Option<u64>,
+    /// The index of the last base. The latest moment needs no earlier file.
+    base_index: LogIndex,
+    /// A file that the latest moment needs is lost, so further changes are of no use.
+    is_broken: bool,
+    /// The age of its oldest file when the service began. Without a base, nothing since then can be restored.
+    age: Duration,
+    regular_due: Instant,
+    /// A regular base has made older files outdated.
+    is_removal_due: bool,
+    /// When the last page was stored.
+    stored_at: Option<Instant>,
+}
+
+impl Chain {
+    fn new(journal: ChangesJournal, catalog: &Catalog, schedule: &BaseSchedule) -> Chain {
+        let PartNamer { series, chain, .. } = &journal.namer;
+        let last_base = catalog.parts.iter().rfind(|part| part.chain == *chain && part.is_base());
+        let regular_due = Instant::now() + catalog.time_to_base(series, schedule.every);
+        let age = catalog
+            .parts
+            .iter()
+            .filter(|part| part.chain == *chain)
+            .filter_map(BackupPart::age)
+            .max()
+            .unwrap_or_default();
+        Chain {
+            base_bytes: last_base.map(BackupPart::bytes),
+            base_index: last_base.map_or(LogIndex::ZERO, |base| base.index),
+            is_broken: false,
+            age,
+            journal,
+            regular_due,
+            is_removal_due: false,
+            stored_at: None,
+        }
+    }
+
+    fn needs(&self, part: &BackupPart) -> bool {
+        part.chain == self.journal.namer.chain && part.index >= self.base_index
+    }
+
+    /// Why `page` does not continue this chain.
+    fn gap_before(&self, page: &LogPage) -> Option<&'static str> {
+        if self.journal.cluster() != page.cluster {
+            Some("another cluster answers")
+        } else if page.is_gone {
+            Some("no node has the next entry")
+        } else if self.journal.is_contradicted_by(page) {
+            Some("the nodes have gone back to an earlier state")
+        } else {
+            self.is_broken.then_some("files of the backup are lost")
+        }
+    }
+
+    fn due_base(&self, schedule: &BaseSchedule) -> Option<PartKind> {
+        let is_outgrown = |bytes: u64| self.journal.bytes_since_base > bytes.max(schedule.changes_bytes_min);
+        if Instant::now() >= self.regular_due {
+            Some(PartKind::RegularBase)
+        } else {
+            self.base_bytes.is_none_or(is_outgrown).then_some(PartKind::ExtraBase)
+        }
+    }
+}
+
+/// The attempts since the last complete base.
+#[derive(Default)]
+struct BaseFailures {
+    pause: Duration,
+    retry_at: Option<Instant>,
+    /// The node that has failed last. Its memory may be damaged.
+    address: Option<String>,
+}
+
+impl BaseFailures {
+    fn record(&mut self, failure: BackupError, host: &dyn ServiceHost) {
+        if matches!(failure, BackupError::Interrupted) {
+            return;
+        }
+        self.pause = (2 * self.pause).clamp(RETRY_PAUSE, BASE_PAUSE_MAX);
+        self.retry_at = Some(Instant::now() + self.pause);
+        log::error!("no base: {}; another attempt follows in {} s", host.explain(&failure), self.pause.as_secs());
+        if let BackupError::Node { address, .. } = failure {
+            self.address = Some(address);
+        }
+    }
+}
+
+struct FollowService {
+    log: LogFollower,
+    encryption: Arc<Encryption>,
+    cancellation: Cancellation,
+    directory: LockedDirectory,
+    inventory: Inventory,
+    /// When the service has last checked all files.
+    checked_at: Instant,
+    relogin: Relogin,
+    schedule: BaseSchedule,
+    host: Box<dyn ServiceHost>,
+    chain: Option<Chain>,
+    job: Option<BaseJob>,
+    /// The date in the last page, and when it arrived. Bases get their dates from the cluster, like the entries.
+    node_clock: Option<(u64, Instant)>,
+    /// The lag of the backup, and when it was measured. The time since then adds to the lag.
+    lag: (Duration, Instant),
+    base_failures: BaseFailures,
+}
+
+impl FollowService {
+    fn run(mut self) -> Result<(), FollowError> {
+        if let Some(chain) = &self.chain {
+            log::info!("the changes go on after entry {}", chain.journal.last().index);
+            let now_ms = raftkv_clock::unix_ms(std::time::SystemTime::now());
+            self.lag.0 = Duration::from_millis(now_ms.saturating_sub(chain.journal.checked_ms.unwrap_or(now_ms)));
+            if chain.base_bytes.is_none() {
+                self.lag.0 = self.lag.0.max(chain.age);
+            }
+        }
+        let mut reported: Option<Instant> = None;
+        let mut result = Ok(());
+        while !self.cancellation.is_set() {
+            let next_turn = match self.turn() {
+                Ok(next_turn) => {
+                    self.relogin.on_success();
+                    if reported.take().is_some() {
+                        log::info!("the changes are stored again");
+                    }
+                    next_turn
+                }
+                Err(BackupError::Interrupted) => break,
+                Err(failure) if self.node_clock.is_none() && failure.is_unsupported() => {
+                    return Err(FollowError::Unsupported);
+                }
+                Err(failure) if self.node_clock.is_none() && lacks_access(&failure) => {
+                    return Err(FollowError::Denied(failure));
+                }
+                Err(failure) if failure.is_login_refusal() => {
+                    if !self.relogin.prepare_retry(&failure, self.log.client(), &self.cancellation, &*self.host) {
+                        result = Err(FollowError::LoginLost(failure));
+                        break;
+                    }
+                    reported = None;
+                    continue;
+                }
+                Err(failure) => {
+                    if reported.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
+                        log::error!("no changes are stored: {}; the attempts go on", self.explain(&failure));
+                        reported = Some(Instant::now());
+                    }
+                    Instant::now() + RETRY_PAUSE
+                }
+            };
+            self.cancellation.sleep_until(next_turn);
+        }
+        self.finish_base();
+        log::info!("stopped");
+        result
+    }
+
+    fn explain(&self, failure: &BackupError) -> String {
+        if failure.is_unsupported() { FollowError::Unsupported.to_string() } else { self.host.explain(failure) }
+    }
+
+    /// Fails while the directory is lost.
+    fn check_files(&mut self) -> Result<(), BackupError> {
+        let is_replaced = self.directory.check()? == DirectoryState::Replaced;
+        if is_replaced || self.checked_at.elapsed() >= CHECK_INTERVAL {
+            let mut lost = self.inventory.take_lost().into_iter().filter_map(BackupPart::parse);
+            self.checked_at = Instant::now();
+            if let Some(chain) = &mut self.chain {
+                chain.is_broken |= is_replaced || lost.any(|part| chain.needs(&part));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the time of the next turn.
+    fn turn(&mut self) -> Result<Instant, BackupError> {
+        if self.job.as_ref().is_some_and(BaseJob::is_finished) {
+            self.finish_base();
+        }
+        // The polls go on without a directory, so that the nodes show a running service whose lag grows.
+        let checked = self.check_files();
+        let asked_at = Instant::now();
+        let journal = self.chain.as_ref().map(|chain| &chain.journal);
+        let (cluster, after) =
+            (journal.map(ChangesJournal::cluster), journal.map_or(EntryId::default(), ChangesJournal::last));
+        let page = self.log.poll(cluster, LogPoll { after, lag: self.lag.0 + self.lag.1.elapsed() })?;
+        self.node_clock = Some((page.date_ms, Instant::now()));
+        checked?;
+        if self.chain.as_ref().is_none_or(|chain| chain.gap_before(&page).is_some()) {
+            self.begin_chain(&page)?;
+            return Ok(Instant::now());
+        }
+        let is_complete = self.store(page, asked_at)?;
+        self.remove_outdated();
+        if let Err(failure) = self.begin_due_base() {
+            self.base_failures.record(failure, &*self.host);
+        }
+        Ok(if is_complete { asked_at + POLL_INTERVAL } else { asked_at })
+    }
+
+    /// Returns whether the page is complete.
+    fn store(&mut self, page: LogPage, asked_at: Instant) -> Result<bool, BackupError> {
+        let chain = self.chain.as_mut().expect("the page continues a chain");
+        let is_complete = chain.journal.is_completed_by(&page);
+        if !page.entries.is_empty() || chain.stored_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) {
+            chain.journal.store(page, &self.encryption, &mut self.inventory)?;
+            chain.stored_at = Some(asked_at);
+        }
+        if is_complete && chain.base_bytes.is_some() {
+            self.lag = (Duration::ZERO, asked_at);
+        }
+        Ok(is_complete)
+    }
+
+    /// `page` does not continue the present chain, if there is one.
+    fn begin_chain(&mut self, page: &LogPage) -> Result<(), BackupError> {
+        self.finish_base();
+        let catalog = Catalog::read(self.directory.path())?;
+        let download = self.begin_image()?;
+        let mut namer = PartNamer::of_new_chain(self.directory.path(), &catalog, names::series(&download));
+        if let Some(earlier) = &self.chain {
+            namer.skip(&earlier.journal.namer);
+            let why = earlier.gap_before(page).expect("the page does not continue the chain");
+            log::warn!("a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
+        }
+        let start = FileStart { cluster: download.cluster, after: download.last, date_ms: 0, checksum: None };
+        let chain = Chain::new(ChangesJournal::new(namer, start), &catalog, &self.schedule);
+        let kind = chain.due_base(&self.schedule).expect("a new chain has no base");
+        self.chain = Some(chain);
+        self.start_job(download, kind)
+    }
+
+    fn begin_due_base(&mut self) -> Result<(), BackupError> {
+        let may_begin = self.job.is_none() && self.base_failures.retry_at.is_none_or(|at| Instant::now() >= at);
+        let Some(chain) = self.chain.as_ref().filter(|_| may_begin) else { return Ok(()) };
+        let Some(kind) = chain.due_base(&self.schedule) else { return Ok(()) };
+        let (cluster, last) = (chain.journal.cluster(), chain.journal.last());
+        let download = self.begin_image()?;
+        if download.cluster != cluster || download.last.index < last.index {
+            let why = "its state does not belong to the stored changes".to_string();
+            return Err(BackupError::Node { address: download.address().to_string(), why });
+        }
+        self.start_job(download, kind)
+    }
+
+    /// Prefers the node that gives the pages, because the changes wait until a node answers.
+    fn begin_image(&mut self) -> Result<Download, BackupError> {
+        let (date_ms, since) = self.node_clock.expect("a page comes before each base");
+        let source = self.log.address().map(str::to_string);
+        let client = self.log.client();
+        let avoided: Vec<String> = match &self.base_failures.address {
+            Some(failed) => vec![failed.clone()],
+            None => client.addresses().iter().filter(|address| Some(*address) != source.as_ref()).cloned().collect(),
+        };
+        Download::begin_whole(client, &avoided, || date_ms.saturating_add(since.elapsed().as_millis() as u64))
+    }
+
+    fn start_job(&mut self, download: Download, kind: PartKind) -> Result<(), BackupError> {
+        let chain = self.chain.as_mut().expect("a base belongs to a chain");
+        let path = chain.journal.on_base_begun(kind, download.index());
+        self.job = Some(BaseJob::start(download, path, kind, Arc::clone(&self.encryption), self.cancellation.clone())?);
+        Ok(())
+    }
+
+    /// Waits for the base that is being written, if there is one.
+    fn finish_base(&mut self) {
+        let (Some(job), Some(chain)) = (self.job.take(), &mut self.chain) else { return };
+        let kind = job.kind;
+        let StoredBase { backup, path, fingerprint, is_confirmed } = match job.finish() {
+            Ok(stored) => stored,
+            Err(failure) => return self.base_failures.record(failure, &*self.host),
+        };
+        log::info!("{backup}");
+        self.host.on_stored(&backup);
+        self.base_failures = BaseFailures::default();
+        self.inventory.insert(&path, fingerprint);
+        chain.base_bytes = Some(backup.bytes);
+        chain.base_index = backup.index;
+        chain.journal.bytes_since_base = 0;
+        if kind == PartKind::RegularBase {
+            chain.regular_due = Instant::now() + self.schedule.every;
+            chain.is_removal_due = is_confirmed;
+        }
+    }
+
+    fn remove_outdated(&mut self) {
+        let chain = self.chain.as_mut().filter(|chain| chain.is_removal_due && chain.journal.has_passed_bases());
+        let (Some(chain), Some(keep)) = (chain, self.schedule.keep) else { return };
+        chain.is_removal_due = false;
+        let catalog = match Catalog::read(self.directory.path()) {
+            Ok(catalog) => catalog,
+            Err(error) => return log::warn!("old files stay: {error}"),
+        };
+        for part in catalog.outdated(&chain.journal.namer.series, keep) {
+            match self.inventory.remove_file(&part.path) {
+                Ok(()) => log::info!("removed the old file {}", part.name()),
+                Err(error) => log::warn!("the old file {} can't be removed: {error}", part.name()),
+            }
+        }
+    }
+}
+
+/// Whether the service lacks a login or a right. Only the operator can change that.
+fn lacks_access(failure: &BackupError) -> bool {
+    let BackupError::NoImage(error) = failure else { return false };
+    error.is_login_refusal() || error.is(ErrorCode::PermissionDenied)
+}

@@ -1,0 +1,44 @@
+//! Continuous backups: `raftkv backup --follow` keeps a base and every later change, so that any moment can be restored.
+//!
+//! A *base* is an image of the whole state. The *changes* are the committed entries of the log. A restore loads a base, and
+//! applies the entries with the code of a node. A *chain* holds the bases and changes of one unbroken log. The service begins a
+//! new chain after it has missed entries, so a *gap* lies between two chains.
+//!
+//! ```text
+//! chain 1:  base       base            base        chain 2:  base
+//!           | changes  | changes | ... | changes     gap     | changes
+//! ```
+//!
+//! The changes go on across each base, so an earlier base replaces a damaged one. A new file of changes begins exactly at each
+//! base, so damaged changes lose only the moments before the next base.
+//!
+//! | file | content |
+//! |---|---|
+//! | `catalog` | the names of the files, and which of them are outdated |
+//! | `changes` | the format of a file of changes |
+//! | `base` | writes a base on a thread, and opens one |
+//! | `journal` | appends to the changes of a chain, and finds their end after a restart |
+//! | `continuity` | reads how far the files of a chain reach |
+//! | `follow` | the loop of the service |
+//! | `replay` | applies changes to a base |
+//! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
+//! | `lost_access` | the changes of users that an earlier moment lacks |
+//! | `verification` | `raftkv verify`: the spans, the gaps and the damage |
+
+mod base;
+mod catalog;
+mod changes;
+mod continuity;
+mod follow;
+mod journal;
+mod lost_access;
+mod replay;
+mod search;
+mod verification;
+
+pub use changes::ChangesError;
+pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, follow};
+pub use lost_access::LostAccess;
+pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
+pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};
+pub use verification::{GapCause, RestorableSpan, Verification, verify};

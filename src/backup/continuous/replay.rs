@@ -1,0 +1,332 @@
+//! Applies the changes of a chain to one of its bases, with the code of a node. Changes nothing on disk.
+//!
+//! The replay compares its state with each checkpoint. It reads a file up to its first fault, and goes on if the next file begins
+//! early enough.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use raftkv_api::CommandKind;
+use raftkv_api::protobuf::{LoggedCommand, read_envelope};
+use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex, Members, Revision};
+use raftkv_disk::{ImageHead, SnapshotAbout};
+use raftkv_kv::Store;
+use raftkv_kv::apply::{Results, apply};
+
+use super::base::OpenBase;
+use super::catalog::BackupPart;
+use super::changes::{ChangesError, ChangesReader, StoredPage};
+use crate::encryption::Keyring;
+use crate::error::ReadError;
+use crate::host::{ProgressReporter, ReadObserver};
+use crate::image::ImageSource;
+
+/// A moment that a backup can restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestorePoint {
+    pub revision: Revision,
+    /// Unix time, in milliseconds.
+    pub date_ms: u64,
+}
+
+impl RestorePoint {
+    pub(crate) fn of_base(base: &OpenBase) -> RestorePoint {
+        RestorePoint { revision: base.image.about().revision, date_ms: base.image.head().taken_ms }
+    }
+}
+
+/// The position of a replayed state in the log of its cluster.
+#[derive(Clone, Debug)]
+pub struct ReplayPosition {
+    pub point: RestorePoint,
+    pub cluster_name: String,
+    /// The highest revision that the search has met at a later moment, also of a newer cluster. Clients may have seen it.
+    pub highest_revision: Revision,
+    /// The last entry that the state includes, perhaps only in part.
+    last: EntryId,
+    level: u32,
+    cluster_time_ms: u64,
+    members: (LogIndex, Arc<Members>),
+}
+
+impl ReplayPosition {
+    pub fn cluster(&self) -> ClusterId {
+        self.members.1.cluster
+    }
+
+    /// The backup that a node would have given at this position, where it had `store`.
+    pub(crate) fn image_of(&self, store: &Store) -> ImageSource {
+        let state = store.freeze_for_backup();
+        let about = SnapshotAbout::of(&state, self.last, self.level, self.cluster_time_ms, self.members.clone());
+        let head = ImageHead { taken_ms: self.point.date_ms, cluster_name: self.cluster_name.clone() };
+        ImageSource::new(&head, about, state)
+    }
+}
+
+/// Where a replay stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecoveryTarget {
+    /// Right after the write that has made this revision.
+    Revision(Revision),
+    /// Before the first entry with a later date.
+    Date(u64),
+    /// Before the file that begins with the base at this index.
+    Base(LogIndex),
+    End,
+}
+
+/// How a replay has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplayOutcome {
+    Reached,
+    /// The sound changes end before the target. The state is right.
+    Short,
+    /// The state differs from that of the cluster. It was right at this point.
+    Diverged(RestorePoint),
+}
+
+pub struct ChainReplay<'a> {
+    observer: &'a dyn ReadObserver,
+    pub store: Store,
+    pub position: ReplayPosition,
+    /// The files of changes that are still to be read.
+    files: VecDeque<BackupPart>,
+    /// The last point at which the state was compared.
+    checked: RestorePoint,
+    /// False after an entry was applied command by command. The history may then label its changes in other groups.
+    is_digest_exact: bool,
+    /// Whether the base is encrypted. Anybody could have written a plain file beside it.
+    is_encrypted: bool,
+    /// Damage hides later changes of the chain.
+    has_lost_end: bool,
+    /// The faults that were met, each with the name of its file.
+    pub damage: Vec<ChangesError>,
+    /// The last file of the chain ends within a write.
+    pub unfinished: Option<ChangesError>,
+}
+
+impl<'a> ChainReplay<'a> {
+    /// Loads `base`, which belongs to `chain`.
+    pub fn begin(
+        mut base: OpenBase,
+        chain: &[BackupPart],
+        observer: &'a dyn ReadObserver,
+    ) -> Result<ChainReplay<'a>, ReadError> {
+        let (mut progress, bytes) = (observer.begin_task("load the base"), base.part.bytes());
+        let loaded = base.image.load(|done| {
+            progress(done, bytes);
+            if observer.is_interrupted() { Err(io::Error::other("interrupted")) } else { Ok(()) }
+        });
+        let store = loaded.map_err(|error| ReadError::in_file(&base.part.name(), error))?;
+        let SnapshotAbout { last, level, cluster_time_ms, members, .. } = base.image.about().clone();
+        let (point, cluster_name) = (RestorePoint::of_base(&base), base.image.head().cluster_name.clone());
+        let position = ReplayPosition {
+            point,
+            cluster_name,
+            highest_revision: Revision::ZERO,
+            last,
+            level,
+            cluster_time_ms,
+            members,
+        };
+        let files = chain.iter().filter(|part| !part.is_base() && part.index >= last.index).cloned().collect();
+        Ok(ChainReplay {
+            observer,
+            store,
+            position,
+            files,
+            checked: point,
+            is_digest_exact: true,
+            is_encrypted: base.is_encrypted,
+            has_lost_end: false,
+            damage: Vec::new(),
+            unfinished: None,
+        })
+    }
+
+    /// Applies the changes up to `target`. Only a replay to [`RecoveryTarget::Base`] can be continued.
+    pub fn run(&mut self, target: RecoveryTarget, keyring: &mut Keyring) -> Result<ReplayOutcome, ReadError> {
+        let mut progress = self.observer.begin_task("apply the changes");
+        while !self.has_reached(target) {
+            let Some(part) = self.files.pop_front() else { return Ok(self.stop_at_end(target)) };
+            let read = self.read_file(&part, target, keyring, &mut progress);
+            if self.observer.is_interrupted() {
+                return Err(ReadError::Interrupted);
+            }
+            self.has_lost_end = read.as_ref().is_err_and(|error| !matches!(error, ChangesError::Torn { .. }));
+            let torn = match read {
+                Ok(Some(stop)) => return Ok(stop),
+                Ok(None) => None,
+                Err(error @ ChangesError::Torn { .. }) => Some(error),
+                Err(error) => {
+                    self.damage.push(error);
+                    None
+                }
+            };
+            self.check_next_file(&part, torn);
+        }
+        Ok(ReplayOutcome::Reached)
+    }
+
+    /// Drops the remaining files if entries are missing before them. `torn` says that the file `done` has ended within a write.
+    fn check_next_file(&mut self, done: &BackupPart, torn: Option<ChangesError>) {
+        let Some(next) = self.files.front() else {
+            self.unfinished = torn;
+            return;
+        };
+        let last = self.position.last.index;
+        if next.index > last {
+            let missing = format!("the entries {} to {} are missing after it", last.next(), next.index);
+            let is_explained = self.damage.last().is_some_and(|error| error.to_string().starts_with(&done.name()));
+            if !is_explained {
+                let place = torn.map_or_else(|| done.name(), |torn| torn.to_string());
+                self.damage.push(ChangesError::Damaged { place, what: missing });
+            }
+            self.files.clear();
+            self.has_lost_end = true;
+        }
+    }
+
+    fn has_reached(&self, target: RecoveryTarget) -> bool {
+        match target {
+            RecoveryTarget::Revision(revision) => self.position.point.revision >= revision,
+            RecoveryTarget::Base(index) => {
+                self.position.last.index >= index && self.files.front().is_none_or(|next| next.index >= index)
+            }
+            RecoveryTarget::Date(_) | RecoveryTarget::End => false,
+        }
+    }
+
+    fn stop_at_end(&mut self, target: RecoveryTarget) -> ReplayOutcome {
+        match target {
+            RecoveryTarget::Date(date_ms) if date_ms <= self.position.point.date_ms => self.stop_at_date(date_ms),
+            RecoveryTarget::End if !self.has_lost_end => ReplayOutcome::Reached,
+            _ => ReplayOutcome::Short,
+        }
+    }
+
+    fn stop_at_date(&mut self, date_ms: u64) -> ReplayOutcome {
+        self.position.point.date_ms = date_ms;
+        ReplayOutcome::Reached
+    }
+
+    /// `None`: the file has ended.
+    fn read_file(
+        &mut self,
+        part: &BackupPart,
+        target: RecoveryTarget,
+        keyring: &mut Keyring,
+        progress: &mut ProgressReporter,
+    ) -> Result<Option<ReplayOutcome>, ChangesError> {
+        let mut reader = ChangesReader::open(&part.path, keyring)?;
+        let (start, last, bytes) = (reader.start, self.position.last, part.bytes());
+        let fault = |what: &str| Err(ChangesError::Damaged { place: part.name(), what: what.to_string() });
+        if start.cluster != self.position.cluster() || start.after.index != part.index {
+            return fault("it belongs to another place than its name says");
+        }
+        if self.is_encrypted && !reader.is_encrypted() {
+            return fault("it is not encrypted, unlike its base");
+        }
+        if start.after.index > last.index {
+            return Err(ChangesError::EntriesMissing {
+                name: part.name(),
+                first: last.index.next(),
+                last: start.after.index,
+            });
+        }
+        while let Some(page) = reader.next()?.filter(|_| !self.observer.is_interrupted()) {
+            match self.apply_page(&page, reader.last, target) {
+                Ok(None) => progress(reader.bytes_read(), bytes),
+                Ok(Some(ReplayOutcome::Diverged(checked))) => {
+                    let what = format!("the state differs from that of the cluster after entry {}", reader.last.index);
+                    self.damage.push(ChangesError::Damaged { place: part.name(), what });
+                    return Ok(Some(ReplayOutcome::Diverged(checked)));
+                }
+                Ok(stop) => return Ok(stop),
+                Err(why) => return fault(&why),
+            }
+        }
+        Ok(None)
+    }
+
+    /// `end` is the last entry of the page or before it. `None`: the replay goes on.
+    fn apply_page(
+        &mut self,
+        page: &StoredPage,
+        end: EntryId,
+        target: RecoveryTarget,
+    ) -> Result<Option<ReplayOutcome>, String> {
+        // After a failed write, the next file may repeat entries.
+        let known = self.position.last.index;
+        for entry in page.entries.iter().filter(|entry| entry.index > known) {
+            if let Some(stop) = self.apply_entry(entry, page.date_ms, target)? {
+                return Ok(Some(stop));
+            }
+        }
+        let Some(checkpoint) = page.checkpoint.filter(|_| end.index == self.position.last.index) else {
+            return Ok(None);
+        };
+        let view = self.store.view();
+        if checkpoint.revision != view.revision() || (self.is_digest_exact && checkpoint.digest != view.digest()) {
+            return Ok(Some(ReplayOutcome::Diverged(self.checked)));
+        }
+        self.position.point.date_ms = self.position.point.date_ms.max(page.date_ms);
+        self.checked = self.position.point;
+        Ok(None)
+    }
+
+    /// An entry without a date counts as written at `fetched_ms`, when the service got it.
+    fn apply_entry(
+        &mut self,
+        entry: &Entry,
+        fetched_ms: u64,
+        target: RecoveryTarget,
+    ) -> Result<Option<ReplayOutcome>, String> {
+        let position = &mut self.position;
+        if entry.kind != EntryKind::Commands {
+            let applied = apply(&mut self.store, entry, Results::Unwanted).map_err(|error| error.to_string())?;
+            position.level = applied.level.unwrap_or(0).max(position.level);
+            if let Some(members) = applied.members {
+                position.members = (entry.index, members);
+            }
+            position.last = entry.id();
+            return Ok(None);
+        }
+        let envelope = read_envelope(&entry.data);
+        let envelope = envelope.map_err(|why| format!("entry {} can't be applied: {why}", entry.index))?;
+        let date_ms = if envelope.date_ms == 0 { fetched_ms } else { envelope.date_ms };
+        position.cluster_time_ms = match target {
+            RecoveryTarget::Date(wanted_ms) if date_ms > wanted_ms => return Ok(Some(self.stop_at_date(wanted_ms))),
+            _ => position.cluster_time_ms.max(envelope.cluster_time_ms),
+        };
+        match target {
+            RecoveryTarget::Revision(last)
+                if last.0 - position.point.revision.0 < revisions_max(&envelope.commands) =>
+            {
+                self.is_digest_exact = false;
+                self.store.on_time(envelope.cluster_time_ms);
+                self.store.on_date(envelope.date_ms);
+                self.store.apply_until(envelope.commands, last);
+            }
+            _ => drop(apply(&mut self.store, entry, Results::Unwanted).map_err(|error| error.to_string())?),
+        }
+        position.last = entry.id();
+        position.point =
+            RestorePoint { revision: self.store.view().revision(), date_ms: position.point.date_ms.max(date_ms) };
+        if target == RecoveryTarget::Revision(position.point.revision) {
+            position.point.date_ms = date_ms;
+            return Ok(Some(ReplayOutcome::Reached));
+        }
+        Ok(None)
+    }
+}
+
+/// Each operation of a list makes a revision, and any other command makes at most one.
+fn revisions_max(commands: &[LoggedCommand<'_>]) -> u64 {
+    let revisions = |command: &LoggedCommand<'_>| match command {
+        LoggedCommand::Other(command) if command.kind == CommandKind::List => command.operations.len() as u64,
+        _ => 1,
+    };
+    commands.iter().map(revisions).sum()
+}

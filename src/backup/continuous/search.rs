@@ -1,0 +1,325 @@
+//! Finds the base for a moment, and builds the state of that moment. Changes nothing on disk.
+//!
+//! The search takes the newest chain that has the moment. In it, the replay begins with the last sound base before the moment.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use raftkv_base::{ClusterId, Revision};
+use raftkv_kv::Store;
+
+use super::base::OpenBase;
+use super::catalog::{BackupPart, Catalog, without_base};
+use super::changes::ChangesReader;
+use super::continuity::last_date_ms;
+use super::lost_access::{AccessSummary, LostAccess};
+use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, ReplayPosition, RestorePoint};
+use crate::encryption::Keyring;
+use crate::error::ReadError;
+use crate::host::ReadObserver;
+
+/// The parts of the state that the caller needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SearchPurpose {
+    Keys,
+    /// The keys and the users. Users change without a revision, so only a date identifies the end of a span.
+    Restore,
+}
+
+/// A finding that the user should know before trusting the state.
+#[derive(Debug)]
+pub enum SearchWarning {
+    /// The search has skipped a file, or a part of it.
+    Skipped(ReadError),
+    /// Damage hides the latest changes, so the search can't compare the users.
+    LatestAccessUnknown,
+    /// The state belongs to this cluster, and the directory also has a newer one.
+    FromEarlierCluster(ClusterId),
+    /// The latest state belongs to the cluster `series`, but earlier clusters in the directory had data.
+    FromNewerCluster {
+        series: String,
+        earlier: Vec<EarlierCluster>,
+    },
+    LostAccess(LostAccess),
+}
+
+#[derive(Debug)]
+pub struct EarlierCluster {
+    /// The name of the cluster, and the first digits of its id.
+    pub series: String,
+    /// The date of its last restore point, if that can be read.
+    pub last_date_ms: Option<u64>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SearchError {
+    #[error(transparent)]
+    Unreadable(#[from] ReadError),
+    #[error("the backup does not have this moment")]
+    NotFound(NearestPoints),
+}
+
+/// The restore points around a target that the backup does not have.
+#[derive(Clone, Copy, Debug)]
+pub struct NearestPoints {
+    pub before: Option<RestorePoint>,
+    pub after: Option<RestorePoint>,
+    pub fallback: Fallback,
+}
+
+/// The target with which another search reaches [`NearestPoints::before`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fallback {
+    ByRevision,
+    ByDate,
+    Latest,
+    /// The directory has several clusters, so the user must choose one first.
+    Ambiguous,
+}
+
+/// Builds the state of the continuous backup in `directory` at `target`, with its history and its sessions. Damage that hides
+/// the latest state is an error for [`RecoveryTarget::End`].
+pub fn state_at(
+    directory: &Path,
+    target: RecoveryTarget,
+    purpose: SearchPurpose,
+    keyring: Keyring,
+    observer: &dyn ReadObserver,
+    on_warning: &dyn Fn(SearchWarning),
+) -> Result<(Store, ReplayPosition), SearchError> {
+    let catalog = Catalog::read_backup(directory)?;
+    let mut search = PointSearch {
+        target,
+        purpose,
+        keyring,
+        observer,
+        on_warning,
+        faults: Vec::new(),
+        before: None,
+        later: Vec::new(),
+        latest_access: BTreeMap::new(),
+        highest_revision: Revision::ZERO,
+    };
+    let mut has_lost_end = false;
+    for chain in catalog.chains().rev() {
+        if target == RecoveryTarget::End && !chain.iter().any(BackupPart::is_base) {
+            on_warning(SearchWarning::Skipped(without_base(chain)));
+        }
+        if target != RecoveryTarget::End && purpose == SearchPurpose::Restore {
+            search.record_latest_access(chain)?;
+        }
+        match search.search_chain(chain)? {
+            ChainMatch::Reached(replay) if has_lost_end => {
+                search.before = Some(replay.position.point);
+                break;
+            }
+            ChainMatch::Reached(mut replay) => {
+                search.warn(&catalog, &chain[0].series, &replay);
+                replay.position.highest_revision = search.highest_revision;
+                return Ok((replay.store, replay.position));
+            }
+            ChainMatch::EndsEarlier if target == RecoveryTarget::End => break,
+            // After the data directories were put back, an older chain has later revisions.
+            ChainMatch::EndsEarlier => {}
+            ChainMatch::BeginsLater => {
+                has_lost_end |= target == RecoveryTarget::End && chain.iter().any(BackupPart::is_base)
+            }
+        }
+    }
+    Err(search.into_error(&catalog))
+}
+
+/// The relation of a chain to the target.
+enum ChainMatch<'a> {
+    Reached(Box<ChainReplay<'a>>),
+    EndsEarlier,
+    /// The chain begins after the target, or has no intact base.
+    BeginsLater,
+}
+
+struct PointSearch<'a> {
+    observer: &'a dyn ReadObserver,
+    on_warning: &'a dyn Fn(SearchWarning),
+    target: RecoveryTarget,
+    purpose: SearchPurpose,
+    keyring: Keyring,
+    faults: Vec<ReadError>,
+    /// The nearest moment before the target.
+    before: Option<RestorePoint>,
+    /// The bases after the target, the nearest last.
+    later: Vec<BackupPart>,
+    /// The users at the last sound moment of each series.
+    latest_access: BTreeMap<String, AccessSummary>,
+    /// See [`ReplayPosition::highest_revision`].
+    highest_revision: Revision,
+}
+
+impl<'a> PointSearch<'a> {
+    /// Replays the end of the newest readable chain of a cluster. This comes before the search, so that only one state is in memory.
+    fn record_latest_access(&mut self, chain: &[BackupPart]) -> Result<(), ReadError> {
+        if self.latest_access.contains_key(&chain[0].series) {
+            return Ok(());
+        }
+        let load = |part| {
+            OpenBase::open(part, &mut self.keyring).and_then(|base| ChainReplay::begin(base, chain, self.observer)).ok()
+        };
+        let Some(mut replay) = chain.iter().rev().filter(|part| part.is_base()).find_map(load) else { return Ok(()) };
+        if replay.run(RecoveryTarget::End, &mut self.keyring)? != ReplayOutcome::Reached {
+            (self.on_warning)(SearchWarning::LatestAccessUnknown);
+        }
+        self.highest_revision = self.highest_revision.max(replay.position.point.revision);
+        self.latest_access.insert(chain[0].series.clone(), AccessSummary::of(&replay.store));
+        Ok(())
+    }
+
+    /// `replay` has reached the target in a chain of `series`.
+    fn warn(&mut self, catalog: &Catalog, series: &str, replay: &ChainReplay) {
+        self.warn_about_faults();
+        if catalog.parts.last().is_some_and(|newest| newest.series == series) {
+            self.warn_about_newer_cluster(catalog);
+        } else {
+            (self.on_warning)(SearchWarning::FromEarlierCluster(replay.position.cluster()));
+        }
+        let latest = self.latest_access.get(series);
+        if let Some(loss) = latest.and_then(|latest| AccessSummary::of(&replay.store).loss_against(latest)) {
+            (self.on_warning)(SearchWarning::LostAccess(loss));
+        }
+    }
+
+    /// After a disaster, nodes may form an empty cluster without users, and the service then follows that cluster.
+    fn warn_about_newer_cluster(&mut self, catalog: &Catalog) {
+        let Some(BackupPart { series: newest, .. }) = catalog.parts.last() else { return };
+        let earlier = catalog.chains().take_while(|chain| chain[0].series != *newest);
+        let earlier = Vec::from_iter(earlier.filter(|chain| chain.iter().any(BackupPart::is_base)));
+        let last_chains = earlier.chunk_by(|one, next| one[0].series == next[0].series).filter_map(<[_]>::last);
+        let earlier = Vec::from_iter(last_chains.filter_map(|chain| self.describe_cluster(chain)));
+        if !earlier.is_empty() {
+            (self.on_warning)(SearchWarning::FromNewerCluster { series: newest.clone(), earlier });
+        }
+    }
+
+    fn warn_about_faults(&mut self) {
+        self.faults.drain(..).map(SearchWarning::Skipped).for_each(self.on_warning);
+    }
+
+    /// Returns `None` if the cluster has never had data, because nobody would restore it.
+    fn describe_cluster(&mut self, chain: &[BackupPart]) -> Option<EarlierCluster> {
+        if self.has_stayed_empty(chain) {
+            return None;
+        }
+        Some(EarlierCluster { series: chain[0].series.clone(), last_date_ms: last_date_ms(chain, &mut self.keyring) })
+    }
+
+    /// Replays the chain only up to its first write. A cluster with users is not empty.
+    fn has_stayed_empty(&mut self, chain: &[BackupPart]) -> bool {
+        let base =
+            chain.iter().rfind(|part| part.is_base()).and_then(|part| OpenBase::open(part, &mut self.keyring).ok());
+        let empty_base = base.filter(|base| RestorePoint::of_base(base).revision == Revision::ZERO);
+        let Some(mut replay) = empty_base.and_then(|base| ChainReplay::begin(base, chain, self.observer).ok()) else {
+            return false;
+        };
+        let stop = replay.run(RecoveryTarget::Revision(Revision(1)), &mut self.keyring);
+        matches!(stop, Ok(ReplayOutcome::Short))
+            && replay.damage.is_empty()
+            && replay.store.view().access().changes() == 0
+    }
+
+    fn search_chain(&mut self, chain: &[BackupPart]) -> Result<ChainMatch<'a>, ReadError> {
+        // A base of the wanted revision is later than its write. So it is only the second choice.
+        let mut equal = Vec::new();
+        let mut found = ChainMatch::BeginsLater;
+        for part in chain.iter().rev().filter(|part| part.is_base()) {
+            let Some(base) = self.open(part) else { continue };
+            let point = RestorePoint::of_base(&base);
+            let target = self.target;
+            match target {
+                RecoveryTarget::Revision(revision) if point.revision == revision => equal.push(part),
+                RecoveryTarget::Revision(revision) if point.revision > revision => self.record_later(part),
+                RecoveryTarget::Date(date_ms) if self.includes_later(&base, chain, date_ms) => self.record_later(part),
+                _ => {
+                    let Some(replay) = self.load(base, chain)? else { continue };
+                    found = self.replay(replay)?;
+                    break;
+                }
+            }
+        }
+        while let Some(part) = equal.pop().filter(|_| !matches!(found, ChainMatch::Reached(_))) {
+            let Some(base) = self.open(part) else { continue };
+            if let Some(replay) = self.load(base, chain)? {
+                found = ChainMatch::Reached(Box::new(replay));
+            }
+        }
+        Ok(found)
+    }
+
+    fn record_later(&mut self, base: &BackupPart) {
+        // After a nearer moment before the target was found, older chains have no nearer one after it.
+        if self.before.is_none() {
+            self.later.push(base.clone());
+        }
+    }
+
+    /// Whether `base` may include an entry after this date. The leader's clock can be ahead of the clock that has dated the base.
+    fn includes_later(&mut self, base: &OpenBase, chain: &[BackupPart], date_ms: u64) -> bool {
+        if RestorePoint::of_base(base).date_ms > date_ms {
+            return true;
+        }
+        let changes = chain.iter().find(|part| !part.is_base() && part.index == base.part.index);
+        let reader = changes.and_then(|part| ChangesReader::open(&part.path, &mut self.keyring).ok());
+        reader.is_some_and(|reader| reader.start.date_ms > date_ms)
+    }
+
+    fn open(&mut self, part: &BackupPart) -> Option<OpenBase> {
+        OpenBase::open(part, &mut self.keyring).map_err(|fault| self.faults.push(fault)).ok()
+    }
+
+    /// `None`: the base is damaged.
+    fn load(&mut self, base: OpenBase, chain: &[BackupPart]) -> Result<Option<ChainReplay<'a>>, ReadError> {
+        match ChainReplay::begin(base, chain, self.observer) {
+            Err(error) if self.observer.is_interrupted() => Err(error),
+            loaded => Ok(loaded.map_err(|fault| self.faults.push(fault)).ok()),
+        }
+    }
+
+    fn replay(&mut self, mut replay: ChainReplay<'a>) -> Result<ChainMatch<'a>, ReadError> {
+        let stop = replay.run(self.target, &mut self.keyring)?;
+        self.faults.extend(replay.damage.drain(..).map(ReadError::Changes));
+        let end = match stop {
+            ReplayOutcome::Reached => return Ok(ChainMatch::Reached(Box::new(replay))),
+            ReplayOutcome::Short => replay.position.point,
+            ReplayOutcome::Diverged(checked) => checked,
+        };
+        self.before.get_or_insert(end);
+        Ok(ChainMatch::EndsEarlier)
+    }
+
+    fn fallback(&self, catalog: &Catalog) -> Fallback {
+        let has_newest_base = catalog.chains().next_back().is_some_and(|chain| chain.iter().any(BackupPart::is_base));
+        let has_one_cluster = catalog.parts.iter().all(|part| part.series == catalog.parts[0].series);
+        match self.purpose {
+            SearchPurpose::Keys => Fallback::ByRevision,
+            SearchPurpose::Restore if !has_one_cluster && self.later.is_empty() => Fallback::Ambiguous,
+            SearchPurpose::Restore if has_newest_base && self.faults.is_empty() && self.later.is_empty() => {
+                Fallback::Latest
+            }
+            SearchPurpose::Restore => Fallback::ByDate,
+        }
+    }
+
+    /// Ends a search that has missed its target.
+    fn into_error(mut self, catalog: &Catalog) -> SearchError {
+        let after = self.later.iter().rev().find_map(|part| {
+            let mut base = OpenBase::open(part, &mut self.keyring).ok()?;
+            base.check().ok().map(|()| RestorePoint::of_base(&base))
+        });
+        match (self.before, after) {
+            (Some(_), None) => self.warn_about_newer_cluster(catalog),
+            // No base can be read. All files then have the same fault, such as a wrong key.
+            (None, None) if !self.faults.is_empty() => return self.faults.swap_remove(0).into(),
+            _ => {}
+        }
+        let nearest = NearestPoints { before: self.before, after, fallback: self.fallback(catalog) };
+        self.warn_about_faults();
+        SearchError::NotFound(nearest)
+    }
+}

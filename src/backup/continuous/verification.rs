@@ -1,0 +1,135 @@
+//! Verifies a continuous backup: replays every chain, and reports the spans that can be restored, the gaps, and the damage.
+
+use std::path::Path;
+
+use raftkv_base::ClusterId;
+
+use super::base::OpenBase;
+use super::catalog::{BackupPart, Catalog, without_base};
+use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, RestorePoint};
+use crate::encryption::Keyring;
+use crate::error::ReadError;
+use crate::host::ReadObserver;
+
+/// Every moment from `from` to `to` can be restored.
+pub struct RestorableSpan {
+    pub cluster_name: String,
+    pub cluster: ClusterId,
+    pub from: RestorePoint,
+    pub to: RestorePoint,
+    pub bases: u64,
+    chain: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GapCause {
+    AnotherCluster,
+    /// The service has missed changes, and has begun a new chain.
+    Missed,
+    /// Stored changes are damaged or missing.
+    Lost,
+}
+
+impl RestorableSpan {
+    pub fn gap_before(&self, later: &RestorableSpan) -> GapCause {
+        if self.cluster != later.cluster {
+            GapCause::AnotherCluster
+        } else if self.chain != later.chain {
+            GapCause::Missed
+        } else {
+            GapCause::Lost
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Verification {
+    pub spans: Vec<RestorableSpan>,
+    pub damage: Vec<ReadError>,
+    /// The chains that end with a torn write or lack a base. A kill leaves such chains, so they don't count as damage.
+    pub unfinished: Vec<ReadError>,
+}
+
+pub fn verify(directory: &Path, mut keyring: Keyring, observer: &dyn ReadObserver) -> Result<Verification, ReadError> {
+    loop {
+        let catalog = Catalog::read_backup(directory)?;
+        let mut verification = Verification::default();
+        for chain in catalog.chains() {
+            verification.verify_chain(chain, &mut keyring, observer)?;
+        }
+        // The service has removed outdated files meanwhile. They are no damage.
+        if !verification.damage.is_empty() && catalog.parts.iter().any(|part| part.path.symlink_metadata().is_err()) {
+            continue;
+        }
+        // No base can be read. All files then have the same fault, such as a wrong key.
+        return if verification.spans.is_empty() { Err(verification.damage.swap_remove(0)) } else { Ok(verification) };
+    }
+}
+
+impl Verification {
+    fn verify_chain(
+        &mut self,
+        chain: &[BackupPart],
+        keyring: &mut Keyring,
+        observer: &dyn ReadObserver,
+    ) -> Result<(), ReadError> {
+        if !chain.iter().any(BackupPart::is_base) {
+            self.unfinished.push(without_base(chain));
+        }
+        let mut running: Option<ChainReplay> = None;
+        for part in chain.iter().filter(|part| part.is_base()) {
+            if let Some(replay) = running.take() {
+                running = self.extend(replay, RecoveryTarget::Base(part.index), keyring)?;
+            }
+            let verified =
+                OpenBase::open(part, keyring).and_then(|base| self.verify_base(base, chain, &mut running, observer));
+            self.damage.extend(verified.err());
+        }
+        if let Some(replay) = running {
+            self.extend(replay, RecoveryTarget::End, keyring)?;
+        }
+        Ok(())
+    }
+
+    /// Compares a base with the replay that has reached it, or else begins a span with it.
+    fn verify_base<'a>(
+        &mut self,
+        mut base: OpenBase,
+        chain: &[BackupPart],
+        running: &mut Option<ChainReplay<'a>>,
+        observer: &'a dyn ReadObserver,
+    ) -> Result<(), ReadError> {
+        let point = RestorePoint::of_base(&base);
+        if let (Some(replay), Some(span)) = (&running, self.spans.last_mut()) {
+            if replay.store.view().digest() == base.image.about().digest {
+                base.check()?;
+                span.bases += 1;
+                span.to.date_ms = span.to.date_ms.max(point.date_ms);
+                return Ok(());
+            }
+            self.damage.push(ReadError::DivergedBase { name: base.part.name() });
+            *running = None;
+        }
+        let number = base.part.chain;
+        let position = &running.insert(ChainReplay::begin(base, chain, observer)?).position;
+        let (cluster_name, cluster) = (position.cluster_name.clone(), position.cluster());
+        self.spans.push(RestorableSpan { cluster_name, cluster, chain: number, from: point, to: point, bases: 1 });
+        Ok(())
+    }
+
+    /// Extends the last span. Returns the replay if it has reached `target`.
+    fn extend<'a>(
+        &mut self,
+        mut replay: ChainReplay<'a>,
+        target: RecoveryTarget,
+        keyring: &mut Keyring,
+    ) -> Result<Option<ChainReplay<'a>>, ReadError> {
+        let stop = replay.run(target, keyring)?;
+        self.damage.extend(replay.damage.drain(..).map(ReadError::Changes));
+        self.unfinished.extend(replay.unfinished.take().map(ReadError::Changes));
+        let end = if let ReplayOutcome::Diverged(checked) = stop { checked } else { replay.position.point };
+        let span = self.spans.last_mut().expect("each replay has begun a span");
+        span.to = RestorePoint { revision: end.revision, date_ms: end.date_ms.max(span.to.date_ms) };
+        Ok((stop == ReplayOutcome::Reached).then_some(replay))
+    }
+}

@@ -1,0 +1,333 @@
+//! Reads the buckets of a bbolt database, the storage engine of etcd. Never writes, and trusts no number of the file.
+//!
+//! ```text
+//! little-endian; each page begins with this head, and continues over `overflow` further pages:
+//!   0        8          10          12             16
+//!   | id u64 | kind u16 | count u16 | overflow u32 | `count` elements of 16 bytes | their keys and values |
+//!
+//! pages 0 and 1, after the head; the page with the greater transaction id counts:
+//!   16          20            24              28          32                48             56
+//!   | magic u32 | version u32 | page size u32 | flags u32 | the root bucket | freelist u64 |
+//!   56                    64                   72
+//!   | number of pages u64 | transaction id u64 | FNV-1a u64 of the bytes 16 to 72 |
+//!
+//! element of a branch, kind 1:   | distance to the key u32 | key length u32 | id of the child u64 |
+//! element of a leaf, kind 2:     | flags u32 | distance to the key u32 | key length u32 | value length u32 |
+//! bucket, a value with flag 1:   | id of its root page u64 | sequence u64 | with root 0: a leaf, stored inline |
+//! ```
+//!
+//! Only pages 0 and 1 have a checksum. So this code finds a damaged structure, but not a damaged byte within a value.
+
+use std::io::{Read, Seek, SeekFrom};
+use std::ops::RangeInclusive;
+
+use raftkv_disk::ImageError;
+
+use super::damaged;
+
+const MAGIC: u32 = 0xED0C_DAED;
+const VERSION: u32 = 2;
+const BRANCH: u16 = 1;
+const LEAF: u16 = 2;
+const BUCKET_FLAG: u32 = 1;
+const HEAD_BYTES: u64 = 16;
+const ELEMENT_BYTES: u64 = 16;
+const BUCKET_BYTES: u64 = 16;
+const META_BYTES: u64 = 80;
+const META_CHECKSUM: usize = 72;
+
+/// bbolt uses the page size of the machine.
+const PAGE_BYTES: RangeInclusive<u64> = 512..=1024 * 1024;
+/// Most levels of a tree. A tree of a terabyte has 6 levels. A deeper tree counts as damaged.
+pub(super) const DEPTH_MAX: usize = 16;
+/// Longest key or value of a bucket. etcd advises against requests above 10 MiB. A longer one is refused.
+const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The minimum size of a read. Most leaves then need a single read.
+const WINDOW_BYTES: u64 = 4096;
+
+pub(super) fn has_magic(beginning: &[u8]) -> bool {
+    beginning.get(16..20) == Some(&MAGIC.to_le_bytes()[..])
+}
+
+/// A range of the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Extent {
+    pub at: u64,
+    pub bytes: u64,
+}
+
+impl Extent {
+    pub fn end(self) -> u64 {
+        self.at + self.bytes
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Bucket {
+    Paged { root: u64 },
+    Inline(Extent),
+}
+
+/// A key of a bucket, and the place of its value.
+pub(super) struct Pair {
+    pub key: Vec<u8>,
+    pub value: Extent,
+    is_bucket: bool,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Meta {
+    page_bytes: u64,
+    root: u64,
+    pages: u64,
+    transaction: u64,
+}
+
+pub(super) struct Database<F> {
+    file: F,
+    file_bytes: u64,
+    meta: Meta,
+    /// The bytes of the last read, and their offset.
+    window: Vec<u8>,
+    window_at: u64,
+}
+
+impl<F: Read + Seek> Database<F> {
+    /// The database takes the first `file_bytes` of `file`.
+    pub fn open(file: F, file_bytes: u64) -> Result<Database<F>, ImageError> {
+        let mut database = Database { file, file_bytes, meta: Meta::default(), window: Vec::new(), window_at: 0 };
+        database.meta = database.newest_meta()?;
+        let Meta { page_bytes, pages, .. } = database.meta;
+        if pages > file_bytes / page_bytes {
+            return Err(damaged(
+                file_bytes,
+                format!("it ends early: it must have {pages} pages of {page_bytes} bytes"),
+            ));
+        }
+        if !file_bytes.is_multiple_of(page_bytes) {
+            let end = file_bytes - file_bytes % page_bytes;
+            return Err(damaged(end, "it ends with neither a whole page nor a whole SHA-256"));
+        }
+        Ok(database)
+    }
+
+    /// A running etcd reuses pages, so a reader of its file can get a mix of several states.
+    pub fn check_unchanged(&mut self) -> Result<(), ImageError> {
+        self.window.clear();
+        if self.newest_meta()? == self.meta {
+            return Ok(());
+        }
+        Err(ImageError::Unsuitable("it changed while raftkv read it; stop etcd, or use etcdctl snapshot save".into()))
+    }
+
+    /// bbolt would go on with one intact page. Here, that could drop the newest transaction in silence.
+    fn newest_meta(&mut self) -> Result<Meta, ImageError> {
+        let first = self.read_meta(0)?;
+        let second = self.read_meta(first.page_bytes)?;
+        if second.page_bytes != first.page_bytes {
+            return Err(damaged(first.page_bytes, "its two meta pages name different page sizes"));
+        }
+        Ok(if second.transaction > first.transaction { second } else { first })
+    }
+
+    fn read_meta(&mut self, at: u64) -> Result<Meta, ImageError> {
+        let page = self.read(Extent { at, bytes: META_BYTES })?;
+        if !has_magic(page) || le_u64(page, META_CHECKSUM) != fnv1a(&page[HEAD_BYTES as usize..META_CHECKSUM]) {
+            return Err(damaged(at, "a meta page fails its checksum"));
+        }
+        let version = le_u32(page, 20);
+        if version != VERSION {
+            let what = format!("it is a bbolt database of version {version}, and this program knows {VERSION}");
+            return Err(ImageError::Unsuitable(what));
+        }
+        let page_bytes = u64::from(le_u32(page, 24));
+        if !PAGE_BYTES.contains(&page_bytes) || !page_bytes.is_power_of_two() {
+            return Err(damaged(at, format!("a page size of {page_bytes} bytes is impossible")));
+        }
+        Ok(Meta { page_bytes, root: le_u64(page, 32), pages: le_u64(page, 56), transaction: le_u64(page, 64) })
+    }
+
+    pub fn read(&mut self, extent: Extent) -> Result<&[u8], ImageError> {
+        let Extent { at, bytes } = extent;
+        if extent.end() > self.file_bytes {
+            return Err(damaged(self.file_bytes, "it ends early"));
+        }
+        if bytes > READ_BYTES_MAX {
+            return Err(ImageError::Unsuitable(format!(
+                "the entry at byte {at} has {bytes} bytes, and the limit is {READ_BYTES_MAX}; delete its key in etcd, \
+                 compact the history, and save a new snapshot"
+            )));
+        }
+        let is_loaded = self.window_at <= at && extent.end() <= self.window_at + self.window.len() as u64;
+        if !is_loaded {
+            self.window.resize(bytes.max(WINDOW_BYTES).min(self.file_bytes - at) as usize, 0);
+            self.window_at = at;
+            self.file.seek(SeekFrom::Start(at))?;
+            self.file.read_exact(&mut self.window)?;
+        }
+        Ok(&self.window[(at - self.window_at) as usize..][..bytes as usize])
+    }
+
+    /// Finds a bucket within the root bucket.
+    pub fn bucket(&mut self, name: &str) -> Result<Option<Bucket>, ImageError> {
+        let root = Bucket::Paged { root: self.meta.root };
+        let Some(Pair { value, is_bucket, .. }) = self.find(root, name)? else { return Ok(None) };
+        if !is_bucket || value.bytes < BUCKET_BYTES {
+            return Err(damaged(value.at, format!("the entry of the bucket {name:?} describes no bucket")));
+        }
+        Ok(Some(match le_u64(self.read(Extent { at: value.at, bytes: BUCKET_BYTES })?, 0) {
+            0 => Bucket::Inline(Extent { at: value.at + BUCKET_BYTES, bytes: value.bytes - BUCKET_BYTES }),
+            root => Bucket::Paged { root },
+        }))
+    }
+
+    /// Visits the whole bucket, so that damage can't hide the key. Use it only for small buckets.
+    pub fn find(&mut self, bucket: Bucket, key: &str) -> Result<Option<Pair>, ImageError> {
+        let mut found = None;
+        let mut cursor = self.cursor(bucket)?;
+        while let Some(pair) = cursor.next(self)? {
+            if pair.key == key.as_bytes() {
+                found = Some(pair);
+            }
+        }
+        Ok(found)
+    }
+
+    pub fn cursor(&mut self, bucket: Bucket) -> Result<Cursor, ImageError> {
+        let root = match bucket {
+            Bucket::Paged { root } => self.page(root, 0)?,
+            Bucket::Inline(extent) => self.node(extent)?,
+        };
+        Ok(Cursor { path: vec![root], last_key: Vec::new(), visited_bytes: 0 })
+    }
+
+    /// `named_at` is the offset of the reference to the page, for errors.
+    fn page(&mut self, id: u64, named_at: u64) -> Result<Node, ImageError> {
+        let Meta { page_bytes, pages, .. } = self.meta;
+        if !(2..pages).contains(&id) {
+            return Err(damaged(named_at, format!("a tree refers to page {id}, but the database has {pages} pages")));
+        }
+        let at = id * page_bytes;
+        let head = self.read(Extent { at, bytes: HEAD_BYTES })?;
+        let (own_id, overflow) = (le_u64(head, 0), u64::from(le_u32(head, 12)));
+        if own_id != id {
+            return Err(damaged(at, format!("page {id} has the id {own_id}")));
+        }
+        if overflow >= pages - id {
+            return Err(damaged(at, format!("page {id} continues over {overflow} pages, beyond the last page")));
+        }
+        self.node(Extent { at, bytes: (1 + overflow) * page_bytes })
+    }
+
+    fn node(&mut self, extent: Extent) -> Result<Node, ImageError> {
+        let head = self.read(Extent { at: extent.at, bytes: HEAD_BYTES })?;
+        let [kind, count] = [8, 10].map(|at| u16::from_le_bytes([head[at], head[at + 1]]));
+        if kind != BRANCH && kind != LEAF {
+            return Err(damaged(extent.at, format!("a page of kind {kind} is neither a branch nor a leaf")));
+        }
+        let table = Extent { at: extent.at + HEAD_BYTES, bytes: u64::from(count) * ELEMENT_BYTES };
+        if table.end() > extent.end() || (kind == BRANCH && count == 0) {
+            return Err(damaged(extent.at, format!("a page of {} bytes can't have {count} elements", extent.bytes)));
+        }
+        Ok(Node { extent, kind, table: self.read(table)?.to_vec(), table_done: 0, data_at: table.end() })
+    }
+}
+
+/// A page on the path of a cursor. Its keys and values stay in the file, because they can be large.
+struct Node {
+    extent: Extent,
+    kind: u16,
+    /// The elements, and how many of their bytes the cursor has passed.
+    table: Vec<u8>,
+    table_done: usize,
+    /// The least offset of the next key. Without this rule, each element could name the same large value.
+    data_at: u64,
+}
+
+enum Element {
+    Child { id: u64, named_at: u64 },
+    Pair { key: Extent, value: Extent, is_bucket: bool },
+}
+
+impl Node {
+    fn next(&mut self) -> Result<Option<Element>, ImageError> {
+        let Some(element) = self.table[self.table_done..].get(..ELEMENT_BYTES as usize) else { return Ok(None) };
+        let at = self.extent.at + HEAD_BYTES + self.table_done as u64;
+        self.table_done += element.len();
+        if self.kind == BRANCH {
+            return Ok(Some(Element::Child { id: le_u64(element, 8), named_at: at }));
+        }
+        let [distance, key_bytes, value_bytes] = [4, 8, 12].map(|field| u64::from(le_u32(element, field)));
+        let key = Extent { at: at + distance, bytes: key_bytes };
+        let value = Extent { at: key.end(), bytes: value_bytes };
+        if key.at < self.data_at || value.end() > self.extent.end() {
+            let what = format!("a key of {key_bytes} bytes and a value of {value_bytes} bytes don't fit their page");
+            return Err(damaged(at, what));
+        }
+        self.data_at = value.end();
+        Ok(Some(Element::Pair { key, value, is_bucket: le_u32(element, 0) & BUCKET_FLAG != 0 }))
+    }
+}
+
+/// Visits the keys of a bucket in ascending order. Its work is bounded by the size of the file.
+pub(super) struct Cursor {
+    /// The pages from the root to the current one.
+    path: Vec<Node>,
+    last_key: Vec<u8>,
+    visited_bytes: u64,
+}
+
+impl Cursor {
+    pub fn next(&mut self, database: &mut Database<impl Read + Seek>) -> Result<Option<Pair>, ImageError> {
+        while let Some(node) = self.path.last_mut() {
+            match node.next()? {
+                None => drop(self.path.pop()),
+                Some(Element::Child { id, named_at }) => self.descend(database, id, named_at)?,
+                Some(Element::Pair { key: place, value, is_bucket }) => {
+                    let key = database.read(place)?.to_vec();
+                    if key <= self.last_key {
+                        return Err(damaged(place.at, "the keys of a bucket are out of order"));
+                    }
+                    self.last_key.clone_from(&key);
+                    return Ok(Some(Pair { key, value, is_bucket }));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The size of the pages so far, to show progress.
+    pub fn visited_bytes(&self) -> u64 {
+        self.visited_bytes
+    }
+
+    fn descend(&mut self, database: &mut Database<impl Read + Seek>, id: u64, named_at: u64) -> Result<(), ImageError> {
+        let child = database.page(id, named_at)?;
+        if self.path.iter().any(|node| node.extent.at == child.extent.at) {
+            return Err(damaged(named_at, format!("the pages of a tree form a cycle through page {id}")));
+        }
+        if self.path.len() == DEPTH_MAX {
+            return Err(damaged(named_at, format!("a tree has more than {DEPTH_MAX} levels")));
+        }
+        self.visited_bytes += child.extent.bytes;
+        if self.visited_bytes > database.file_bytes {
+            return Err(damaged(named_at, "a tree uses some pages several times"));
+        }
+        self.path.push(child);
+        Ok(())
+    }
+}
+
+fn le_u32(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has read the whole structure"))
+}
+
+fn le_u64(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has read the whole structure"))
+}
+
+fn fnv1a(bytes: &[u8]) -> u64 {
+    const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0100_0000_01b3;
+    bytes.iter().fold(BASIS, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
+}

@@ -1,0 +1,263 @@
+//! Converts a database of etcd into an image, which [`Restoring`](crate::Restoring) takes like any other image.
+//!
+//! etcd stores its history in the order of the revisions. An image holds only the current keys, in the order of the keys.
+//! So the conversion has three steps, and none of them keeps the data in memory:
+//!
+//! 1. It reads the history, and sorts the places of the newest changes by their keys.
+//! 2. It reads the current versions from these places, and writes them as chunks into a temporary file.
+//! 3. It appends the leases, the keys that have a lease, and the users and roles.
+//!
+//! | file | content |
+//! |---|---|
+//! | `bolt` | the pages and buckets of the file |
+//! | `schema` | the meaning of etcd's buckets |
+//! | `sort` | the external sort |
+//! | `users` | users and roles |
+//! | `snapshot_file` | checks the SHA-256 of a snapshot, and provides the temporary files |
+//!
+//! The image has no history and no members.
+
+mod bolt;
+mod schema;
+mod snapshot_file;
+mod sort;
+#[cfg(test)]
+mod tests;
+mod users;
+
+use std::collections::BTreeMap;
+use std::io::{self, Chain, Cursor, Read, Seek, Write};
+
+use bolt::{Database, Extent};
+use raftkv_api::packing::Pack;
+use raftkv_auth::Access;
+use raftkv_base::limits::{ACCESS_LEVEL, ETCD_LEVEL, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN};
+use raftkv_base::{ClusterId, EntryId, LeaseId, LogIndex, Members, Revision, Term, counted, whole_ms};
+use raftkv_disk::{ChunkSink, ImageError, ImageHead, SnapshotAbout};
+use raftkv_kv::{BadRecord, Digest, KEY_WITH_LEASE_ITEM, LEASE_ITEM};
+use schema::{ChangeKind, KeyValue, Lease};
+pub(crate) use snapshot_file::convert_file;
+use sort::{Put, SORT_BYTES_MAX, SortedRun, Sorter};
+use users::ConvertedUsers;
+
+/// Most bytes of a key that a message shows.
+const SHOWN_KEY_BYTES_MAX: usize = 200;
+
+/// The feature level of the converted state. The leader of the new cluster raises the level later, as after an upgrade.
+fn feature_level(longest_value_bytes: usize, access: &Access) -> u32 {
+    if access.is_in_use() {
+        ACCESS_LEVEL
+    } else if longest_value_bytes > OLD_VALUE_BYTES_MAX {
+        ETCD_LEVEL
+    } else {
+        NUMBERED_ROUTINES_LEVEL
+    }
+}
+
+/// Whether a file with this beginning is a bbolt database. The first 20 bytes decide.
+pub fn begins_like_etcd(beginning: &[u8]) -> bool {
+    bolt::has_magic(beginning)
+}
+
+/// The services that a conversion needs from its caller.
+pub trait Workspace {
+    type File: Read + Write + Seek;
+
+    /// Returns an empty file that disappears when it is dropped.
+    fn temporary_file(&mut self) -> io::Result<Self::File>;
+
+    /// Reports further bytes that the conversion has read: at most twice the database in all. An error ends the conversion.
+    fn on_progress(&mut self, bytes: u64) -> io::Result<()>;
+}
+
+/// The result of a conversion.
+pub struct EtcdImage<F> {
+    /// Reads like a file of `raftkv backup`.
+    pub source: Chain<Cursor<Vec<u8>>, F>,
+    /// The size of `source`.
+    pub bytes: u64,
+    pub leases: u64,
+    /// One sentence for each way in which the image differs from etcd's state.
+    pub warnings: Vec<String>,
+}
+
+/// Converts the database in the first `bytes` of `file`.
+pub fn convert_etcd<W: Workspace>(
+    file: impl Read + Seek,
+    bytes: u64,
+    head: &ImageHead,
+    workspace: &mut W,
+) -> Result<EtcdImage<W::File>, ImageError> {
+    let mut database = Database::open(file, bytes)?;
+    let converted = convert(&mut database, head, Sorter::new(SORT_BYTES_MAX), workspace);
+    // A file that changes looks damaged, so this cause goes before the conversion's own error.
+    database.check_unchanged()?;
+    converted
+}
+
+fn convert<W: Workspace>(
+    database: &mut Database<impl Read + Seek>,
+    head: &ImageHead,
+    mut sorter: Sorter<W::File>,
+    workspace: &mut W,
+) -> Result<EtcdImage<W::File>, ImageError> {
+    let least_revision = schema::least_revision(database)?;
+    let leases = schema::read_leases(database)?;
+    let ConvertedUsers { access, mut warnings, .. } = ConvertedUsers::read(database)?;
+    let revision = read_history(database, &mut sorter, workspace)?.max(least_revision);
+    let mut newest = sorter.finish(workspace)?;
+
+    let mut state = ConvertedState::new(workspace.temporary_file()?, revision);
+    while let Some((_, put)) = newest.next()? {
+        let Some(Put { place, .. }) = put else { continue };
+        workspace.on_progress(place.bytes)?;
+        state.add_record(&KeyValue::read(database, place)?, place)?;
+    }
+    warnings.extend(state.add_leases(&leases)?);
+    newest.rewind()?;
+    warnings.extend(state.attach_keys(&mut newest, &leases)?);
+    access.items().try_for_each(|item| state.add_item(item))?;
+
+    let level = feature_level(state.longest_value_bytes, &access);
+    let beginning = [head.encode(), state.about(level).chunk()].concat();
+    let mut chunks = state.chunks.finish()?;
+    let bytes = beginning.len() as u64 + chunks.stream_position()?;
+    chunks.rewind()?;
+    Ok(EtcdImage { source: Cursor::new(beginning).chain(chunks), bytes, leases: leases.len() as u64, warnings })
+}
+
+/// Passes each change to `sorter`. Returns the revision of the last change.
+fn read_history<W: Workspace>(
+    database: &mut Database<impl Read + Seek>,
+    sorter: &mut Sorter<W::File>,
+    workspace: &mut W,
+) -> Result<Revision, ImageError> {
+    let history = schema::required_bucket(database, "key")?;
+    let mut cursor = database.cursor(history)?;
+    let mut last = Revision::ZERO;
+    let mut reported_bytes = 0;
+    while let Some(pair) = cursor.next(database)? {
+        workspace.on_progress(cursor.visited_bytes() - reported_bytes)?;
+        reported_bytes = cursor.visited_bytes();
+        let place = pair.value;
+        let (revision, kind) = schema::decode_revision(&pair.key, place.at)?;
+        last = revision;
+        // `etcdutl snapshot restore --bump-revision` raises the revision by an empty entry.
+        if place.bytes == 0 {
+            continue;
+        }
+        let version = KeyValue::read(database, place)?;
+        let put = match kind {
+            ChangeKind::Put => Some(Put { place, lease: version.lease() }),
+            ChangeKind::Delete => None,
+        };
+        if version.key.is_empty() || (put.is_some() && version.record().mod_revision != revision) {
+            return Err(damaged(place.at, format!("the change at revision {revision} lacks its key or its revision")));
+        }
+        sorter.add(&version.key, put, workspace)?;
+    }
+    Ok(last)
+}
+
+/// The chunks so far, and the facts about them that the first chunk states. The cluster time of the state is 0.
+struct ConvertedState<F> {
+    chunks: ChunkSink<F>,
+    revision: Revision,
+    digest: Digest,
+    records: u64,
+    longest_value_bytes: usize,
+}
+
+impl<F: Read + Write + Seek> ConvertedState<F> {
+    fn new(file: F, revision: Revision) -> ConvertedState<F> {
+        let chunks = ChunkSink::new(file);
+        ConvertedState { chunks, revision, digest: Digest::default(), records: 0, longest_value_bytes: 0 }
+    }
+
+    fn add_record(&mut self, version: &KeyValue, place: Extent) -> Result<(), ImageError> {
+        let record = version.record();
+        BadRecord::check(record, self.revision, None).map_err(|error| match error {
+            BadRecord::KeyLength { .. } | BadRecord::ValueTooLarge { .. } => ImageError::Unsuitable(format!(
+                "the key {} does not fit into raftkv: {error}; delete the key in etcd, and save a new snapshot",
+                shown(record.key)
+            )),
+            _ => damaged(place.at, error.to_string()),
+        })?;
+        self.digest.add(record);
+        self.records += 1;
+        self.longest_value_bytes = self.longest_value_bytes.max(record.value.len());
+        Ok(self.chunks.add_record(record)?)
+    }
+
+    /// As after a restart of etcd, a lease without a checkpoint gets its whole TTL again. Returns a warning.
+    fn add_leases(&mut self, leases: &BTreeMap<LeaseId, Lease>) -> io::Result<Option<String>> {
+        let in_ms = |seconds: i64| seconds.max(0).unsigned_abs().saturating_mul(1000);
+        let mut shortened = 0;
+        for (id, lease) in leases {
+            let ttl_ms = in_ms(lease.ttl_s).clamp(whole_ms(TTL_MIN), whole_ms(TTL_MAX));
+            shortened += u64::from(ttl_ms < in_ms(lease.ttl_s));
+            let deadline_ms = if lease.remaining_s > 0 { in_ms(lease.remaining_s).min(ttl_ms) } else { ttl_ms };
+            self.add_item(Vec::new().tag(LEASE_ITEM).number(id.0).number(ttl_ms).number(deadline_ms))?;
+        }
+        Ok((shortened > 0).then(|| {
+            let leases = counted(shortened, "lease gets", "leases get");
+            format!("{leases} a TTL of {} s, because raftkv allows no longer one", TTL_MAX.as_secs())
+        }))
+    }
+
+    /// A key whose lease is missing stays for ever, as it does in etcd. Returns a warning.
+    fn attach_keys(
+        &mut self,
+        newest: &mut SortedRun<F>,
+        leases: &BTreeMap<LeaseId, Lease>,
+    ) -> io::Result<Option<String>> {
+        let mut orphans = 0;
+        let mut first_orphan = None;
+        while let Some((key, put)) = newest.next()? {
+            let Some(lease) = put.and_then(|put| put.lease) else { continue };
+            if leases.contains_key(&lease) {
+                self.add_item(Vec::new().tag(KEY_WITH_LEASE_ITEM).number(lease.0).sized(&key))?;
+            } else {
+                orphans += 1;
+                first_orphan.get_or_insert(key);
+            }
+        }
+        Ok(first_orphan.map(|key| {
+            let keys = counted(orphans, "key names", "keys name");
+            format!("{keys} a lease that etcd no longer had; such a key never expires; the first is {}", shown(&key))
+        }))
+    }
+
+    fn add_item(&mut self, item: &[u8]) -> io::Result<()> {
+        self.digest.add_backup_item(item).expect("the item has the form of the annex");
+        self.chunks.add_item(item)
+    }
+
+    /// A restore replaces the cluster id and the members.
+    fn about(&self, level: u32) -> SnapshotAbout {
+        let last = EntryId { index: LogIndex(1), term: Term(1) };
+        SnapshotAbout {
+            last,
+            level,
+            cluster_time_ms: 0,
+            revision: self.revision,
+            readable_from: self.revision,
+            digest: self.digest.at(self.revision),
+            records: self.records,
+            members: (last.index, Members::of(ClusterId(0), Vec::new()).into()),
+        }
+    }
+}
+
+fn shown(key: &[u8]) -> String {
+    let rest = if key.len() > SHOWN_KEY_BYTES_MAX { "..." } else { "" };
+    format!("\"{}{rest}\"", key[..key.len().min(SHOWN_KEY_BYTES_MAX)].escape_ascii())
+}
+
+fn damaged(at: u64, what: impl Into<String>) -> ImageError {
+    ImageError::Damaged { at, what: what.into() }
+}
+
+fn be_u64(bytes: &[u8], at: usize) -> u64 {
+    u64::from_be_bytes(bytes[at..at + 8].try_into().expect("these are eight bytes"))
+}

@@ -1,0 +1,75 @@
+//! The conversion of users and roles.
+
+use prost::Message;
+use raftkv_api::access::{AccessMode, Need, Permission, Power, Right};
+
+use super::*;
+use crate::etcd::schema::{KeyPermission, Role, User};
+
+fn hash(cost: u32) -> String {
+    format!("$2a${cost}${}", "a".repeat(53))
+}
+
+fn add_user(etcd: &mut Etcd, name: &str, hash: &str, roles: &[&str]) {
+    let roles = roles.iter().map(|role| role.as_bytes().to_vec()).collect();
+    let user = User { name: name.into(), password: hash.into(), roles, options: None };
+    etcd.set("authUsers", name.as_bytes(), &user.encode_to_vec());
+}
+
+fn add_role(etcd: &mut Etcd, name: &str, rules: &[(i32, &str, &str)]) {
+    let rule = |&(kind, key, end): &(i32, &str, &str)| KeyPermission { kind, key: key.into(), range_end: end.into() };
+    let role = Role { name: name.into(), permissions: rules.iter().map(rule).collect() };
+    etcd.set("authRoles", name.as_bytes(), &role.encode_to_vec());
+}
+
+fn has_right(store: &Store, user: &str, right: Right<'_>) -> bool {
+    let caller = store.view().access().identify_certificate(user).unwrap().caller;
+    store.view().judge(caller).decide(&Need { operation: "use", right }).is_ok()
+}
+
+#[test]
+fn users_keep_their_hashes_and_rights_and_authentication_stays_on() {
+    let mut etcd = Etcd::new();
+    etcd.put(b"a", b"1", 0);
+    add_role(&mut etcd, "team", &[(0, "a", ""), (1, "a", "a\0"), (0, "m", "\0")]);
+    add_user(&mut etcd, "ada", &hash(10), &["team"]);
+    add_user(&mut etcd, "root", "", &["root"]);
+    let (store, warnings) = restored(&etcd);
+    assert_eq!(store.view().access().mode(), AccessMode::Off);
+    assert_eq!(warnings, "etcd had 2 users, but its authentication was off, and stays off");
+
+    etcd.set("auth", b"authEnabled", &[1]);
+    let (store, warnings) = restored(&etcd);
+    assert!(warnings.contains("authentication stays on"), "{warnings}");
+    let access = store.view().access();
+    assert_eq!(access.mode(), AccessMode::On);
+    assert_eq!(access.password_of("ada").unwrap().1.expose(), hash(10).as_bytes());
+    assert!(access.password_of("root").is_none() && has_right(&store, "root", Right::Power(Power::Root)));
+    assert!(has_right(&store, "ada", Right::Key(Permission::ReadWrite, b"a")));
+    assert!(has_right(&store, "ada", Right::Key(Permission::Read, b"z")));
+    assert!(!has_right(&store, "ada", Right::Key(Permission::Write, b"z")));
+    assert!(!has_right(&store, "ada", Right::Key(Permission::Read, b"b")));
+}
+
+#[test]
+fn no_user_gains_a_right_and_each_loss_causes_a_warning() {
+    let mut etcd = Etcd::new();
+    add_role(&mut etcd, "backup", &[(2, "z", "a"), (7, "k", "")]);
+    add_user(&mut etcd, "ada", &hash(15), &["backup", "monitor"]);
+    let (store, warnings) = restored(&etcd);
+    for right in [Right::Power(Power::Backup), Right::Power(Power::Monitor), Right::Key(Permission::Read, b"k")] {
+        assert!(!has_right(&store, "ada", right), "{right:?}");
+    }
+    for loss in [r#"its rule at "z""#, r#"its rule at "k""#, "its password", r#"the role "monitor""#] {
+        assert!(warnings.contains(&format!("loses {loss}")), "{warnings}");
+    }
+}
+
+#[test]
+fn users_that_do_not_fit_stop_the_conversion() {
+    let mut etcd = Etcd::new();
+    etcd.set("auth", b"authEnabled", &[1]);
+    assert_refused(&etcd.file(), "there is no user root");
+    add_user(&mut etcd, "two\nlines", "", &[]);
+    assert_refused(&etcd.file(), "does not fit into raftkv: the name of the user has a control character");
+}

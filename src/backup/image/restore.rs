@@ -1,0 +1,170 @@
+//! Makes the content of a new data directory from an image, in steps.
+//!
+//! The result is the directory of a node that has just installed another node's snapshot, and the same code makes it. So a
+//! start needs no special case for a restored node.
+//!
+//! | part of the state | in the new cluster |
+//! |---|---|
+//! | keys, values and their revisions | as in the image |
+//! | last entry, feature level, cluster time | as in the image. The log begins after that entry |
+//! | cluster id | new, so that no node of the old cluster talks to this one |
+//! | members | the new node alone, with the id of its new directory |
+//! | revision | far above that of the image: see [`RevisionFloor`] |
+//! | first readable revision | the new revision |
+//! | leases, lifetimes of keys | as in the image, with the time that they had left |
+//! | users, roles, quotas, the mode of authentication | as in the image |
+//! | history, sessions | none, as in the image. New session ids follow from the new cluster id |
+//!
+//! The old cluster went on after the image was taken. So it has used some revisions after that of the image for writes
+//! that the new cluster does not have. Thanks to the gap, no revision has a meaning in both clusters. The gap grows with the
+//! time, so the same holds for the clusters of two restores.
+
+use std::io;
+use std::io::Read;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftkv_api::access::AccessMode;
+use raftkv_api::restored_revision::RevisionFloor;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::{ClusterId, HardState, Member, Members, Revision};
+use raftkv_disk::{
+    DataDir, ImageError, Incoming, IncomingStep, OpenError, OpenedLog, SnapshotAbout, WalSettings, random_u128,
+};
+use raftkv_kv::Digest;
+use raftkv_raft::{Install, Persist, SnapshotPart};
+
+use super::ImageReader;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The image is damaged, unreadable, or of an unknown format.
+    #[error(transparent)]
+    Image(#[from] ImageError),
+    /// The data directory can't be made.
+    #[error(transparent)]
+    Directory(#[from] OpenError),
+}
+
+impl From<io::Error> for RestoreError {
+    fn from(error: io::Error) -> RestoreError {
+        RestoreError::Directory(error.into())
+    }
+}
+
+/// The first state of the new cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restored {
+    pub cluster: ClusterId,
+    /// The first revision that the cluster has.
+    pub revision: Revision,
+    pub keys: u64,
+}
+
+/// A restore in progress.
+pub struct Restoring<R: Read> {
+    image: ImageReader<R>,
+    data_dir: DataDir,
+    log: OpenedLog,
+    /// Describes the state of the new cluster.
+    about: SnapshotAbout,
+    incoming: Incoming,
+    /// All chunks are in the directory.
+    is_written: bool,
+}
+
+impl<R: Read> Restoring<R> {
+    /// `data_dir` is new, and `address` is that of its node.
+    pub fn begin(
+        image: ImageReader<R>,
+        data_dir: DataDir,
+        address: &str,
+        settings: WalSettings,
+        floor: RevisionFloor,
+    ) -> Result<Restoring<R>, RestoreError> {
+        let revision = floor.first_revision(image.about().revision, image.head().taken_ms);
+        let about = in_new_cluster(image.about(), revision, &data_dir, address)?;
+        let log = data_dir.open_log(settings, &mut |_| {})?;
+        let first = part_of(&about, 0, about.chunk().into());
+        let mut incoming = log.snapshots.receive(&first)?;
+        incoming.put(&first)?;
+        Ok(Restoring { image, data_dir, log, about, incoming, is_written: false })
+    }
+
+    /// Writes or checks the next chunk. At the end, the directory is complete and durable.
+    pub fn step(&mut self) -> Result<Option<Restored>, RestoreError> {
+        if !self.is_written {
+            let has_more = self.image.next(|_| ())?;
+            let chunk = Bytes::copy_from_slice(self.image.chunk());
+            self.incoming.put(&part_of(&self.about, self.incoming.received(), chunk))?;
+            if !has_more {
+                self.incoming.end();
+                self.is_written = true;
+            }
+            return Ok(None);
+        }
+        match self.incoming.step()? {
+            IncomingStep::More => Ok(None),
+            IncomingStep::Ready(_) => self.install().map(Some),
+            IncomingStep::Unusable(what) => {
+                Err(io::Error::other(format!("the disk has not stored what was written: {what}")).into())
+            }
+        }
+    }
+
+    /// The mode of authentication. It is known only after the last step.
+    pub fn access_mode(&self) -> AccessMode {
+        self.image.access_mode()
+    }
+
+    /// The bytes that are written, and those that are checked after that. Both are about the size of the image.
+    pub fn bytes_done(&self) -> u64 {
+        self.incoming.progress().0
+    }
+
+    fn install(&mut self) -> Result<Restored, RestoreError> {
+        let SnapshotAbout { last, revision, records, .. } = self.about;
+        let cluster = self.about.members.1.cluster;
+        self.incoming.keep();
+        let hard_state = Some(HardState { term: last.term, vote: None });
+        let install = Some(Install { last, replaces_log: true });
+        let persist = Persist { install, hard_state, ..Persist::default() };
+        self.log.wal.persist(&[persist]).map_err(io::Error::other)?;
+        self.data_dir.record_cluster_id(cluster)?;
+        Ok(Restored { cluster, revision, keys: records })
+    }
+}
+
+/// The size of the image is unknown until the end, because an image can come from a pipe.
+fn part_of(about: &SnapshotAbout, offset: u64, data: Bytes) -> SnapshotPart {
+    SnapshotPart { last: about.last, bytes_total: u64::MAX, offset, data }
+}
+
+fn in_new_cluster(
+    image: &SnapshotAbout,
+    revision: Option<Revision>,
+    data_dir: &DataDir,
+    address: &str,
+) -> Result<SnapshotAbout, RestoreError> {
+    let unsuitable = |what: String| RestoreError::Image(ImageError::Unsuitable(what));
+    if image.level > PEER_PROTOCOL_LEVEL {
+        return Err(unsuitable(format!(
+            "its cluster had feature level {}, and this program knows only levels up to {PEER_PROTOCOL_LEVEL}; use the \
+             version of raftkv that the cluster ran, or a later one",
+            image.level
+        )));
+    }
+    let revision = if holds(Guard::RestoredRevisionsNew) { revision } else { Some(image.revision) };
+    let revision = revision.ok_or_else(|| unsuitable(format!("no cluster reaches its revision {}", image.revision)))?;
+    let cluster = if holds(Guard::RestoredClusterNew) { ClusterId(random_u128()?) } else { image.members.1.cluster };
+    let own = Member { id: data_dir.node(), instance: Some(data_dir.instance()), address: address.into() };
+    let members = Members::of(cluster, vec![own]);
+    Ok(SnapshotAbout {
+        revision,
+        readable_from: if holds(Guard::RestoredPastHidden) { revision } else { Revision::ZERO },
+        digest: Digest::of_state(image.digest, image.revision).at(revision),
+        members: (image.members.0, Arc::new(members)),
+        ..*image
+    })
+}

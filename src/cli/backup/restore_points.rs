@@ -1,0 +1,125 @@
+//! Words the restore points of a continuous backup, and the warnings and errors of the search for one.
+
+use std::path::Path;
+
+use raftkv_backup::continuous::{
+    EarlierCluster, Fallback, LostAccess, NearestPoints, RecoveryTarget, ReplayPosition, RestorePoint, SearchError,
+    SearchPurpose, SearchWarning, state_at,
+};
+use raftkv_kv::Store;
+use serde_json::{Value, json};
+
+use super::file::{Refusal, TerminalObserver};
+use super::key_args::KeyArgs;
+use crate::output::complain;
+use crate::when::{When, local_date};
+
+/// Most users that a warning names.
+const NAMED_USERS_MAX: usize = 10;
+
+/// Builds the state at `when`, or else the latest state. Prints the warnings of the search.
+pub fn find(
+    directory: &Path,
+    when: Option<When>,
+    keys: &KeyArgs,
+    purpose: SearchPurpose,
+) -> Result<(Store, ReplayPosition), Refusal> {
+    let target = match when {
+        Some(When::Revision(revision)) => RecoveryTarget::Revision(revision),
+        Some(When::Date { unix_ms }) => RecoveryTarget::Date(unix_ms),
+        None => RecoveryTarget::End,
+    };
+    let warn = |warning| complain(&warning_text(warning, purpose));
+    state_at(directory, target, purpose, keys.keyring(), &TerminalObserver, &warn).map_err(|error| match error {
+        SearchError::Unreadable(error) => error.into(),
+        SearchError::NotFound(nearest) => {
+            let (wanted, nearest) = (wanted_text(when), nearest_text(nearest, purpose));
+            let message = format!("{} can't restore {wanted}; {nearest}", directory.display());
+            Refusal { code: "no_such_moment", message }
+        }
+    })
+}
+
+pub fn point_text(point: RestorePoint) -> String {
+    format!("revision {} ({})", point.revision, local_date(point.date_ms))
+}
+
+pub fn point_json(point: RestorePoint) -> Value {
+    json!({ "revision": point.revision.0, "date_ms": point.date_ms })
+}
+
+/// A date as the options take it, to the millisecond.
+fn exact_date(date_ms: u64) -> String {
+    format!("@{}.{:03}", date_ms / 1000, date_ms % 1000)
+}
+
+fn wanted_text(when: Option<When>) -> String {
+    match when {
+        Some(When::Revision(revision)) => format!("revision {revision}"),
+        Some(When::Date { unix_ms }) => local_date(unix_ms),
+        None => "its end, because damage hides the latest changes".to_string(),
+    }
+}
+
+fn nearest_text(NearestPoints { before, after, fallback }: NearestPoints, purpose: SearchPurpose) -> String {
+    match (before, after.map(point_text)) {
+        (Some(before), Some(after)) if purpose == SearchPurpose::Restore => {
+            format!("the nearest moments are {} and {after}; {}", point_text(before), advice(fallback, before))
+        }
+        (Some(before), Some(after)) => format!("the nearest moments are {} and {after}", point_text(before)),
+        (Some(before), None) => format!("the latest moment is {}; {}", point_text(before), advice(fallback, before)),
+        (None, Some(after)) => format!("the earliest moment is {after}"),
+        (None, None) => "raftkv verify shows its damage".to_string(),
+    }
+}
+
+/// Says how to restore `point`.
+fn advice(fallback: Fallback, point: RestorePoint) -> String {
+    match fallback {
+        Fallback::ByRevision => "to take it, name its revision".to_string(),
+        Fallback::Ambiguous => "choose the cluster first: raftkv verify shows the moments of each".to_string(),
+        Fallback::Latest => "to take it, leave out --to".to_string(),
+        Fallback::ByDate => format!(
+            "--to {} takes revision {}, but lacks all later changes, also of users and authentication",
+            exact_date(point.date_ms),
+            point.revision
+        ),
+    }
+}
+
+fn warning_text(warning: SearchWarning, purpose: SearchPurpose) -> String {
+    match warning {
+        SearchWarning::Skipped(error) => error.to_string(),
+        SearchWarning::LatestAccessUnknown => {
+            "warning: damage hides the latest changes; they may have removed users, or turned authentication on"
+                .to_string()
+        }
+        SearchWarning::FromEarlierCluster(cluster) => format!("this moment belongs to the earlier cluster {cluster}"),
+        SearchWarning::FromNewerCluster { series, earlier } => format!(
+            "warning: the latest moment belongs to a newer cluster ({series}) than the rest of the directory, and may \
+             lack the earlier keys and users; {}",
+            Vec::from_iter(earlier.iter().map(|cluster| cluster_advice(cluster, purpose))).join("; ")
+        ),
+        SearchWarning::LostAccess(loss) => lost_access_text(&loss),
+    }
+}
+
+fn cluster_advice(EarlierCluster { series, last_date_ms }: &EarlierCluster, purpose: SearchPurpose) -> String {
+    match last_date_ms.filter(|_| purpose == SearchPurpose::Restore) {
+        Some(date_ms) => format!("--to {} restores the end of the cluster {series}", exact_date(date_ms)),
+        None => format!("raftkv verify shows the moments of the cluster {series}"),
+    }
+}
+
+fn lost_access_text(loss: &LostAccess) -> String {
+    let mut warning = "warning: this moment lacks later changes of users, secrets, roles or quotas".to_string();
+    if loss.disables_authentication {
+        warning += "; authentication was turned on later, so the new cluster is open to everybody";
+    }
+    if !loss.revived_users.is_empty() {
+        let named = Vec::from_iter(loss.revived_users.iter().take(NAMED_USERS_MAX).map(|name| format!("{name:?}")));
+        let more = if loss.revived_users.len() > NAMED_USERS_MAX { " and others" } else { "" };
+        warning += &format!("; removed users are back: {}{more}", named.join(", "));
+    }
+    warning + "; repeat these changes before clients connect"
+}

@@ -1,0 +1,255 @@
+//! Replaces the data directory of a stopped node by a new one in the same place, for `raftkv recover`.
+//!
+//! The directory can be a volume of its own, so it stays, and its files change. The old ones move into the folder
+//! `before-recovery-CLUSTER`. Nothing removes them. If the process is killed or the power fails in a step:
+//!
+//! | step | the directory |
+//! |---|---|
+//! | the new files are made in the folder `recovered.new` | is the old one. The next start removes that folder |
+//! | the folder gets the name `recovered` | is the old one, or the same as in the next step |
+//! | the old files move away, the identity last | refuses to start. The next `raftkv recover` does the rest |
+//! | the new files move out of `recovered`, the identity last | the same. With the identity, it is the new one |
+//!
+//! So an identity beside the folder `recovered` is the old one as long as that folder has an identity, too.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use raftkv_base::ClusterId;
+
+use super::new_directory::remove;
+use crate::data_dir::{RECOVERED, UNFINISHED_RECOVERY, create_directory, is_half_recovered};
+use crate::disk::{Disk, file_error};
+use crate::error::OpenError;
+use crate::identity::{IDENTITY_FILE, Identity};
+use crate::inspect::StoppedDir;
+use crate::last_backup::BACKUP_FILE;
+use crate::lock::{LOCK_FILE, lock};
+use crate::mark::SUSPECT_FILE;
+use crate::read_only::ReadOnlyDisk;
+use crate::real::sync_directory;
+use crate::segment::WAL_DIR;
+use crate::slots::TERM_FILE;
+use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
+
+/// The parts of a data directory, in the order in which they are moved.
+const PARTS: [&str; 6] = [BACKUP_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];
+/// The cluster id follows.
+const OLD_FILES: &str = "before-recovery-";
+
+/// The data directory of a stopped node. No node can start on it before this value is dropped.
+pub struct ReplacedDirectory {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl ReplacedDirectory {
+    pub fn open(path: &Path) -> Result<ReplacedDirectory, OpenError> {
+        if !is_half_recovered(path) {
+            StoppedDir::open(path)?;
+        }
+        let directory = ReplacedDirectory { path: path.to_path_buf(), _lock: lock(path)? };
+        if !directory.is_half_done() {
+            // A process that was killed has left them.
+            remove(&directory.unfinished())?;
+            remove_emptied(&path.join(RECOVERED));
+        }
+        Ok(directory)
+    }
+
+    /// Whether [`ReplacedDirectory::publish`] was interrupted. Then only [`ReplacedDirectory::finish`] helps.
+    pub fn is_half_done(&self) -> bool {
+        is_half_recovered(&self.path)
+    }
+
+    /// The files in the directory, for reading.
+    pub fn disk(&self) -> Result<Arc<dyn Disk>, OpenError> {
+        Ok(Arc::new(ReadOnlyDisk::open(&self.path)?))
+    }
+
+    /// `None`: the directory never held a log.
+    pub fn identity(&self) -> Result<Option<Identity>, OpenError> {
+        Identity::find(&*self.disk()?)
+    }
+
+    /// Where to make the new data directory. It does not exist yet.
+    pub fn unfinished(&self) -> PathBuf {
+        self.path.join(UNFINISHED_RECOVERY)
+    }
+
+    /// The folder for the files of this cluster.
+    pub fn old_files(&self, cluster: ClusterId) -> PathBuf {
+        self.path.join(format!("{OLD_FILES}{cluster}"))
+    }
+
+    /// Checks that the old files can move into their folder. After [`ReplacedDirectory::publish`] has begun, a refusal would
+    /// leave a directory without a node.
+    pub fn check_movable(&self, cluster: ClusterId) -> Result<(), OpenError> {
+        let refuse = |path: &Path, why: &str| Err(OpenError::Configuration(format!("{} {why}", path.display())));
+        for folder in [self.old_files(cluster), self.path.join(RECOVERED)] {
+            if folder.exists() {
+                return refuse(&folder, "is in the way, perhaps since another recovery; move it elsewhere");
+            }
+        }
+        let file_system = self.path.metadata()?.dev();
+        for part in PARTS.map(|part| self.path.join(part)) {
+            if part.symlink_metadata().is_ok_and(|about| about.dev() != file_system) {
+                return refuse(
+                    &part,
+                    "is a file system of its own, and can't be moved; copy all files to one directory",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the old files by those in [`ReplacedDirectory::unfinished`]. Nobody may have them open. They must be durable.
+    pub fn publish(&self) -> Result<(), OpenError> {
+        rename(&self.unfinished(), &self.path.join(RECOVERED))?;
+        sync_directory(&self.path)?;
+        self.finish()
+    }
+
+    /// Completes an interrupted [`ReplacedDirectory::publish`].
+    pub fn finish(&self) -> Result<(), OpenError> {
+        let new_files = self.path.join(RECOVERED);
+        if let Some(Identity { cluster: Some(cluster), .. }) = self.identity_of_old_files()? {
+            let old_files = self.old_files(cluster);
+            create_directory(&old_files)?;
+            move_parts(&self.path, &old_files)?;
+        }
+        move_parts(&new_files, &self.path)?;
+        remove_emptied(&new_files);
+        Ok(())
+    }
+
+    /// `None`: all old files have moved away.
+    fn identity_of_old_files(&self) -> Result<Option<Identity>, OpenError> {
+        if self.path.join(IDENTITY_FILE).exists() { self.identity() } else { Ok(None) }
+    }
+
+    /// The identity of the new directory, and the description of its snapshot.
+    pub fn describe_new(&self) -> Result<(Identity, SnapshotAbout), OpenError> {
+        let disk = self.disk()?;
+        let identity = Identity::find(&*disk)?;
+        let about = FoundSnapshots::list(&*disk, None)?.describe_newest(&*disk)?;
+        let missing = || io::Error::other("the new files are not in the directory, although they were moved there");
+        Ok(identity.zip(about).ok_or_else(missing)?)
+    }
+}
+
+impl Drop for ReplacedDirectory {
+    /// Removes new files that were not published. Errors leave files that have no effect.
+    fn drop(&mut self) {
+        let _ = remove(&self.unfinished());
+    }
+}
+
+/// Removes the folder of the new files after they have moved. Only their lock is left in it. It has no effect if it stays.
+fn remove_emptied(folder: &Path) {
+    let _ = std::fs::remove_file(folder.join(LOCK_FILE));
+    let _ = std::fs::remove_dir(folder);
+}
+
+/// Moves the parts of a data directory that are still in `from`. The identity moves once all others have durably moved.
+fn move_parts(from: &Path, to: &Path) -> io::Result<()> {
+    let sync = || sync_directory(to).and_then(|_| sync_directory(from));
+    for part in PARTS {
+        if part == IDENTITY_FILE {
+            sync()?;
+        }
+        // This does not follow a link.
+        if from.join(part).symlink_metadata().is_ok() {
+            rename(&from.join(part), &to.join(part))?;
+        }
+    }
+    sync().map(|_| ())
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to).map_err(|error| file_error("rename", from.display().to_string(), error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use raftkv_base::NodeId;
+
+    use super::*;
+    use crate::{DataDir, Wanted};
+
+    fn wanted() -> Wanted {
+        Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".into() }
+    }
+
+    /// Makes the directory of a node, and returns the names of its files.
+    fn make(path: &Path, cluster: u128) {
+        DataDir::open(path, &wanted()).unwrap().record_cluster_id(ClusterId(cluster)).unwrap();
+        fs::create_dir(path.join(SNAPSHOT_DIR)).unwrap();
+        fs::create_dir(path.join(WAL_DIR)).unwrap();
+        fs::write(path.join(WAL_DIR).join("segment"), cluster.to_string()).unwrap();
+        fs::write(path.join(TERM_FILE), "1").unwrap();
+    }
+
+    /// What a crash leaves after the first `moves` moves of a replacement.
+    fn interrupted(path: &Path, moves: usize) {
+        make(path, 1);
+        fs::write(path.join(BACKUP_FILE), "1").unwrap();
+        make(&path.join(UNFINISHED_RECOVERY), 2);
+        let old_files = format!("{OLD_FILES}{}", ClusterId(1));
+        fs::create_dir(path.join(&old_files)).unwrap();
+        let old = PARTS.iter().filter(|part| **part != SUSPECT_FILE);
+        let old = old.map(|part| (part.to_string(), format!("{old_files}/{part}")));
+        let new = PARTS[2..].iter().map(|part| (format!("{RECOVERED}/{part}"), part.to_string()));
+        let all = std::iter::once((UNFINISHED_RECOVERY.to_string(), RECOVERED.to_string())).chain(old).chain(new);
+        all.take(moves).for_each(|(from, to)| fs::rename(path.join(from), path.join(to)).unwrap());
+    }
+
+    #[test]
+    fn an_interrupted_replacement_refuses_nodes_until_it_is_finished() {
+        let parent = tempfile::tempdir().unwrap();
+        for moves in 1..=9 {
+            let path = parent.path().join(moves.to_string());
+            interrupted(&path, moves);
+            let refused = DataDir::open(&path, &wanted()).err().expect("a node has started");
+            assert!(refused.to_string().contains("raftkv recover --new-cluster"), "{refused}");
+            let directory = ReplacedDirectory::open(&path).unwrap();
+            assert!(directory.is_half_done());
+            directory.finish().unwrap();
+            assert!(!directory.is_half_done());
+            let old_files = directory.old_files(ClusterId(1));
+            drop(directory);
+            assert_eq!(fs::read_to_string(path.join(WAL_DIR).join("segment")).unwrap(), "2", "after {moves} moves");
+            assert_eq!(fs::read_to_string(old_files.join(WAL_DIR).join("segment")).unwrap(), "1");
+            assert!(old_files.join(BACKUP_FILE).exists() && !path.join(BACKUP_FILE).exists());
+            assert_eq!(DataDir::open(&path, &wanted()).unwrap().cluster_id(), Some(ClusterId(2)));
+            assert!(!path.join(RECOVERED).exists());
+        }
+    }
+
+    #[test]
+    fn a_start_removes_new_files_that_were_never_finished() {
+        let parent = tempfile::tempdir().unwrap();
+        interrupted(parent.path(), 0);
+        assert_eq!(DataDir::open(parent.path(), &wanted()).unwrap().cluster_id(), Some(ClusterId(1)));
+        assert!(!parent.path().join(UNFINISHED_RECOVERY).exists());
+        interrupted(&parent.path().join("all"), 10);
+        let path = parent.path().join("all");
+        assert_eq!(DataDir::open(&path, &wanted()).unwrap().cluster_id(), Some(ClusterId(2)));
+    }
+
+    #[test]
+    fn files_of_an_earlier_recovery_are_not_mixed_with_those_of_a_later_one() {
+        let parent = tempfile::tempdir().unwrap();
+        make(parent.path(), 1);
+        let directory = ReplacedDirectory::open(parent.path()).unwrap();
+        directory.check_movable(ClusterId(1)).unwrap();
+        fs::create_dir(directory.old_files(ClusterId(1))).unwrap();
+        let refused = directory.check_movable(ClusterId(1)).unwrap_err().to_string();
+        assert!(refused.contains("is in the way"), "{refused}");
+    }
+}
