@@ -69,7 +69,6 @@ pub type Session = Conversation;
 pub use event_loop::Net;
 use event_loop::gate::Gate;
 pub use event_loop::gate::NodeTls;
-use event_loop::slots::Slots;
 use event_loop::socket::Socket;
 pub use limits::NetLimits;
 pub use local::LocalAccess;
@@ -84,9 +83,7 @@ use raftkv_metrics::Stages;
 use raftkv_shared::reads::Served;
 use raftkv_threads::Spin;
 pub use roster::SharedRoster;
-pub use sessions::{
-    Answer, Circumstances, ClientSession, Desk, Remote, SessionSettings, Standing, Tag, Visit, is_ticket,
-};
+pub use sessions::{Answer, Circumstances, ClientSession, Desk, Remote, SessionSettings, Standing, Tag, Visit};
 pub use shared_polls::{PollAnswer, SharedPolls};
 
 /// The settings of a [`Net`].

@@ -14,46 +14,73 @@ use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term
 use raftkv_raft::Message;
 use raftkv_redis::Notice;
 
-/// Identifies one connection. Each use of a slot has a new generation, so that an answer to a closed connection never
-/// reaches the next connection in the same slot.
+/// Identifies one connection within its event loop. Each use of a slot has a new generation, so that an answer to a closed
+/// connection never reaches the next connection in the same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
     pub slot: u32,
     pub generation: u32,
 }
 
-/// Names one event loop of a node. The slot of each connection contains it, so that each answer finds its loop.
-///
-/// ```text
-/// slot:  | 1 bit: it is a ticket | 8 bits: the loop | 23 bits: the place in the loop's table |
-/// ```
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// Identifies one request of multiplexed connections within its event loop. Its slot is reused like that of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TicketId {
+    pub slot: u32,
+    pub generation: u32,
+}
+
+/// Names one event loop of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LoopId(pub u8);
 
 impl LoopId {
     /// The first loop of the node's own port. The other loops of a port follow its first one.
     pub const FIRST: LoopId = LoopId(0);
     /// The first loop of the HTTP port.
-    pub const FIRST_OF_SESSIONS: LoopId = LoopId(128);
-    const SHIFT: u32 = 23;
-    pub const PLACE_MASK: u32 = (1 << LoopId::SHIFT) - 1;
-
-    pub fn first_slot(self) -> u32 {
-        u32::from(self.0) << LoopId::SHIFT
-    }
+    pub const FIRST_OF_HTTP: LoopId = LoopId(128);
 }
 
-impl ConnectionId {
+/// The receiver of an answer. Consensus keeps the order of requests with the same address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ReplyAddress {
+    /// An ordered connection, or an embedded client.
+    Connection(LoopId, ConnectionId),
+    /// The calls of multiplexed connections that share one request.
+    Ticket(LoopId, TicketId),
+    /// The reads that a loop holds until consensus confirms this node's state. Consensus must not forward the request,
+    /// because another node's answer says nothing about this node's state.
+    Confirmation(LoopId),
+    /// The watchers that share the poll with this number.
+    SharedPoll(LoopId, u32),
+}
+
+impl ReplyAddress {
+    /// The address of a connection in a node with one event loop, or with none.
     #[inline]
-    pub fn owner(self) -> LoopId {
-        LoopId((self.slot >> LoopId::SHIFT) as u8)
+    pub const fn of(connection: ConnectionId) -> ReplyAddress {
+        ReplyAddress::Connection(LoopId::FIRST, connection)
+    }
+
+    #[inline]
+    pub fn loop_id(self) -> LoopId {
+        use ReplyAddress::*;
+        let (Connection(id, _) | Ticket(id, _) | Confirmation(id) | SharedPoll(id, _)) = self;
+        id
+    }
+
+    /// `None`: the receiver is no ordered connection.
+    #[inline]
+    pub fn connection(self) -> Option<ConnectionId> {
+        if let ReplyAddress::Connection(_, connection) = self { Some(connection) } else { None }
     }
 }
 
-/// The connection of a request, and the request's place among the requests of that connection. The answer goes there.
+const _: () = assert!(size_of::<Origin>() <= 56, "each layer copies the origin of each request");
+
+/// The address for a request's answer, and the request's place among the requests with that address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
-    pub connection: ConnectionId,
+    pub address: ReplyAddress,
     pub sequence: u64,
     /// The number of the client's requests that the net thread has joined into this one, or 1.
     pub requests: u32,
@@ -113,16 +140,16 @@ impl Requester {
 }
 
 impl Origin {
-    /// The origin of a request as a client without a user has sent it.
+    /// Like [`Origin::new`], with [`ReplyAddress::of`].
+    #[inline]
     pub fn single(connection: ConnectionId, sequence: u64) -> Origin {
-        Origin {
-            connection,
-            sequence,
-            requests: 1,
-            admitted: 1,
-            requester: Requester::ANONYMOUS,
-            flight: FlightId::NONE,
-        }
+        Origin::new(ReplyAddress::of(connection), sequence)
+    }
+
+    /// The origin of one request from an anonymous client.
+    #[inline]
+    pub fn new(address: ReplyAddress, sequence: u64) -> Origin {
+        Origin { address, sequence, requests: 1, admitted: 1, requester: Requester::ANONYMOUS, flight: FlightId::NONE }
     }
 
     /// The start of a range over the earlier requests of the same connection.
@@ -181,20 +208,6 @@ pub enum Dismissal {
     Removed,
     /// The idle connections of the HTTP port end. An operator's connections to the other port stay.
     StillRemoved,
-}
-
-/// Whether the request is a confirmation. Consensus must not forward it, because only this node's answer describes this node's
-/// state. No connection has this place in a table.
-#[inline]
-pub fn is_confirmation(origin: &Origin) -> bool {
-    origin.connection.generation == u32::MAX && origin.connection.slot & LoopId::PLACE_MASK == LoopId::PLACE_MASK
-}
-
-/// Whether the answer belongs to [`SharedPolls`]. No connection has this place in a table. The generation is the poll's number,
-/// except for the highest one, which names confirmations.
-#[inline]
-pub fn is_shared_poll(origin: &Origin) -> bool {
-    origin.connection.slot & LoopId::PLACE_MASK == LoopId::PLACE_MASK && origin.connection.generation != u32::MAX
 }
 
 /// An event for the net thread.
@@ -267,13 +280,13 @@ pub enum FromNet {
         if_not_leading: IfNotLeading,
         handed_on: Moment,
     },
-    /// The waiting poll of this connection needs its answer now: the client has left, or has sent a further request.
+    /// The waiting poll with this address needs its answer now: the client has left, or has sent a further request.
     EndWait {
-        connection: ConnectionId,
+        address: ReplyAddress,
     },
     /// A connection that has begun a set of watches has closed.
     EndWatchSet {
-        connection: ConnectionId,
+        address: ReplyAddress,
     },
     /// A client's certificate has logged it in.
     Certified(Requester),

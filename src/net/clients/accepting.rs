@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use raftkv_api::{CapacityLimit, CloseReason};
 use raftkv_shared::reads::NodeCondition;
 
-use crate::clients::conversation::Conversation;
+use crate::clients::notices::subscriber_number;
 use crate::event_loop::connection::{ConnectionRole, OpenConnection};
 use crate::event_loop::listener::Accepted;
 use crate::event_loop::transport::Transport;
-use crate::event_loop::{Net, token_of};
+use crate::{Conversation, Net};
 
 impl Net {
     /// Whether another connection may be accepted. The connections above the limit for clients are a reserve for peers,
@@ -114,7 +114,7 @@ impl Net {
         if let Some(port) = &self.sessions {
             return port.open();
         }
-        let number = token_of(self.connections.next_id()).0 as u64;
+        let number = subscriber_number(self.id, self.connections.next_id());
         let mut conversation = Conversation::new(self.me.id, Arc::clone(&self.limits), self.resp_host.clone(), number);
         if self.served.conditions.has(NodeCondition::Removed) {
             conversation.admit_only_operators();

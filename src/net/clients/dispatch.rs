@@ -4,14 +4,12 @@
 
 use raftkv_api::{Outcome, Reply, Request, TraceCommand};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_shared::events::{ConnectionId, FlightId, FromNet, Origin, Requester, reply_cost_bytes};
+use raftkv_shared::events::{ConnectionId, FlightId, FromNet, Origin, ReplyAddress, Requester, reply_cost_bytes};
 
-use super::request_queue::Asked;
-use super::user::has_secret;
-use crate::event_loop::Net;
+use crate::clients::user::has_secret;
 use crate::event_loop::connection::{ConnectionRole, OpenConnection};
 use crate::flights::{Departure, UnreadAnswer, add_timeline, is_large, lease_timeline};
-use crate::{Confirmation, dismissal};
+use crate::{Asked, Confirmation, Net, dismissal};
 
 impl Net {
     /// Answers the oldest open reads by lease, in batches. Returns whether a slot got its reply.
@@ -146,7 +144,14 @@ impl Net {
             if is_poll && connection.waiting_poll.replace(sequence).is_none() {
                 self.admission.waiting_polls += 1;
             }
-            let mut origin = Origin { connection: id, sequence, requests, admitted, requester, flight: FlightId::NONE };
+            let mut origin = Origin {
+                address: ReplyAddress::Connection(self.id, id),
+                sequence,
+                requests,
+                admitted,
+                requester,
+                flight: FlightId::NONE,
+            };
             let handed_on = self.stopwatch.hand_on(self.now, requests);
             origin.flight = self.flights.depart(&Departure {
                 request: &request,
@@ -169,7 +174,11 @@ impl Net {
     #[cold]
     pub(super) fn on_traced_reply(&mut self, origin: &Origin) {
         let timeline = self.flights.timeline(origin.flight, self.me.id);
-        let trace = self.connections.get_mut(origin.connection).and_then(|connection| connection.trace.as_mut());
+        let trace = origin
+            .address
+            .connection()
+            .and_then(|id| self.connections.get_mut(id))
+            .and_then(|connection| connection.trace.as_mut());
         if let Some((trace, timeline)) = trace.zip(timeline) {
             add_timeline(trace, timeline);
         }

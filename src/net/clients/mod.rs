@@ -25,7 +25,7 @@ use raftkv_api::{CloseReason, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, TURN_HANDSHAKES_MAX};
 use raftkv_base::{Moment, Step};
-use raftkv_shared::events::{ConnectionId, FromNet, Origin, is_confirmation, reply_cost_bytes};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress, reply_cost_bytes};
 
 use crate::clients::conversation::OtherSide;
 use crate::dismissal;
@@ -137,7 +137,11 @@ impl Net {
     pub(crate) fn end_wait(&mut self, id: ConnectionId) {
         if self.connections.get_mut(id).and_then(|connection| connection.waiting_poll.take()).is_some() {
             self.admission.waiting_polls -= 1;
-            self.pushing.pass(self.now, FromNet::EndWait { connection: id }, &mut *self.to_consensus);
+            self.pushing.pass(
+                self.now,
+                FromNet::EndWait { address: ReplyAddress::Connection(self.id, id) },
+                &mut *self.to_consensus,
+            );
         }
     }
 
@@ -146,7 +150,7 @@ impl Net {
         if let Some(sequence) = self.connections.get(id).and_then(|connection| connection.waiting_poll) {
             let why = format!("node {} is stopping; ask another one", self.me.id);
             self.on_reply(
-                Origin::single(id, sequence),
+                Origin::new(ReplyAddress::Connection(self.id, id), sequence),
                 Reply::refused(ErrorCode::ShuttingDown, why, None),
                 Moment::ZERO,
             );
@@ -175,7 +179,7 @@ impl Net {
         if self.sessions.is_some() {
             return self.on_ticket_reply(origin, reply, ready);
         }
-        if is_confirmation(&origin) {
+        if matches!(origin.address, ReplyAddress::Confirmation(_)) {
             return self.on_confirmation(origin, reply);
         }
         if origin.flight.is_traced() {
@@ -184,7 +188,8 @@ impl Net {
         self.counters.count_reply(&reply, origin.requests);
         // Consensus has finished the request, even if the connection is closed.
         self.admission.give_back(origin.admitted as usize);
-        let Some(connection) = self.connections.get_mut(origin.connection) else { return };
+        let Some(id) = origin.address.connection() else { return };
+        let Some(connection) = self.connections.get_mut(id) else { return };
         if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
             self.admission.waiting_polls -= 1;
         }
@@ -195,7 +200,8 @@ impl Net {
     }
 
     fn pass_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
-        let Some(connection) = self.connections.get_mut(origin.connection) else { return };
+        let Some(id) = origin.address.connection() else { return };
+        let Some(connection) = self.connections.get_mut(id) else { return };
         let ConnectionRole::Client(conversation) = &mut connection.role else { return };
         if let Err(error) = &mut reply.result {
             dismissal::on_error(conversation, error.code, &self.served);
@@ -208,7 +214,7 @@ impl Net {
         }
         conversation.on_reply(origin.sequence, reply, &self.admission);
         connection.unwritten.add(ready, origin.requests);
-        self.touch(origin.connection);
+        self.touch(id);
     }
 
     pub(crate) fn finish_client(&mut self, id: ConnectionId) {

@@ -7,15 +7,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use mio::Token;
 use raftkv_api::CloseReason;
 use raftkv_api::access::Need;
 use raftkv_base::limits::{SMALL_CLIENT_BYTES, TURN_READ_COST_BYTES};
 use raftkv_redis::{Delivery, Notice};
-use raftkv_shared::events::ConnectionId;
+use raftkv_shared::events::{ConnectionId, LoopId};
 
+use crate::Net;
 use crate::event_loop::connection::ConnectionRole;
-use crate::event_loop::{Net, id_of};
 use crate::limits::Memory;
 
 /// The notices that wait because the publishers are faster than this thread.
@@ -53,8 +52,20 @@ impl Notices {
     }
 }
 
-fn connection_of(number: u64) -> ConnectionId {
-    id_of(Token(number as usize))
+/// Names a connection in the table of channels, which all loops share.
+///
+/// ```text
+/// | 32 bits: the generation | 8 bits: the loop | 24 bits: the slot |
+/// ```
+pub fn subscriber_number(loop_id: LoopId, connection: ConnectionId) -> u64 {
+    assert!(connection.slot < 1 << 24, "descriptors and budgets allow far fewer connections");
+    u64::from(connection.generation) << 32 | u64::from(loop_id.0) << 24 | u64::from(connection.slot)
+}
+
+/// `None`: the subscriber belongs to another loop.
+fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
+    let connection = ConnectionId { slot: number as u32 & 0xff_ffff, generation: (number >> 32) as u32 };
+    (LoopId((number >> 24) as u8) == loop_id).then_some(connection)
 }
 
 impl Net {
@@ -75,15 +86,14 @@ impl Net {
                 work_bytes += TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name);
             }
             channels.deliver(&notice, &mut |number, delivery| {
-                let id = connection_of(number);
-                if id.owner() == self.id {
+                if let Some(id) = connection_of(number, self.id) {
                     work_bytes += TURN_READ_COST_BYTES + delivery.message.len();
                     lost.extend(self.push(id, &notice, delivery).err().map(|reason| (id, reason)));
                 } else {
                     work_bytes += SKIPPED_SUBSCRIBER_COST_BYTES;
                 }
             });
-            let missing = channels.lost_by(&notice).into_iter().map(connection_of).filter(|id| id.owner() == self.id);
+            let missing = channels.lost_by(&notice).into_iter().filter_map(|number| connection_of(number, self.id));
             lost.extend(missing.map(|id| (id, CloseReason::MessagesLost)));
             // A closed connection ends its subscriptions, which needs the lock.
             drop(channels);

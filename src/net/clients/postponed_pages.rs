@@ -58,7 +58,9 @@ impl Net {
             return self.postponed.queue.push_back((origin, reply, bytes));
         }
         self.pass_reply(origin, reply, ready);
-        self.account(origin.connection);
+        if let Some(id) = origin.address.connection() {
+            self.account(id);
+        }
     }
 
     /// Each turn calls this, so that a later shortage begins its own wait.
@@ -69,7 +71,9 @@ impl Net {
         {
             room = room.saturating_sub(bytes);
             self.pass_reply(origin, reply, Moment::ZERO);
-            self.make_ready(origin.connection);
+            if let Some(id) = origin.address.connection() {
+                self.make_ready(id);
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::{ErrorCode, IfNotLeading, Leader, Outcome, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, Revision};
-use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, Requester};
+use raftkv_shared::events::{FromNet, LoopId, Origin, ReplyAddress, Requester};
 
 /// The answer of consensus for one round.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub enum Confirmation {
 
 #[derive(Debug)]
 pub struct ReadRounds<Held> {
-    asker: ConnectionId,
+    address: ReplyAddress,
     open: Vec<Held>,
     /// The rounds that consensus has, each with its answer. They end in their order.
     closed: VecDeque<(Vec<Held>, Option<Confirmation>)>,
@@ -36,10 +36,13 @@ pub struct ReadRounds<Held> {
 }
 
 impl<Held> ReadRounds<Held> {
-    /// The confirmations come from a connection in the same table as `first_slot`.
-    pub fn new(first_slot: u32) -> ReadRounds<Held> {
-        let asker = ConnectionId { slot: first_slot | LoopId::PLACE_MASK, generation: u32::MAX };
-        ReadRounds { asker, open: Vec::new(), closed: VecDeque::new(), first_number: 0 }
+    pub fn new(loop_id: LoopId) -> ReadRounds<Held> {
+        ReadRounds {
+            address: ReplyAddress::Confirmation(loop_id),
+            open: Vec::new(),
+            closed: VecDeque::new(),
+            first_number: 0,
+        }
     }
 
     pub fn add(&mut self, held: Held) {
@@ -55,7 +58,7 @@ impl<Held> ReadRounds<Held> {
         let number = self.first_number + self.closed.len() as u64;
         self.closed.push_back((std::mem::take(&mut self.open), None));
         Some(FromNet::Request {
-            origin: Origin { requester: Requester::local(Caller::NODE), ..Origin::single(self.asker, number) },
+            origin: Origin { requester: Requester::local(Caller::NODE), ..Origin::new(self.address, number) },
             request: Request::for_revision(),
             if_not_leading: IfNotLeading::Read,
             handed_on: Moment::ZERO,
@@ -101,7 +104,7 @@ mod tests {
 
     #[test]
     fn each_round_gets_the_result_of_its_own_confirmation_and_in_order() {
-        let mut rounds = ReadRounds::new(0);
+        let mut rounds = ReadRounds::new(LoopId::FIRST);
         let [first, second, third] = [1, 2, 3].map(|held| close(&mut rounds, held));
         let value = Outcome::Value { revision: Revision(7), found: None };
         rounds.on_reply(&third, Reply { result: Ok(value), leader: None });

@@ -63,7 +63,7 @@ use raftkv_base::{Moment, NodeId, Random};
 use raftkv_clock::unix_ms;
 use raftkv_metrics::{NetCounters, NetMeter};
 use raftkv_redis::RespHost;
-use raftkv_shared::events::{ConnectionId, Deliver, FromNet, LoopId, PeerCredit, ToNet, is_shared_poll};
+use raftkv_shared::events::{ConnectionId, Deliver, FromNet, LoopId, PeerCredit, ReplyAddress, ToNet};
 use raftkv_shared::reads::Served;
 use raftkv_threads::{Inbox, Spin, inbox_with};
 use raftkv_tls::Anonymous;
@@ -224,7 +224,7 @@ impl Net {
             to_self: mailbox.clone(),
             listener: listener.transpose()?.unwrap_or_default(),
             gate: Gate::new(config.tls, Anonymous::Refused, limits.connections_max),
-            connections: Slots::new(id, limits.connections_max),
+            connections: Slots::new(limits.connections_max),
             lanes: Lanes::default(),
             spent_bytes: 0,
             postponed: PostponedPages::default(),
@@ -233,7 +233,7 @@ impl Net {
             deadlines: BinaryHeap::new(),
             admission: Admission::with_counts(limits.requests_max, config.served.refusals.clone()),
             counts: Arc::default(),
-            rounds: ReadRounds::new(id.first_slot()),
+            rounds: ReadRounds::new(id),
             counters,
             notices: Notices::default(),
             flights: Flights::new(id, config.stages.clone()),
@@ -430,7 +430,9 @@ impl Net {
                 Letter::Drain => self.on_drain(),
                 Letter::FromGroup(letter) => self.on_group_letter(letter),
                 Letter::Resolved(resolved) => self.on_resolved(resolved),
-                Letter::Event(ToNet::Reply { origin, reply, ready }) if is_shared_poll(&origin) => {
+                Letter::Event(ToNet::Reply { origin, reply, ready })
+                    if matches!(origin.address, ReplyAddress::SharedPoll(..)) =>
+                {
                     self.on_shared_reply(&origin, reply, ready)
                 }
                 Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
@@ -456,7 +458,7 @@ impl Net {
         self.leave_session(id);
         let Some(mut connection) = self.connections.remove(id) else { return };
         if connection.has_watch_set {
-            self.to_consensus.deliver(FromNet::EndWatchSet { connection: id });
+            self.to_consensus.deliver(FromNet::EndWatchSet { address: ReplyAddress::Connection(self.id, id) });
         }
         self.flights.end_unread(&mut connection);
         log::debug!("net: {} closed: {}", connection.remote, reason.as_str());

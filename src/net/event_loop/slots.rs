@@ -4,7 +4,7 @@
 //! connection in the same slot, not even if one batch of events concerns both. Pure; the net thread uses it.
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_shared::events::{ConnectionId, LoopId};
+use raftkv_shared::events::ConnectionId;
 
 /// The generation wraps around after 2^32 uses of one slot. No event or answer is pending for that long.
 #[derive(Debug)]
@@ -23,30 +23,23 @@ impl<T> Slot<T> {
 pub struct Slots<T> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
-    /// See [`LoopId::first_slot`].
-    first_slot: u32,
-}
-
-fn place_of(slot: u32) -> usize {
-    (slot & LoopId::PLACE_MASK) as usize
 }
 
 impl<T> Slots<T> {
     /// Reserves room for `usual` slots, so that the table copies nothing while it grows up to that size. Reserved
     /// memory costs nothing before its first use.
-    pub fn new(owner: LoopId, usual: usize) -> Slots<T> {
-        Slots { slots: Vec::with_capacity(usual), free: Vec::with_capacity(usual), first_slot: owner.first_slot() }
+    pub fn new(usual: usize) -> Slots<T> {
+        Slots { slots: Vec::with_capacity(usual), free: Vec::with_capacity(usual) }
     }
 
     /// The id that the next `insert` will return. The caller registers a socket under this id before it inserts the
     /// connection.
     pub fn next_id(&self) -> ConnectionId {
         match self.free.last() {
-            Some(&slot) => ConnectionId { slot, generation: self.slots[place_of(slot)].generation },
+            Some(&slot) => ConnectionId { slot, generation: self.slots[slot as usize].generation },
             None => {
-                let place = u32::try_from(self.slots.len()).ok().filter(|place| *place < LoopId::PLACE_MASK);
-                let place = place.expect("descriptors and budgets allow far fewer than 2^23");
-                ConnectionId { slot: self.first_slot + place, generation: 0 }
+                let slot = u32::try_from(self.slots.len()).expect("descriptors and budgets allow far fewer than 2^32");
+                ConnectionId { slot, generation: 0 }
             }
         }
     }
@@ -54,22 +47,22 @@ impl<T> Slots<T> {
     pub fn insert(&mut self, value: T) -> ConnectionId {
         let id = self.next_id();
         match self.free.pop() {
-            Some(slot) => self.slots[place_of(slot)].value = Some(value),
+            Some(slot) => self.slots[slot as usize].value = Some(value),
             None => self.slots.push(Slot { generation: id.generation, value: Some(value) }),
         }
         id
     }
 
     pub fn get(&self, id: ConnectionId) -> Option<&T> {
-        self.slots.get(place_of(id.slot)).filter(|slot| slot.is_of(id))?.value.as_ref()
+        self.slots.get(id.slot as usize).filter(|slot| slot.is_of(id))?.value.as_ref()
     }
 
     pub fn get_mut(&mut self, id: ConnectionId) -> Option<&mut T> {
-        self.slots.get_mut(place_of(id.slot)).filter(|slot| slot.is_of(id))?.value.as_mut()
+        self.slots.get_mut(id.slot as usize).filter(|slot| slot.is_of(id))?.value.as_mut()
     }
 
     pub fn remove(&mut self, id: ConnectionId) -> Option<T> {
-        let slot = self.slots.get_mut(place_of(id.slot)).filter(|slot| slot.is_of(id))?;
+        let slot = self.slots.get_mut(id.slot as usize).filter(|slot| slot.is_of(id))?;
         let value = slot.value.take()?;
         slot.generation = slot.generation.wrapping_add(1);
         self.free.push(id.slot);
@@ -81,7 +74,7 @@ impl<T> Slots<T> {
         let id = |(slot, entry): (u32, &Slot<T>)| {
             entry.value.is_some().then_some(ConnectionId { slot, generation: entry.generation })
         };
-        (self.first_slot..).zip(&self.slots).filter_map(id).collect()
+        (0..).zip(&self.slots).filter_map(id).collect()
     }
 }
 
@@ -91,7 +84,7 @@ mod tests {
 
     #[test]
     fn what_names_a_removed_value_never_finds_its_successor() {
-        let mut slots = Slots::new(LoopId(3), 0);
+        let mut slots = Slots::new(0);
         let (a, b) = (slots.insert("a"), slots.insert("b"));
         assert_eq!(slots.remove(a), Some("a"));
         let c = slots.insert("c");
@@ -105,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_next_id_is_the_one_that_insert_gives() {
-        let mut slots = Slots::new(LoopId(3), 0);
+        let mut slots = Slots::new(0);
         for round in 0..20 {
             let next = slots.next_id();
             assert_eq!(slots.insert(round), next);

@@ -20,29 +20,26 @@ use raftkv_api::{Answer, Error, ErrorCode, Outcome, ReadBy, Reply, Request, SIMP
 use raftkv_base::Moment;
 use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_metrics::NetCounters;
-use raftkv_shared::events::{ConnectionId, FlightId, FromNet, LoopId, Origin, Requester, is_confirmation};
+use raftkv_shared::events::{ConnectionId, FlightId, FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
 use raftkv_shared::reads::{Served, UnmatchedCertificate};
 use smallvec::{SmallVec, smallvec};
 
-use super::session::Tag;
 use crate::clients::user::has_secret;
+use crate::event_loop::slots::Slots;
 use crate::flights::{UnreadAnswer, is_large};
-use crate::{Admission, Confirmation, ReadRounds, Slots};
+use crate::{Admission, Confirmation, ReadRounds, Tag};
 
-/// This bit of a slot marks the id of a ticket.
-const TICKET_BIT: u32 = 1 << 31;
-
-/// Whether the answer belongs to a [`Desk`].
-pub fn is_ticket(origin: &Origin) -> bool {
-    origin.connection.slot & TICKET_BIT != 0
+fn ticket_of(origin: &Origin) -> Option<ConnectionId> {
+    let ReplyAddress::Ticket(_, TicketId { slot, generation }) = origin.address else { return None };
+    Some(ConnectionId { slot, generation })
 }
 
-fn ticket_of(origin: &Origin) -> ConnectionId {
-    ConnectionId { slot: origin.connection.slot & !TICKET_BIT, ..origin.connection }
+fn address_of(owner: LoopId, ConnectionId { slot, generation }: ConnectionId) -> ReplyAddress {
+    ReplyAddress::Ticket(owner, TicketId { slot, generation })
 }
 
 fn first_asker(tickets: &Slots<Ticket>, origin: &Origin) -> Option<ConnectionId> {
-    tickets.get(ticket_of(origin))?.askers.first().map(|(connection, _)| *connection)
+    tickets.get(ticket_of(origin)?)?.askers.first().map(|(connection, _)| *connection)
 }
 
 type Askers = SmallVec<[(ConnectionId, Tag); 1]>;
@@ -73,7 +70,7 @@ pub struct Desk {
     admission: Admission,
     tickets: Slots<Ticket>,
     /// The ticket of the waiting poll of each call.
-    polls: BTreeMap<(ConnectionId, u32), ConnectionId>,
+    polls: BTreeMap<(ConnectionId, u32), ReplyAddress>,
     /// The last user that the certificate of each connection has logged in.
     certified: BTreeMap<ConnectionId, Caller>,
     get: Option<(Request, Askers)>,
@@ -130,7 +127,7 @@ impl Remote<'_> {
 
 impl Desk {
     pub fn new(served: Arc<Served>, counters: Arc<NetCounters>, requests_max: usize) -> Desk {
-        Desk::of_loop(LoopId::FIRST_OF_SESSIONS, served, counters, requests_max)
+        Desk::of_loop(LoopId::FIRST_OF_HTTP, served, counters, requests_max)
     }
 
     pub fn of_loop(owner: LoopId, served: Arc<Served>, counters: Arc<NetCounters>, requests_max: usize) -> Desk {
@@ -140,7 +137,7 @@ impl Desk {
             admission: Admission::with_counts(requests_max, served.refusals.clone()),
             served,
             counters,
-            tickets: Slots::new(owner, 0),
+            tickets: Slots::new(0),
             polls: BTreeMap::new(),
             certified: BTreeMap::new(),
             get: None,
@@ -153,7 +150,7 @@ impl Desk {
 
     /// The desk answers short reads itself, also without a lease.
     pub fn with_rounds(self) -> Desk {
-        Desk { rounds: Some(ReadRounds::new(self.owner.first_slot() | TICKET_BIT)), ..self }
+        Desk { rounds: Some(ReadRounds::new(self.owner)), ..self }
     }
 
     pub(crate) fn admission(&mut self) -> &mut Admission {
@@ -197,16 +194,18 @@ impl Desk {
 
     /// Passes the answer to each asker of the ticket.
     pub fn on_reply(&mut self, origin: Origin, reply: Reply, mut pass: impl FnMut(ConnectionId, Tag, Answer)) {
-        if is_confirmation(&origin) {
+        if matches!(origin.address, ReplyAddress::Confirmation(_)) {
             return self.on_confirmation(&origin, reply, pass);
         }
-        let Some(Ticket { mut askers, kind }) = self.tickets.remove(ticket_of(&origin)) else { return };
+        let Some(Ticket { mut askers, kind }) = ticket_of(&origin).and_then(|id| self.tickets.remove(id)) else {
+            return;
+        };
         self.counters.count_reply(&reply, askers.len() as u32);
         self.admission.give_back(askers.len());
         if kind == TicketKind::Poll {
             let call = (askers[0].0, askers[0].1.call);
             self.admission.waiting_polls -= 1;
-            if self.polls.get(&call) == Some(&origin.connection) {
+            if self.polls.get(&call) == Some(&origin.address) {
                 self.polls.remove(&call);
             }
         }
@@ -226,7 +225,7 @@ impl Desk {
     pub fn on_close(&mut self, connection: ConnectionId) {
         self.certified.remove(&connection);
         let polls = self.polls.extract_if((connection, 0)..=(connection, u32::MAX), |_, _| true);
-        self.events.extend(polls.map(|(_, ticket)| FromNet::EndWait { connection: ticket }));
+        self.events.extend(polls.map(|(_, ticket)| FromNet::EndWait { address: ticket }));
     }
 
     /// Consensus has ended. Answers all open requests, and refuses further ones.
@@ -241,16 +240,20 @@ impl Desk {
             let is_write =
                 self.tickets.get(id).is_some_and(|open| matches!(open.kind, TicketKind::Write | TicketKind::Run));
             let error = if is_write { Error::new(ErrorCode::OutcomeUnknown, STOPPED) } else { stopped() };
-            self.on_reply(Origin::single(id, 0), Reply { result: Err(error), leader: None }, &mut pass);
+            self.on_reply(
+                Origin::new(address_of(self.owner, id), 0),
+                Reply { result: Err(error), leader: None },
+                &mut pass,
+            );
         }
     }
 
-    fn issue(&mut self, request: Request, askers: Askers, kind: TicketKind) -> ConnectionId {
+    fn issue(&mut self, request: Request, askers: Askers, kind: TicketKind) -> ReplyAddress {
         let requests = askers.len() as u32;
         let id = self.tickets.insert(Ticket { askers, kind });
-        let connection = ConnectionId { slot: id.slot | TICKET_BIT, ..id };
+        let address = address_of(self.owner, id);
         let origin = Origin {
-            connection,
+            address,
             sequence: 0,
             requests,
             admitted: requests,
@@ -259,7 +262,7 @@ impl Desk {
         };
         let if_not_leading = ReadBy::Any.if_not_leading(&request);
         self.events.push(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
-        connection
+        address
     }
 
     /// While the cluster has no users, all clients count as one. So they all share their tickets.
@@ -427,7 +430,7 @@ impl Visit<'_> {
     /// Makes the node answer the waiting poll of this call now.
     pub fn end_wait(&mut self, call: u32) {
         if let Some(ticket) = self.desk.polls.remove(&(self.connection, call)) {
-            self.desk.events.push(FromNet::EndWait { connection: ticket });
+            self.desk.events.push(FromNet::EndWait { address: ticket });
         }
     }
 

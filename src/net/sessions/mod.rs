@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-pub use desk::{Circumstances, Desk, Remote, Visit, is_ticket};
+pub use desk::{Circumstances, Desk, Remote, Visit};
 pub use raftkv_api::Answer;
 use raftkv_api::{CloseReason, Reply, Request};
 use raftkv_base::Moment;
@@ -143,7 +143,7 @@ impl Net {
         to_consensus: Box<dyn Deliver>,
         after_drain: Arc<dyn Fn() + Send + Sync>,
     ) -> io::Result<(Net, Mailbox)> {
-        let (mut net, mailbox) = Net::with_id(LoopId::FIRST_OF_SESSIONS, config, to_consensus, PeerCredit::default())?;
+        let (mut net, mailbox) = Net::with_id(LoopId::FIRST_OF_HTTP, config, to_consensus, PeerCredit::default())?;
         (net.roster, net.counters) = shared;
         net.gate = Gate::new(net.gate.tls.take(), Anonymous::Admitted, net.limits.connections_max);
         net.sessions = Some(Box::new(SessionPort {
@@ -236,7 +236,7 @@ impl Net {
 
     /// The connection that waits for the answer to `origin`. Of several that share a ticket, the first.
     pub(crate) fn asker_of(&self, origin: &Origin) -> Option<ConnectionId> {
-        self.sessions.as_ref().map_or(Some(origin.connection), |port| port.desk.first_asker(origin))
+        self.sessions.as_ref().map_or(origin.address.connection(), |port| port.desk.first_asker(origin))
     }
 
     pub(crate) fn on_ticket_reply(&mut self, origin: Origin, reply: Reply, ready: Moment) {

@@ -8,7 +8,7 @@ use raftkv_api::{ChangePage, Outcome, PageEncodings, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{POLL_WAIT_MAX, SHARED_PAGES_BYTES_MAX};
 use raftkv_base::{Moment, Revision};
-use raftkv_shared::events::{ConnectionId, Deliver, FromNet, Origin, reply_cost_bytes};
+use raftkv_shared::events::{Deliver, FromNet, Origin, ReplyAddress, reply_cost_bytes};
 
 use super::{Poller, SharedPoll, SharedPolls};
 
@@ -54,7 +54,7 @@ impl SharedPoll {
         SharedPoll { selection: self.selection.clone(), waiting: BTreeSet::new(), ended, ..*self }
     }
 
-    fn take_poller(&mut self) -> Option<ConnectionId> {
+    fn take_poller(&mut self) -> Option<ReplyAddress> {
         self.ended.pop().or_else(|| self.waiting.pop_first())
     }
 }
@@ -62,7 +62,7 @@ impl SharedPoll {
 impl SharedPolls {
     /// Takes the answer to a shared poll. [`SharedPolls::answer_next`] passes it on.
     pub fn on_reply(&mut self, origin: &Origin, mut reply: Reply, ready: Moment, consensus: &mut dyn Deliver) {
-        let number = origin.connection.generation;
+        let ReplyAddress::SharedPoll(_, number) = origin.address else { return };
         let Some(mut poll) = self.open.remove(&number) else { return };
         let Some(page) = page_of(&mut reply) else { return self.on_refusal(number, poll, reply, ready) };
         // The history may be trimmed up to here, so no poller must ask for an earlier revision again.
@@ -133,10 +133,10 @@ impl SharedPolls {
             self.answered.pop_front();
         }
         let AnsweredPoll { poll, reply, ready, .. } = self.answered.front_mut()?;
-        let connection = poll.take_poller().expect("a shared poll has a poller");
-        let poller = self.pollers.remove(&connection).expect("a poller stays until its turn");
+        let address = poll.take_poller().expect("a shared poll has a poller");
+        let poller = self.pollers.remove(&address).expect("a poller stays until its turn");
         if let Some(until) = poller.until {
-            self.deadlines.remove(&(until, connection));
+            self.deadlines.remove(&(until, address));
         }
         let Some(page) = reply.as_mut().and_then(page_of) else {
             poll_alone(now, &poller, poll, consensus);
@@ -164,6 +164,6 @@ fn poll_alone(now: Moment, poller: &Poller, shared: &SharedPoll, consensus: &mut
     let request = shared.selection.request(from.max(shared.from), wait.unwrap_or(POLL_WAIT_MAX));
     consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
     if wait.is_none() {
-        consensus.deliver(FromNet::EndWait { connection: origin.connection });
+        consensus.deliver(FromNet::EndWait { address: origin.address });
     }
 }

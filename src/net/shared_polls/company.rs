@@ -6,6 +6,7 @@
 use raftkv_api::Watch;
 use raftkv_api::access::Caller;
 use raftkv_base::limits::POLL_COMPANY_CELLS;
+use raftkv_shared::events::{ConnectionId, ReplyAddress, TicketId};
 
 /// The last poll whose hash has led to a cell.
 #[derive(Clone, Copy, Debug)]
@@ -31,8 +32,13 @@ fn selection_hash(caller: Caller, watch: &Watch) -> u32 {
 }
 
 impl Company {
-    /// Notes a poll of the connection in `slot`. Returns whether the last poll with this selection came from another one.
-    pub(super) fn meets_another(&mut self, slot: u32, caller: Caller, watch: &Watch) -> bool {
+    /// Notes a poll from `address`. Returns whether the last poll with this selection came from another one.
+    pub(super) fn meets_another(&mut self, address: ReplyAddress, caller: Caller, watch: &Watch) -> bool {
+        let (ReplyAddress::Connection(_, ConnectionId { slot, .. }) | ReplyAddress::Ticket(_, TicketId { slot, .. })) =
+            address
+        else {
+            return false;
+        };
         self.cells.resize(POLL_COMPANY_CELLS, None);
         let hash = selection_hash(caller, watch);
         let last = self.cells[hash as usize % POLL_COMPANY_CELLS].replace(LastPoll { hash, slot });

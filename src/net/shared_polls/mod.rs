@@ -32,7 +32,7 @@ use raftkv_api::access::{AccessMode, Caller};
 use raftkv_api::{IfNotLeading, KeyRange, Request, Watch, WatchPoll};
 use raftkv_base::limits::POLL_WAIT_MAX;
 use raftkv_base::{Moment, Revision};
-use raftkv_shared::events::{ConnectionId, Deliver, FlightId, FromNet, LoopId, Origin, Requester};
+use raftkv_shared::events::{Deliver, FlightId, FromNet, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_shared::reads::Served;
 
 use self::answers::AnsweredPoll;
@@ -71,16 +71,15 @@ struct SharedPoll {
     /// The selection has no change from `first` up to, but without, `from`. Consensus searches from `from` on.
     first: Revision,
     from: Revision,
-    waiting: BTreeSet<ConnectionId>,
+    waiting: BTreeSet<ReplyAddress>,
     /// The pollers whose wait is over. The first one has ended the wait of the shared poll.
-    ended: Vec<ConnectionId>,
+    ended: Vec<ReplyAddress>,
 }
 
 pub struct SharedPolls {
     served: Arc<Served>,
     company: Company,
-    /// The slot in the origin of each shared poll.
-    slot: u32,
+    loop_id: LoopId,
     last_number: u32,
     /// The shared polls that consensus has, by their numbers.
     open: BTreeMap<u32, SharedPoll>,
@@ -89,8 +88,8 @@ pub struct SharedPolls {
     answered: VecDeque<AnsweredPoll>,
     /// The memory of the pages in `answered`.
     answered_bytes: usize,
-    pollers: BTreeMap<ConnectionId, Poller>,
-    deadlines: BTreeSet<(Moment, ConnectionId)>,
+    pollers: BTreeMap<ReplyAddress, Poller>,
+    deadlines: BTreeSet<(Moment, ReplyAddress)>,
 }
 
 /// A [`PollSelection`] can't express signals, sets, leases, or a start within a revision.
@@ -103,7 +102,7 @@ impl SharedPolls {
         SharedPolls {
             served,
             company: Company::default(),
-            slot: owner.first_slot() | LoopId::PLACE_MASK,
+            loop_id: owner,
             last_number: 0,
             open: BTreeMap::new(),
             joinable: BTreeSet::new(),
@@ -120,7 +119,7 @@ impl SharedPolls {
             FromNet::Request { origin, request: Request::Changes(poll), if_not_leading, .. }
                 if is_shareable(&poll)
                     && self.may_share(&origin)
-                    && self.company.meets_another(origin.connection.slot, origin.requester.caller, &poll.watch) =>
+                    && self.company.meets_another(origin.address, origin.requester.caller, &poll.watch) =>
             {
                 let Watch { range, from, with_previous, .. } = poll.watch;
                 let selection = PollSelection { caller: origin.requester.caller, range, with_previous };
@@ -129,7 +128,7 @@ impl SharedPolls {
                 let poller = Poller { origin, if_not_leading, from, until, number: 0 };
                 self.join(poller, selection, Revision::ZERO, consensus);
             }
-            FromNet::EndWait { connection } if self.is_waiting(connection) => self.end_wait(connection, consensus),
+            FromNet::EndWait { address } if self.is_waiting(address) => self.end_wait(address, consensus),
             event => consensus.deliver(event),
         }
     }
@@ -139,11 +138,11 @@ impl SharedPolls {
     fn may_share(&self, origin: &Origin) -> bool {
         origin.flight == FlightId::NONE
             && self.served.access_mode() != AccessMode::Trial
-            && !self.pollers.contains_key(&origin.connection)
+            && !self.pollers.contains_key(&origin.address)
     }
 
-    fn is_waiting(&self, connection: ConnectionId) -> bool {
-        self.pollers.get(&connection).is_some_and(|poller| poller.until.is_some())
+    fn is_waiting(&self, address: ReplyAddress) -> bool {
+        self.pollers.get(&address).is_some_and(|poller| poller.until.is_some())
     }
 
     /// Adds `poller` to the latest shared poll that begins from `first_min` up to the poller's revision, or to a new one.
@@ -154,14 +153,14 @@ impl SharedPolls {
             Some(&(_, _, number)) => number,
             None => self.begin(last.0, &poller, consensus),
         };
-        let (connection, number, until) = (poller.origin.connection, poller.number, poller.until);
-        self.pollers.insert(connection, poller);
+        let (address, number, until) = (poller.origin.address, poller.number, poller.until);
+        self.pollers.insert(address, poller);
         match until {
             Some(until) => {
-                self.deadlines.insert((until, connection));
-                self.open.get_mut(&number).expect("a joinable poll is open").waiting.insert(connection);
+                self.deadlines.insert((until, address));
+                self.open.get_mut(&number).expect("a joinable poll is open").waiting.insert(address);
             }
-            None => self.ask_for_progress(number, connection, consensus),
+            None => self.ask_for_progress(number, address, consensus),
         }
     }
 
@@ -185,13 +184,13 @@ impl SharedPolls {
         }
     }
 
-    fn asker(&self, number: u32) -> ConnectionId {
-        ConnectionId { slot: self.slot, generation: number }
+    fn asker(&self, number: u32) -> ReplyAddress {
+        ReplyAddress::SharedPoll(self.loop_id, number)
     }
 
     fn ask(&self, number: u32, poll: &SharedPoll, requester: Requester, consensus: &mut dyn Deliver) {
         consensus.deliver(FromNet::Request {
-            origin: Origin { requester, ..Origin::single(self.asker(number), 0) },
+            origin: Origin { requester, ..Origin::new(self.asker(number), 0) },
             request: poll.selection.request(poll.from, POLL_WAIT_MAX),
             if_not_leading: IfNotLeading::Read,
             handed_on: Moment::ZERO,
@@ -208,28 +207,28 @@ impl SharedPolls {
     pub fn end_overdue(&mut self, now: Moment, count_max: usize, consensus: &mut dyn Deliver) {
         for _ in 0..count_max {
             match self.deadlines.first() {
-                Some(&(until, connection)) if until <= now => self.end_wait(connection, consensus),
+                Some(&(until, address)) if until <= now => self.end_wait(address, consensus),
                 _ => return,
             }
         }
     }
 
-    fn end_wait(&mut self, connection: ConnectionId, consensus: &mut dyn Deliver) {
-        let poller = self.pollers.get_mut(&connection).expect("the caller has found the poller");
+    fn end_wait(&mut self, address: ReplyAddress, consensus: &mut dyn Deliver) {
+        let poller = self.pollers.get_mut(&address).expect("the caller has found the poller");
         let until = poller.until.take().expect("the poller waits");
-        self.deadlines.remove(&(until, connection));
+        self.deadlines.remove(&(until, address));
         let number = poller.number;
-        self.ask_for_progress(number, connection, consensus);
+        self.ask_for_progress(number, address, consensus);
     }
 
     /// Does nothing if the shared poll has its answer already.
-    fn ask_for_progress(&mut self, number: u32, connection: ConnectionId, consensus: &mut dyn Deliver) {
+    fn ask_for_progress(&mut self, number: u32, address: ReplyAddress, consensus: &mut dyn Deliver) {
         let asker = self.asker(number);
         let Some(poll) = self.open.get_mut(&number) else { return };
-        poll.waiting.remove(&connection);
-        poll.ended.push(connection);
+        poll.waiting.remove(&address);
+        poll.ended.push(address);
         if poll.ended.len() == 1 {
-            consensus.deliver(FromNet::EndWait { connection: asker });
+            consensus.deliver(FromNet::EndWait { address: asker });
         }
     }
 }

@@ -5,7 +5,7 @@ use raftkv_api::access::{AccessChange, NewUser};
 use raftkv_api::{Change, ChangePage, ErrorCode, Outcome, Reply, SetId};
 use raftkv_auth::Access;
 use raftkv_base::limits::SHARED_PAGES_BYTES_MAX;
-use raftkv_shared::events::is_shared_poll;
+use raftkv_shared::events::ConnectionId;
 
 use super::*;
 
@@ -52,7 +52,7 @@ impl Rig {
 
     /// The watcher has company.
     fn ask(&mut self, origin: Origin, poll: WatchPoll) {
-        self.polls.company.meets_another(u32::MAX, origin.requester.caller, &poll.watch);
+        self.polls.company.meets_another(self::origin(u32::MAX).address, origin.requester.caller, &poll.watch);
         self.ask_as_it_comes(origin, poll);
     }
 
@@ -69,21 +69,21 @@ impl Rig {
     }
 
     fn end_wait(&mut self, slot: u32) {
-        self.pass(FromNet::EndWait { connection: origin(slot).connection });
+        self.pass(FromNet::EndWait { address: origin(slot).address });
     }
 
     fn sent(&mut self) -> Vec<Sent> {
         let sent = |event| match event {
             FromNet::Request { origin, request: Request::Changes(poll), .. } => {
                 let from = poll.watch.from.unwrap().0;
-                if is_shared_poll(&origin) {
+                if matches!(origin.address, ReplyAddress::SharedPoll(..)) {
                     Sent::SharedPoll(from)
                 } else {
-                    Sent::PollOf(origin.connection.slot, from)
+                    Sent::PollOf(origin.address.connection().unwrap().slot, from)
                 }
             }
-            FromNet::EndWait { connection } if is_shared_poll(&Origin::single(connection, 0)) => Sent::EndOfShared,
-            FromNet::EndWait { connection } => Sent::EndOf(connection.slot),
+            FromNet::EndWait { address } if matches!(address, ReplyAddress::SharedPoll(..)) => Sent::EndOfShared,
+            FromNet::EndWait { address } => Sent::EndOf(address.connection().unwrap().slot),
             other => panic!("{other:?}"),
         };
         self.events.drain(..).map(sent).collect()
@@ -91,7 +91,7 @@ impl Rig {
 
     /// Answers the oldest open shared poll.
     fn reply(&mut self, reply: Reply) {
-        let origin = Origin::single(self.polls.asker(*self.polls.open.keys().next().unwrap()), 0);
+        let origin = Origin::new(self.polls.asker(*self.polls.open.keys().next().unwrap()), 0);
         self.polls.on_reply(&origin, reply, Moment::ZERO, &mut |event| self.events.push(event));
     }
 
@@ -106,7 +106,7 @@ impl Rig {
             let Some(answer) = self.polls.answer_next(self.now, &mut |event| self.events.push(event)) else { continue };
             let Ok(Outcome::Changes { page, .. }) = answer.reply.result else { panic!("only pages are shared") };
             let revisions = page.changes.iter().map(|change| change.revision.0).collect();
-            answers.push((answer.origin.connection.slot, revisions, page.next.0));
+            answers.push((answer.origin.address.connection().unwrap().slot, revisions, page.next.0));
         }
         answers
     }

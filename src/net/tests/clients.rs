@@ -185,7 +185,10 @@ fn an_answer_for_a_closed_connection_never_reaches_the_next_one_in_its_slot() {
     let mut next = node.connect();
     next.write("GET new\n");
     let (new, _) = node.request();
-    assert_eq!((old.connection.slot, old.sequence), (new.connection.slot, new.sequence));
+    assert_eq!(
+        (old.address.connection().unwrap().slot, old.sequence),
+        (new.address.connection().unwrap().slot, new.sequence)
+    );
     node.send(ToNet::Reply { origin: old, ready: Moment::ZERO, reply: value(&"old".into()) });
     node.send(ToNet::Reply { origin: new, ready: Moment::ZERO, reply: value(&"new".into()) });
     next.end();

@@ -6,10 +6,10 @@ use std::time::Duration;
 use raftkv_api::{ErrorCode, KeyRange, Operation, Outcome, Reply, Request, WatchPoll};
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 use raftkv_base::{Moment, Revision};
-use raftkv_shared::events::{ConnectionId, FromNet, Origin};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress};
 use raftkv_shared::reads::Served;
 
-use crate::{Answer, Circumstances, Desk, Tag, is_ticket};
+use crate::{Answer, Circumstances, Desk, Tag};
 
 fn desk(level: u32, requests_max: usize) -> (Desk, Arc<Served>) {
     let served = Arc::<Served>::default();
@@ -44,7 +44,9 @@ fn poll() -> Request {
 
 fn requests(desk: &mut Desk) -> Vec<(Origin, Request)> {
     let request = |event| match event {
-        FromNet::Request { origin, request, .. } if is_ticket(&origin) => (origin, request),
+        FromNet::Request { origin, request, .. } if matches!(origin.address, ReplyAddress::Ticket(..)) => {
+            (origin, request)
+        }
         other => panic!("{other:?}"),
     };
     desk.take_events().map(request).collect()
@@ -115,8 +117,8 @@ fn a_close_ends_the_waits_of_its_own_connection() {
     }
     let sent = requests(&mut desk);
     desk.on_close(connection(1));
-    let ended = |event| if let FromNet::EndWait { connection } = event { connection } else { panic!("{event:?}") };
-    assert_eq!(desk.take_events().map(ended).collect::<Vec<_>>(), [sent[0].0.connection, sent[2].0.connection]);
+    let ended = |event| if let FromNet::EndWait { address } = event { address } else { panic!("{event:?}") };
+    assert_eq!(desk.take_events().map(ended).collect::<Vec<_>>(), [sent[0].0.address, sent[2].0.address]);
 }
 
 #[test]

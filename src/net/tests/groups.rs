@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use raftkv_api::Command;
 use raftkv_base::Revision;
-use raftkv_shared::events::{Deliver, FromNet, LoopId, Origin, PeerCredit, ToNet, is_confirmation};
+use raftkv_shared::events::{Deliver, FromNet, LoopId, Origin, PeerCredit, ReplyAddress, ToNet};
 use smallvec::smallvec;
 
 use super::*;
@@ -47,12 +47,12 @@ impl Group {
 
     fn reply(&self, origin: Origin, result: Result<Outcome, Error>) {
         let reply = ToNet::Reply { origin, ready: Moment::ZERO, reply: Reply { result, leader: None } };
-        self.further[usize::from(origin.connection.owner().0) - 1].0.send_all(&mut vec![reply]);
+        self.further[usize::from(origin.address.loop_id().0) - 1].0.send_all(&mut vec![reply]);
     }
 
     fn confirmation(&self) -> Origin {
         let (origin, request) = self.first.request();
-        assert!(is_confirmation(&origin), "{request:?}");
+        assert!(matches!(origin.address, ReplyAddress::Confirmation(_)), "{request:?}");
         origin
     }
 
@@ -63,7 +63,7 @@ impl Group {
     /// The next request is a client's get of `key`. It gets the answer that the key is absent.
     fn answer_get(&self, key: &str) {
         let (origin, request) = self.first.request();
-        assert!(!is_confirmation(&origin));
+        assert!(!matches!(origin.address, ReplyAddress::Confirmation(_)));
         assert_eq!(request, Request::Get { key: Bytes::copy_from_slice(key.as_bytes()), revision: None });
         self.confirm(origin, 1);
     }
@@ -90,7 +90,7 @@ fn clients_spread_evenly_and_the_first_loop_gets_none() {
     let group = Group::alone(NetLimits::default());
     let mut clients: Vec<Client> = (0..6).map(|_| group.first.connect()).collect();
     clients.iter_mut().for_each(|client| client.write("DELETE k\n"));
-    let mut owners: Vec<LoopId> = (0..6).map(|_| group.first.request().0.connection.owner()).collect();
+    let mut owners: Vec<LoopId> = (0..6).map(|_| group.first.request().0.address.loop_id()).collect();
     owners.sort();
     assert_eq!(owners, [1, 1, 1, 2, 2, 2].map(LoopId));
     assert_eq!(group.first.counters.total(|counters| counters.open.load(Ordering::Relaxed) as u64), 6);

@@ -190,7 +190,11 @@ fn a_token_that_is_used_again_within_one_batch_of_events_belongs_to_its_new_owne
     node.net.turn().unwrap();
     let events: Vec<FromNet> = node.from_net.try_iter().collect();
     let [FromNet::Request { origin, .. }] = events[..] else { panic!("{events:?}") };
-    assert_eq!(origin.connection.slot, first_asked.connection.slot, "the slot is used again in this very turn");
+    assert_eq!(
+        origin.address.connection().unwrap().slot,
+        first_asked.address.connection().unwrap().slot,
+        "the slot is used again in this very turn"
+    );
     assert_eq!(origin.sequence, first_asked.sequence, "only the generation tells the two answers apart");
     node.mailbox.send_all(&mut vec![answer_to(first_asked, b"first"), answer_to(origin, b"next")]);
     node.net.turn().unwrap();
@@ -210,7 +214,8 @@ fn an_answer_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
     client.end();
     let origin = node.next_request();
     let has_ended = |node: &Stepped| {
-        let connection = node.net.connections.get(origin.connection).expect("it waits for its answer");
+        let connection =
+            node.net.connections.get(origin.address.connection().unwrap()).expect("it waits for its answer");
         matches!(&connection.role, ConnectionRole::Client(conversation) if conversation.input_ended())
     };
     while !has_ended(&node) {

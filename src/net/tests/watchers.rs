@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use raftkv_api::{Change, ChangePage, IfNotLeading, Watch, WatchPoll};
 use raftkv_base::limits::POLL_WAIT_MAX;
-use raftkv_shared::events::{ConnectionId, FromNet, Origin, ToNet, is_shared_poll};
+use raftkv_shared::events::{FromNet, Origin, ReplyAddress, ToNet};
 
 use super::*;
 
@@ -34,7 +34,7 @@ impl Node {
         let mut client = self.connect();
         client.write("KEY WATCH k\n");
         let read = self.expect("the first poll", |event| match event {
-            FromNet::Request { origin, .. } if !is_shared_poll(&origin) => Some(origin),
+            FromNet::Request { origin, .. } if !matches!(origin.address, ReplyAddress::SharedPoll(..)) => Some(origin),
             other => panic!("{other:?}"),
         });
         self.answer(read, page(&[1], 2));
@@ -44,20 +44,20 @@ impl Node {
 
     fn lone_poll(&self) -> Origin {
         let (origin, request) = self.request();
-        assert!(!is_shared_poll(&origin), "{request:?}");
+        assert!(!matches!(origin.address, ReplyAddress::SharedPoll(..)), "{request:?}");
         origin
     }
 
     fn shared_poll(&self) -> Origin {
         let (origin, request) = self.request();
-        assert!(is_shared_poll(&origin), "{request:?}");
+        assert!(matches!(origin.address, ReplyAddress::SharedPoll(..)), "{request:?}");
         origin
     }
 
-    fn end_of_wait(&self) -> ConnectionId {
+    fn end_of_wait(&self) -> ReplyAddress {
         // A longer timeout would let the poll's own deadline pass for an end of its wait.
         match self.from_net.recv_timeout(POLL_WAIT_MAX / 2) {
-            Ok(FromNet::EndWait { connection }) => connection,
+            Ok(FromNet::EndWait { address }) => address,
             other => panic!("no wait has ended: {other:?}"),
         }
     }
@@ -98,7 +98,7 @@ fn the_loop_ends_the_wait_of_a_poll_at_its_deadline() {
     let mut client = node.connect();
     client.poll(1, Duration::from_millis(5));
     let shared = node.shared_poll();
-    assert_eq!(node.end_of_wait(), shared.connection);
+    assert_eq!(node.end_of_wait(), shared.address);
     node.answer(shared, page(&[], 9));
     assert_eq!(client.reply(), (1, page(&[], 9)));
 }
@@ -111,7 +111,7 @@ fn a_further_request_of_a_connection_ends_the_wait_of_the_shared_poll() {
     client.poll(1, POLL_WAIT_MAX);
     let shared = node.shared_poll();
     client.poll(2, POLL_WAIT_MAX);
-    assert_eq!(node.end_of_wait(), shared.connection);
+    assert_eq!(node.end_of_wait(), shared.address);
     node.answer(shared, page(&[], 9));
     assert_eq!(client.reply(), (1, page(&[], 9)));
     node.answer(node.lone_poll(), page(&[9], 10));

@@ -11,7 +11,7 @@ use raftkv_api::{Envelope, Error, ErrorCode, Instruction, InstructionResult, Key
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, Revision};
 use raftkv_kv::{CommandResult, View};
 use raftkv_shared::audit::{AuditEvent, AuditScope, Detail, EventTime};
-use raftkv_shared::events::{ConnectionId, Origin, Requester, ToNet, is_shared_poll};
+use raftkv_shared::events::{Origin, ReplyAddress, Requester, ToNet};
 
 use crate::access::AccessSettings;
 use crate::effects::{Effects, Recipient};
@@ -32,7 +32,7 @@ pub struct Auditor {
     /// The unanswered probes of `raftkv status`, whose refusals the audit log leaves out.
     open_probes: BTreeSet<Origin>,
     /// The last connections that have read the log. The audit log names each of them once.
-    log_readers: VecDeque<ConnectionId>,
+    log_readers: VecDeque<ReplyAddress>,
 }
 
 impl Auditor {
@@ -189,7 +189,9 @@ impl Auditor {
             let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
             for error in results.iter().filter_map(|result| result.as_ref().err()) {
                 // Each watcher of a refused shared poll asks again by itself.
-                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) && !is_shared_poll(origin) {
+                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded)
+                    && !matches!(origin.address, ReplyAddress::SharedPoll(..))
+                {
                     let user = user_of(state, origin.requester.caller);
                     self.on_refusal("refusal", *origin, user.as_deref(), error);
                 }
@@ -199,9 +201,9 @@ impl Auditor {
 
     pub fn on_log_poll(&mut self, state: &StateMachine, recipient: Recipient, after: LogIndex) {
         let readers = &mut self.log_readers;
-        let Some(origin) = recipient.origin().filter(|origin| !readers.contains(&origin.connection)) else { return };
+        let Some(origin) = recipient.origin().filter(|origin| !readers.contains(&origin.address)) else { return };
         readers.truncate(LOG_READERS_MAX - 1);
-        readers.push_front(origin.connection);
+        readers.push_front(origin.address);
         self.on_request(state, "backup", recipient, |event| event.with("log_after", after.0));
     }
 }

@@ -368,7 +368,7 @@ fn is_probe(origin: Origin, request: &Request) -> bool {
         Request::Get { key, .. } => key[..] == [0],
         _ => false,
     };
-    is_of_status && origin.connection.owner() < LoopId::FIRST_OF_SESSIONS
+    is_of_status && origin.address.loop_id() < LoopId::FIRST_OF_HTTP
 }
 
 fn is_later_part(request: &Request) -> bool {

@@ -22,7 +22,7 @@ use raftkv_api::Request;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TURN_REQUESTS_MAX, UNCOMMITTED_BYTES_MAX};
 use raftkv_base::{Moment, Term};
-use raftkv_shared::events::{ConnectionId, Origin};
+use raftkv_shared::events::{Origin, ReplyAddress};
 
 use crate::effects::Recipient;
 
@@ -58,7 +58,7 @@ pub struct LeaderlessQueue {
     forwards: VecDeque<HeldForward>,
     forwards_bytes: usize,
     /// The writes that are with a node that may lead no more, as places among the requests of their connection.
-    at_old_leader: BTreeMap<ConnectionId, BTreeSet<u64>>,
+    at_old_leader: BTreeMap<ReplyAddress, BTreeSet<u64>>,
     old_leader_deadline: Moment,
 }
 
@@ -119,7 +119,7 @@ impl LeaderlessQueue {
         }
         let Some(origin) = recipient.origin().filter(|_| holds(Guard::OlderWritesFirst)) else { return false };
         let first = origin.first_of_connection();
-        let earlier = self.at_old_leader.get(&origin.connection).and_then(BTreeSet::first);
+        let earlier = self.at_old_leader.get(&origin.address).and_then(BTreeSet::first);
         self.requests.range(first..origin).next().is_some()
             || (request.is_write() && earlier.is_some_and(|earlier| *earlier < origin.sequence))
     }
@@ -127,8 +127,8 @@ impl LeaderlessQueue {
     /// The leader has changed, or may have. `writes` are with the old one.
     pub fn on_new_leader(&mut self, now: Moment, writes: impl Iterator<Item = Origin>) {
         self.at_old_leader.clear();
-        for Origin { connection, sequence, .. } in writes {
-            self.at_old_leader.entry(connection).or_default().insert(sequence);
+        for Origin { address, sequence, .. } in writes {
+            self.at_old_leader.entry(address).or_default().insert(sequence);
         }
         self.old_leader_deadline = now + OLD_LEADER_WAIT;
     }
@@ -139,12 +139,12 @@ impl LeaderlessQueue {
 
     /// Another node has answered the write from `origin`, or never will. Returns whether that holds for all earlier writes of
     /// the connection, too.
-    pub fn on_answered(&mut self, Origin { connection, sequence, .. }: Origin) -> bool {
-        let Some(writes) = self.at_old_leader.get_mut(&connection) else { return true };
+    pub fn on_answered(&mut self, Origin { address, sequence, .. }: Origin) -> bool {
+        let Some(writes) = self.at_old_leader.get_mut(&address) else { return true };
         let is_first = writes.first().is_none_or(|first| *first >= sequence);
         writes.remove(&sequence);
         if writes.is_empty() {
-            self.at_old_leader.remove(&connection);
+            self.at_old_leader.remove(&address);
         }
         is_first
     }
@@ -168,7 +168,7 @@ mod tests {
     const GET: Request = Request::Status;
 
     fn origin(slot: u32, sequence: u64) -> Origin {
-        Origin::single(ConnectionId { slot, generation: 1 }, sequence)
+        Origin::single(raftkv_shared::events::ConnectionId { slot, generation: 1 }, sequence)
     }
 
     fn client(slot: u32, sequence: u64) -> Recipient {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raftkv_api::{Answer, Error, ErrorCode, Handling, IfNotLeading, Leader, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, NodeId, Role, Step, Term};
-use raftkv_shared::events::{Origin, is_confirmation};
+use raftkv_shared::events::{Origin, ReplyAddress};
 
 use crate::access::ArrivalRefusal;
 use crate::backups::{BackupStep, begin_image, read_log_page};
@@ -309,7 +309,7 @@ impl Replica {
             _ if asked != IfNotLeading::Read => Ok(asked),
             Route::Read(_) if may_read() => Ok(IfNotLeading::Read),
             // No other node can answer the next two.
-            Route::Read(_) if is_confirmation(origin) => {
+            Route::Read(_) if matches!(origin.address, ReplyAddress::Confirmation(_)) => {
                 Err(Error::new(ErrorCode::NotLeader, "this node's state serves no reads"))
             }
             Route::Read(ReadRoute::WatchSet(_)) => {

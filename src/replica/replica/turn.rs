@@ -33,8 +33,8 @@ impl Replica {
             FromNet::Request { origin, request, if_not_leading, .. } => {
                 self.on_request(now, origin, request, if_not_leading, effects)
             }
-            FromNet::EndWait { connection } => self.watches.polls_mut().end_wait(connection),
-            FromNet::EndWatchSet { connection } => self.watches.polls_mut().sets.close(connection),
+            FromNet::EndWait { address } => self.watches.polls_mut().end_wait(address),
+            FromNet::EndWatchSet { address } => self.watches.polls_mut().sets.close(address),
             FromNet::Certified(requester) => self.auditor.on_certificate(&self.state, requester),
             FromNet::Raft { message } => {
                 self.cluster.peers_mut().on_heard(now, message.from);

@@ -76,7 +76,7 @@ fn a_restarted_node_hides_its_keys_until_it_has_a_leader_with_users_and_without(
         let mut rig = Rig::recovered(recovered, 0);
         rig.ask(waiting_poll());
         assert_eq!(rig.served.sound_revision(), None);
-        let ended = codes(&rig.on_net(FromNet::EndWait { connection: CLIENT }));
+        let ended = codes(&rig.on_net(FromNet::EndWait { address: Origin::single(CLIENT, 0).address }));
         assert_eq!(ended, [Some(ErrorCode::NoLeader)]);
         assert!(rig.replica.is_idle());
     }

@@ -41,7 +41,7 @@ fn a_waiting_poll_outlasts_the_trim_of_other_keys() {
 fn the_poll_of_a_closed_connection_leaves_nothing_behind() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && !rig.replica.is_idle());
-    assert_eq!(pages(&rig.on_net(FromNet::EndWait { connection: CLIENT })).len(), 1);
+    assert_eq!(pages(&rig.on_net(FromNet::EndWait { address: Origin::single(CLIENT, 0).address })).len(), 1);
     assert!(rig.replica.is_idle());
 }
 

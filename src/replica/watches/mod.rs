@@ -95,7 +95,7 @@ impl Watches {
     ) {
         let Recipient::Client(origin, _) = recipient else { unreachable!("a node refuses a forwarded set") };
         // A parked poll would miss the changes of the new watches.
-        self.polls.end_wait(origin.connection);
+        self.polls.end_wait(origin.address);
         let reply = why_no_history(cluster).unwrap_or_else(|| {
             let store = state.store();
             let bytes_max = budget.watch_sets_bytes_max();

@@ -20,7 +20,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TURN_POLL_VISITS_MAX, TURN_POLLS_MAX};
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
-use raftkv_shared::events::{ConnectionId, Origin};
+use raftkv_shared::events::{Origin, ReplyAddress};
 use raftkv_shared::reads;
 use raftkv_shared::reads::{Permit, WatchedSets};
 
@@ -39,14 +39,14 @@ pub struct PendingPoll {
 pub struct Polls {
     due: VecDeque<PendingPoll>,
     /// The sequence of the only poll that each connection may park.
-    may_park: BTreeMap<ConnectionId, u64>,
-    parked: BTreeMap<ConnectionId, PendingPoll>,
-    index: RangeIndex<ConnectionId>,
-    deadlines: BTreeSet<(Moment, ConnectionId)>,
+    may_park: BTreeMap<ReplyAddress, u64>,
+    parked: BTreeMap<ReplyAddress, PendingPoll>,
+    index: RangeIndex<ReplyAddress>,
+    deadlines: BTreeSet<(Moment, ReplyAddress)>,
     /// No parked poll has a change up to this revision.
     seen: Revision,
     pub sets: WatchSets,
-    parked_sets: BTreeMap<SetId, ConnectionId>,
+    parked_sets: BTreeMap<SetId, ReplyAddress>,
     /// A set has polled, so the shared index must learn of each change.
     follows_sets: bool,
 }
@@ -66,26 +66,26 @@ impl Polls {
     }
 
     pub fn add(&mut self, pending: PendingPoll) {
-        let Origin { connection, sequence, .. } = pending.origin;
-        self.end_wait(connection);
-        self.may_park.insert(connection, sequence);
+        let Origin { address, sequence, .. } = pending.origin;
+        self.end_wait(address);
+        self.may_park.insert(address, sequence);
         self.due.push_back(pending);
     }
 
     /// The poll of this connection gets its answer even without a change.
-    pub fn end_wait(&mut self, connection: ConnectionId) {
-        self.may_park.remove(&connection);
-        if let Some(parked) = self.parked.get(&connection) {
+    pub fn end_wait(&mut self, address: ReplyAddress) {
+        self.may_park.remove(&address);
+        if let Some(parked) = self.parked.get(&address) {
             if parked.poll.set.is_none() {
-                self.index.remove(&parked.poll.watch.range, connection);
+                self.index.remove(&parked.poll.watch.range, address);
             }
-            self.wake(connection);
+            self.wake(address);
         }
     }
 
     pub fn end_overdue(&mut self, now: Moment) {
-        while let Some(&(_, connection)) = self.deadlines.first().filter(|(until, _)| *until <= now) {
-            self.end_wait(connection);
+        while let Some(&(_, address)) = self.deadlines.first().filter(|(until, _)| *until <= now) {
+            self.end_wait(address);
         }
     }
 
@@ -109,7 +109,7 @@ impl Polls {
         }
         drop(sets);
         woken.extend(woken_sets.iter().filter_map(|set| self.parked_sets.get(set)));
-        woken.into_iter().for_each(|connection| self.wake(connection));
+        woken.into_iter().for_each(|address| self.wake(address));
         self.seen = view.revision();
     }
 
@@ -124,13 +124,13 @@ impl Polls {
 
     fn wake_all(&mut self) {
         let of_sets = std::mem::take(&mut self.parked_sets).into_values();
-        self.index.take_all().into_iter().chain(of_sets).for_each(|connection| self.wake(connection));
+        self.index.take_all().into_iter().chain(of_sets).for_each(|address| self.wake(address));
     }
 
     /// The caller has removed the poll from the index.
-    fn wake(&mut self, connection: ConnectionId) {
-        let mut pending = self.parked.remove(&connection).expect("the index names only parked polls");
-        self.deadlines.remove(&(pending.until, connection));
+    fn wake(&mut self, address: ReplyAddress) {
+        let mut pending = self.parked.remove(&address).expect("the index names only parked polls");
+        self.deadlines.remove(&(pending.until, address));
         if let Some(set) = pending.poll.set {
             self.parked_sets.remove(&set);
         }
@@ -138,7 +138,7 @@ impl Polls {
             (pending.poll.watch.from, pending.poll.from_key) = (Some(self.seen.next()), Bytes::new());
             // Skip now, not in the next search. An older watch may join the set first, and must not skip these revisions.
             if pending.is_of_connection_set {
-                self.sets.skip_to(connection, self.seen.next());
+                self.sets.skip_to(address, self.seen.next());
             }
         }
         self.due.push_back(pending);
@@ -159,16 +159,16 @@ impl Polls {
                 Ok((outcome, is_quiet)) => (Ok(outcome), is_quiet),
                 Err(error) => (Err(error), false),
             };
-            let Origin { connection, sequence, .. } = pending.origin;
-            let may_park = self.may_park.get(&connection) == Some(&sequence);
+            let Origin { address, sequence, .. } = pending.origin;
+            let may_park = self.may_park.get(&address) == Some(&sequence);
             if is_quiet && may_park && now < pending.until {
                 self.park(pending);
             } else {
                 if may_park {
-                    self.may_park.remove(&connection);
+                    self.may_park.remove(&address);
                 }
                 if pending.is_of_connection_set && result.is_ok() {
-                    self.sets.count_page(connection);
+                    self.sets.count_page(address);
                 }
                 answer(pending.origin, result);
             }
@@ -211,12 +211,12 @@ impl Polls {
     pub fn take_ended(&mut self, now: Moment) -> Vec<Origin> {
         let mut ended = Vec::new();
         self.due.retain(|&PendingPoll { origin, until, .. }| {
-            let may_park = self.may_park.get(&origin.connection) == Some(&origin.sequence);
+            let may_park = self.may_park.get(&origin.address) == Some(&origin.sequence);
             if may_park && now < until {
                 return true;
             }
             if may_park {
-                self.may_park.remove(&origin.connection);
+                self.may_park.remove(&origin.address);
             }
             ended.push(origin);
             false
@@ -225,19 +225,19 @@ impl Polls {
     }
 
     fn park(&mut self, pending: PendingPoll) {
-        let connection = pending.origin.connection;
+        let address = pending.origin.address;
         match pending.poll.set {
             Some(set) => {
                 // A set has one poll. Any earlier one must get its answer.
                 if let Some(&earlier) = self.parked_sets.get(&set) {
                     self.end_wait(earlier);
                 }
-                self.parked_sets.insert(set, connection);
+                self.parked_sets.insert(set, address);
             }
-            None => self.index.add(&pending.poll.watch.range, connection),
+            None => self.index.add(&pending.poll.watch.range, address),
         }
-        self.deadlines.insert((pending.until, connection));
-        self.parked.insert(connection, pending);
+        self.deadlines.insert((pending.until, address));
+        self.parked.insert(address, pending);
     }
 
     /// Ends the wait of all polls. Their answers tell the watchers how far they have come.

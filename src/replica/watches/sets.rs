@@ -12,7 +12,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX};
 use raftkv_kv::watch_groups::{Groups, Watches};
 use raftkv_kv::{KeyChange, RevisionError, View};
-use raftkv_shared::events::{ConnectionId, Origin};
+use raftkv_shared::events::{Origin, ReplyAddress};
 use raftkv_shared::reads::{RegisteredSet, WatchedSets, revision_error};
 
 /// Most watches that one turn judges, ends or frees for one set.
@@ -26,7 +26,7 @@ const _: () = assert!(TURN_WATCHES_MAX <= WATCH_SET_CALL_WATCHES_MAX);
 
 #[derive(Debug, Default)]
 pub struct WatchSets {
-    open: BTreeMap<ConnectionId, OpenSet>,
+    open: BTreeMap<ReplyAddress, OpenSet>,
     /// The sets that have ended. Each turn frees some of their watches.
     closed: Vec<OpenSet>,
     /// The sum of [`OpenSet::bytes`].
@@ -83,7 +83,7 @@ impl WatchSets {
 
     /// A new set must exist from the arrival of its first request on, so that the end of the connection finds it.
     pub fn begin(&mut self, origin: &Origin, index: &WatchedSets) {
-        self.close(origin.connection);
+        self.close(origin.address);
         let set = OpenSet {
             caller: origin.requester.caller,
             number: 0,
@@ -95,11 +95,11 @@ impl WatchSets {
             compacted: Vec::new(),
             is_unfinished: false,
         };
-        self.open.insert(origin.connection, set);
+        self.open.insert(origin.address, set);
     }
 
-    pub fn close(&mut self, connection: ConnectionId) {
-        self.closed.extend(self.open.remove(&connection).filter(|set| !set.watches.is_empty()));
+    pub fn close(&mut self, address: ReplyAddress) {
+        self.closed.extend(self.open.remove(&address).filter(|set| !set.watches.is_empty()));
     }
 
     pub fn free_some(&mut self) {
@@ -115,7 +115,7 @@ impl WatchSets {
     }
 
     fn find(&mut self, origin: &Origin, number: u64) -> Result<&mut OpenSet, Error> {
-        let set = self.open.get_mut(&origin.connection);
+        let set = self.open.get_mut(&origin.address);
         set.filter(|set| set.number == number && set.caller == origin.requester.caller).ok_or_else(no_such_set)
     }
 
@@ -160,15 +160,15 @@ impl WatchSets {
     }
 
     /// The present watches of this connection have no event before `revision`.
-    pub fn skip_to(&mut self, connection: ConnectionId, revision: Revision) {
-        if let Some(set) = self.open.get_mut(&connection) {
+    pub fn skip_to(&mut self, address: ReplyAddress, revision: Revision) {
+        if let Some(set) = self.open.get_mut(&address) {
             set.groups.skip_to(revision);
         }
     }
 
     /// Does a bounded part of the search for a poll.
     pub fn poll(&mut self, origin: &Origin, view: View<'_>, visits: &mut usize) -> Result<Polled, Error> {
-        let set = self.open.get_mut(&origin.connection).ok_or_else(no_such_set)?;
+        let set = self.open.get_mut(&origin.address).ok_or_else(no_such_set)?;
         let bytes_before = set.bytes;
         let polled = set.poll(view, visits);
         self.bytes -= bytes_before - set.bytes;
@@ -176,8 +176,8 @@ impl WatchSets {
     }
 
     /// The poll of this connection gets a page.
-    pub fn count_page(&mut self, connection: ConnectionId) {
-        if let Some(set) = self.open.get_mut(&connection) {
+    pub fn count_page(&mut self, address: ReplyAddress) {
+        if let Some(set) = self.open.get_mut(&address) {
             set.number += 1;
         }
     }

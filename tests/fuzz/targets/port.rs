@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv::api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv::base::limits::ETCD_LEVEL;
 use raftkv::base::{Command, Moment, Operation};
-use raftkv::events::{ConnectionId, FromNet, Origin};
+use raftkv::events::{ConnectionId, FromNet, Origin, ReplyAddress};
 use raftkv::http::{Site, open_session};
 use raftkv::net::{Circumstances, ClientSession, Desk, Standing};
 use raftkv::reads::{Served, answer};
@@ -37,7 +37,7 @@ pub struct PurePort {
     site: Arc<Site>,
     served: Arc<Served>,
     desk: Desk,
-    waiting_polls: BTreeMap<ConnectionId, (Origin, Request)>,
+    waiting_polls: BTreeMap<ReplyAddress, (Origin, Request)>,
 }
 
 fn connection_id(client: usize) -> ConnectionId {
@@ -142,8 +142,8 @@ impl PurePort {
         for event in self.desk.take_events().collect::<Vec<_>>() {
             match event {
                 FromNet::Request { origin, request, .. } => self.on_request(origin, request),
-                FromNet::EndWait { connection } => {
-                    let (origin, poll) = self.waiting_polls.remove(&connection).expect("the poll waits");
+                FromNet::EndWait { address } => {
+                    let (origin, poll) = self.waiting_polls.remove(&address).expect("the poll waits");
                     self.reply(origin, &poll);
                 }
                 _ => panic!("a desk has no peers"),
@@ -155,7 +155,7 @@ impl PurePort {
         self.requests += 1;
         // A poll never leaves its node, and its frame lacks the flags for that use.
         if request.describe().wait().is_some() {
-            self.waiting_polls.insert(origin.connection, (origin, request));
+            self.waiting_polls.insert(origin.address, (origin, request));
         } else {
             check_frame(&request);
             self.reply(origin, &request);

@@ -7,10 +7,10 @@ use bytes::{Bytes, BytesMut};
 use raftkv_api::Reply;
 use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_net::{Asked, Conversation, OtherSide, ReadBatch, is_ticket};
+use raftkv_net::{Asked, Conversation, OtherSide, ReadBatch};
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits;
-use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester, is_confirmation, is_shared_poll};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress, Requester};
 use raftkv_shared::reads::Unconfirmed;
 
 use super::super::agents::FIRST_AGENT;
@@ -67,27 +67,28 @@ impl World {
         }
         // Only agents send polls that wait.
         if self.conns[conn as usize].client >= FIRST_AGENT {
-            self.pass_to_consensus(at, FromNet::EndWait { connection });
+            self.pass_to_consensus(at, FromNet::EndWait { address: ReplyAddress::of(connection) });
             self.arm(at);
         }
     }
 
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
-        if is_ticket(&origin) {
+        if matches!(origin.address, ReplyAddress::Ticket(..)) {
             return net.http.on_reply(origin, reply);
         }
-        if is_shared_poll(&origin) {
+        if matches!(origin.address, ReplyAddress::SharedPoll(..)) {
             return self.on_shared_reply(at, &origin, reply);
         }
-        if is_confirmation(&origin) {
+        if matches!(origin.address, ReplyAddress::Confirmation(_)) {
             return self.on_confirmation(at, origin, reply);
         }
         net.admission.give_back(origin.admitted as usize);
-        if let Some((conversation, admission)) = net.conversation(origin.connection) {
+        let Some(id) = origin.address.connection() else { return };
+        if let Some((conversation, admission)) = net.conversation(id) {
             conversation.conversation.on_reply(origin.sequence, reply, admission);
-            if !net.touched.contains(&origin.connection) {
-                net.touched.push(origin.connection);
+            if !net.touched.contains(&id) {
+                net.touched.push(id);
             }
         }
     }
@@ -134,7 +135,7 @@ impl World {
     /// A loop answers the reads of its rounds, from the state that it finds now.
     fn on_confirmation(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
-        let (net, place, mut answered) = (&mut actors.net, usize::from(origin.connection.owner().0), 0);
+        let (net, place, mut answered) = (&mut actors.net, usize::from(origin.address.loop_id().0), 0);
         let served = Arc::clone(&net.served);
         net.rounds[place].on_reply(&origin, reply);
         while let Some((round, confirmation)) = net.rounds[place].take_answered() {

@@ -101,7 +101,7 @@ impl NodeNet {
     /// The steps of two connections interleave freely in any case, as those of two loops do. So only the rounds are new.
     pub fn use_loops(&mut self, loops: u32) {
         if loops > 1 {
-            self.rounds = (0..loops as u8).map(|id| ReadRounds::new(LoopId(id).first_slot())).collect();
+            self.rounds = (0..loops as u8).map(|id| ReadRounds::new(LoopId(id))).collect();
             self.http = HttpPort::new(Arc::clone(&self.served)).with_rounds();
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftkv_api::access::Caller;
 use raftkv_api::{IfNotLeading, Latency, Reply, Request};
 use raftkv_base::{Moment, NodeId};
-use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress, Requester};
 use raftkv_shared::reads::Served;
 use raftkv_threads::{Gone, Inbox, Spin, inbox};
 
@@ -100,7 +100,7 @@ impl EmbeddedConnection {
         if self.has_poll
             && let Some(node) = self.routes.nodes.read().get(&self.node)
         {
-            node.put(FromNet::EndWait { connection: self.id });
+            node.put(FromNet::EndWait { address: ReplyAddress::of(self.id) });
         }
     }
 
@@ -119,7 +119,7 @@ impl Drop for EmbeddedConnection {
     fn drop(&mut self) {
         self.end_wait();
         if let Some(node) = self.routes.nodes.read().get(&self.node).filter(|_| self.has_watch_set) {
-            node.put(FromNet::EndWatchSet { connection: self.id });
+            node.put(FromNet::EndWatchSet { address: ReplyAddress::of(self.id) });
         }
         self.routes.clients.write().answers.remove(&self.id.slot);
     }

@@ -106,7 +106,9 @@ impl Outbox for Router {
         for event in events.drain(..) {
             match event {
                 ToNet::Reply { origin, reply, .. } => {
-                    if let Some(client) = self.routes.clients.read().answers.get(&origin.connection.slot) {
+                    if let Some(connection) = origin.address.connection()
+                        && let Some(client) = self.routes.clients.read().answers.get(&connection.slot)
+                    {
                         client.sender.send((origin.sequence, reply));
                     }
                 }

@@ -79,13 +79,13 @@ impl Mailboxes {
         // For each port, one bit for each loop that has got a letter.
         let (ports, mut written) = ([&self.own[..], sessions], [0_u128; 2]);
         let mut put = |LoopId(id): LoopId, event| {
-            let (port, place) = (id / LoopId::FIRST_OF_SESSIONS.0, id % LoopId::FIRST_OF_SESSIONS.0);
+            let (port, place) = (id / LoopId::FIRST_OF_HTTP.0, id % LoopId::FIRST_OF_HTTP.0);
             ports[usize::from(port)][usize::from(place)].put(Letter::Event(event));
             written[usize::from(port)] |= 1 << place;
         };
         for event in events.drain(..) {
             match &event {
-                ToNet::Reply { origin, .. } => put(origin.connection.owner(), event),
+                ToNet::Reply { origin, .. } => put(origin.address.loop_id(), event),
                 ToNet::Notices(notices) if self.own.len() > 1 => {
                     for place in self.first_with_clients..self.own.len() {
                         put(LoopId(place as u8), ToNet::Notices(notices.clone()));
