@@ -360,7 +360,7 @@ fn a_last_answer_is_not_lost_to_a_reset_by_what_the_client_still_sends() {
 fn without_descriptors_accepting_pauses_and_does_not_spin() {
     const CHILD: &str = "RAFTKV_TEST_OUT_OF_DESCRIPTORS";
     if std::env::var_os(CHILD).is_none() {
-        let name = "net::tests::hostile::without_descriptors_accepting_pauses_and_does_not_spin";
+        let name = "tests::hostile::without_descriptors_accepting_pauses_and_does_not_spin";
         let mut child = std::process::Command::new(std::env::current_exe().unwrap());
         let output = child.args(["--exact", name]).env(CHILD, "1").output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
