@@ -1,4 +1,4 @@
-//! Records each operation and its answer as one line for `check-history`. The driver's thread writes the lines as the
+//! Records each operation and its answer as one line for `linearizability`. The driver's thread writes the lines as the
 //! answers arrive: memory stays bounded, and a disk that stalls shows in the latencies.
 
 use std::fs::File;

@@ -34,7 +34,7 @@ Examples:
   loadgen --preload --read-share 1 --read any
   loadgen --write transaction --operations 10
   loadgen --protocol resp --servers localhost:6379      the same load on Redis
-  loadgen --connections 10 --keys 5 --read-share 0.3 --history h.txt && tools/check-history h.txt
+  loadgen --connections 10 --keys 5 --read-share 0.3 --history h.txt && linearizability h.txt
 
 Open loop (--rate): latency counts from the time at which a request was due, so that a stall of the server shows.
 Exit status: 0 every request succeeded, 1 errors or unknown outcomes, 2 usage, 3 no node can be reached."
@@ -117,7 +117,7 @@ struct Arguments {
     #[arg(long, value_name = "FILE")]
     json: Option<String>,
 
-    /// Record every operation in a file, for tools/check-history; the run then uses new keys
+    /// Record every operation in a file, for the tool linearizability; the run then uses new keys
     #[arg(long, value_name = "FILE", conflicts_with = "preload")]
     history: Option<String>,
 

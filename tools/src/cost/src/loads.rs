@@ -1,4 +1,4 @@
-//! The loads that the meter counts: their requests, and the node that gets them.
+//! The loads that the tool counts: their requests, and the node that gets them.
 
 use raftkv_api::{Action, Condition, Operation, Request, Transaction};
 
@@ -47,7 +47,7 @@ pub enum Setting {
     Encrypted,
     /// Each request waits for the answer to the last one.
     Single,
-    /// The leader of three nodes gets the pipeline, and the meter counts at a follower.
+    /// The leader of three nodes gets the pipeline, and the tool counts at a follower.
     AtFollower,
     /// A pipeline of a user, with authentication.
     AsUser,

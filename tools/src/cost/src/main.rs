@@ -23,7 +23,7 @@ use crate::nodes::Nodes;
 use crate::record::{RISE_PERCENT_MAX, grouped, has_risen};
 use crate::talk::Talk;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bench/instructions.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../bench/instructions.md");
 /// A busy machine splits batches, which adds instructions. So a count that has risen is repeated, and the least one counts.
 const RUNS_MAX: usize = 3;
 
@@ -48,7 +48,7 @@ struct Arguments {
     profiles: Option<PathBuf>,
 }
 
-struct Meter {
+struct Counter {
     program: PathBuf,
     /// The nodes' data lie here, on the disk of the build.
     scratch: PathBuf,
@@ -66,16 +66,16 @@ fn main() -> ExitCode {
 fn run(arguments: Arguments) -> io::Result<ExitCode> {
     let chosen = choose(&arguments.only)?;
     let page = fs::read_to_string(PAGE)?;
-    let meter = Meter::new(&arguments)?;
+    let counter = Counter::new(&arguments)?;
     let (mut counts, mut risen) = (Vec::new(), Vec::new());
     println!("{:<24}{:>13}{:>10}{:>10}{:>8}", "request", "instructions", "recorded", "change", "goal");
     for load in chosen {
         let recorded = record::recorded(&page, load);
         let is_high = |count: u64| !arguments.record && recorded.is_none_or(|recorded| has_risen(count, recorded));
-        let mut count = meter.count(load)?;
+        let mut count = counter.count(load)?;
         for _ in 1..RUNS_MAX {
             if is_high(count) {
-                count = count.min(meter.count(load)?);
+                count = count.min(counter.count(load)?);
             }
         }
         print_row(load, count, recorded);
@@ -108,8 +108,8 @@ fn print_row(load: &Load, count: u64, recorded: Option<u64>) {
     println!("{:<24}{:>13}{recorded:>10}{change:>10}{goal:>8}", load.name, grouped(count));
 }
 
-impl Meter {
-    fn new(arguments: &Arguments) -> io::Result<Meter> {
+impl Counter {
+    fn new(arguments: &Arguments) -> io::Result<Counter> {
         let own = std::env::current_exe()?;
         let program = arguments.program.clone().unwrap_or_else(|| own.with_file_name("raftkv"));
         let program =
@@ -119,7 +119,7 @@ impl Meter {
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&is_interrupted))?;
         }
-        Ok(Meter { program, scratch: own.with_file_name(""), profiles: arguments.profiles.clone(), is_interrupted })
+        Ok(Counter { program, scratch: own.with_file_name(""), profiles: arguments.profiles.clone(), is_interrupted })
     }
 
     /// The instructions for one request of `load`, on new nodes.

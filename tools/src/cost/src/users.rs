@@ -19,7 +19,7 @@ pub fn protect(talk: &mut Talk) -> io::Result<String> {
     let [token, token_of_root] = [[1; 32], [2; 32]].map(new_token);
     let add_token = |user: &str, token: &str| {
         let digest = token_digest(token.as_bytes()).expect("it is a token");
-        AccessChange::AddToken { user: user.into(), label: "meter".into(), digest }
+        AccessChange::AddToken { user: user.into(), label: "cost".into(), digest }
     };
     let user = |name: String, role: &str| {
         AccessChange::AddUser(NewUser { name, roles: vec![role.to_string()], ..NewUser::default() })

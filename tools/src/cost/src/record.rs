@@ -37,7 +37,7 @@ mod tests {
     use super::*;
     use crate::loads::ALL;
 
-    const PAGE: &str = include_str!("../../../bench/instructions.md");
+    const PAGE: &str = include_str!("../../../../bench/instructions.md");
 
     #[test]
     fn the_page_records_every_load_with_its_goal() {

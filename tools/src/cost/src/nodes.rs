@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::loads::{Kind, Load, Setting};
 
-/// The meter gives up if a node needs longer for anything.
+/// The tool gives up if a node needs longer for anything.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Nodes {

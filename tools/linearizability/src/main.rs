@@ -1,4 +1,4 @@
-//! Checks recorded histories: `check-history FILE...`. Exit status: 0 all are linearizable, 1 a history is not
+//! Checks recorded histories: `linearizability FILE...`. Exit status: 0 all are linearizable, 1 a history is not
 //! linearizable or could not be decided, 2 wrong usage or a file that is not a history.
 
 use std::fs::File;
@@ -10,7 +10,7 @@ use linearizability::{Limits, check, read};
 fn main() -> ExitCode {
     let files: Vec<String> = std::env::args().skip(1).collect();
     if files.is_empty() || files.iter().any(|file| file.starts_with('-')) {
-        eprintln!("usage: check-history FILE...");
+        eprintln!("usage: linearizability FILE...");
         return ExitCode::from(2);
     }
     let worst = files.iter().map(|file| check_file(file)).max().unwrap_or(0);
