@@ -1,5 +1,5 @@
 //! Measures the best figures that this machine allows, as a yardstick for a store. It measures two relays, a bare
-//! echo, the disk alone, and the wake of a thread. A relay replicates requests, but stores no keys.
+//! echo, and the disk alone. A relay replicates requests, but stores no keys.
 //!
 //! loadgen's loop drives the relays and the echo over the line protocol. Each server runs in its own process.
 
@@ -24,10 +24,8 @@ mod echo;
 mod figures;
 mod relay;
 mod sync;
-mod wake;
 
-use sync::Layout;
-use wake::{Means, Where};
+use sync::WriteMode;
 
 /// Measures the best figures that a replicated store could reach on this machine
 #[derive(Parser, Debug)]
@@ -41,7 +39,6 @@ Examples:
   limit threaded-relay --clients 64   the same with raftkv's three threads in each process
   limit echo --clients 16 --depth 32  requests and answers without a disk
   limit sync                          the disk alone: one file, and three at once
-  limit wake                          the time to wake a thread, on the same core and on another one
   limit all --json -                  all measurements
 
 The files are created in --directory, which decides the disk that is measured. Never use a tmpfs."
@@ -59,10 +56,8 @@ enum Command {
     ThreadedRelay(LoadArguments),
     /// One process that returns every request
     Echo(LoadArguments),
-    /// Small writes with an fdatasync each: to one file, to three files at once, and to a file that grows
+    /// Small writes with an fdatasync each: to one file, and to three files at once
     Sync(MeasureArguments),
-    /// Two threads that wake each other in turn
-    Wake(MeasureArguments),
     /// Everything; the echo and the relays with 1 and 64 clients, and with 16 clients 32 deep
     All(MeasureArguments),
     /// A server that the other commands start
@@ -154,10 +149,6 @@ fn run(command: &Command) -> io::Result<()> {
             measure_sync(measure, &mut figures)?;
             measure
         }
-        Command::Wake(measure) => {
-            measure_wake(measure, &mut figures)?;
-            measure
-        }
         Command::All(measure) => {
             measure_all(measure, &mut figures)?;
             measure
@@ -167,7 +158,6 @@ fn run(command: &Command) -> io::Result<()> {
 }
 
 fn measure_all(measure: &MeasureArguments, figures: &mut Figures) -> io::Result<()> {
-    measure_wake(measure, figures)?;
     measure_sync(measure, figures)?;
     for (clients, depth) in [(1, 1), (64, 1), (16, 32)] {
         let load = LoadArguments { clients, depth, rate: None, value_bytes: 128, measure: measure.clone() };
@@ -243,29 +233,13 @@ fn drive(address: SocketAddr, load: &LoadArguments) -> io::Result<Value> {
 
 fn measure_sync(measure: &MeasureArguments, figures: &mut Figures) -> io::Result<()> {
     let directory = leftovers::directory_in(&measure.directory)?;
-    for (name, files, layout) in [
-        ("write and fdatasync, one file", 1, Layout::Preallocated),
-        ("write and fdatasync, three files at once", 3, Layout::Preallocated),
-        ("the same around the page cache, one file", 1, Layout::AroundCache),
-        ("the same around the page cache, three files at once", 3, Layout::AroundCache),
-        ("write and fdatasync, one file that grows", 1, Layout::Growing),
+    for (name, files, mode) in [
+        ("write and fdatasync, one file", 1, WriteMode::Buffered),
+        ("write and fdatasync, three files at once", 3, WriteMode::Buffered),
+        ("the same around the page cache, one file", 1, WriteMode::Direct),
+        ("the same around the page cache, three files at once", 3, WriteMode::Direct),
     ] {
-        figures.add(name, sync::measure(directory.path(), files, layout, measure.duration())?.json());
-    }
-    Ok(())
-}
-
-fn measure_wake(measure: &MeasureArguments, figures: &mut Figures) -> io::Result<()> {
-    for (name, means, place) in [
-        ("poll woken and back, same core", Means::Poll, Where::SameCore),
-        ("poll woken and back, other core", Means::Poll, Where::OtherCore),
-        ("channel there and back, same core", Means::Channel, Where::SameCore),
-        ("channel there and back, other core", Means::Channel, Where::OtherCore),
-    ] {
-        match wake::measure(means, place, measure.duration())? {
-            Some(latencies) => figures.add(name, latencies.json()),
-            None => eprintln!("{name}: skipped, because this process may use only one core"),
-        }
+        figures.add(name, sync::measure(directory.path(), files, mode, measure.duration())?.json());
     }
     Ok(())
 }

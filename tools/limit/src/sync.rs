@@ -10,7 +10,7 @@ use raftkv_disk::{Disk, DiskFile, RealDisk};
 use crate::figures::Latencies;
 
 /// Like a log segment, the file is filled with zeros and synced before its first use. Later syncs then change no
-/// metadata.
+/// metadata. Each sync of a growing file would also wait for the file system's journal.
 const PREALLOCATED_BYTES: u64 = 64 * 1024 * 1024;
 /// The size of raftkv's smallest batch on disk.
 const WRITE_BYTES: usize = 4096;
@@ -51,28 +51,21 @@ fn create(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
-    Preallocated,
-    /// Like `Preallocated`, but written around the page cache if the system allows it, as raftkv's log is.
-    AroundCache,
-    /// Each write makes the file longer, which the file system's journal has to record.
-    Growing,
+pub enum WriteMode {
+    /// Through the page cache, as the relays write.
+    Buffered,
+    /// Around the page cache if the system allows it, as raftkv writes its log.
+    Direct,
 }
 
 /// Measures `files` files at the same time, each with its own thread.
-pub fn measure(directory: &Path, files: usize, layout: Layout, duration: Duration) -> io::Result<Latencies> {
+pub fn measure(directory: &Path, files: usize, mode: WriteMode, duration: Duration) -> io::Result<Latencies> {
     let logs: Vec<Arc<dyn DiskFile>> = (0..files)
-        .map(|file| {
-            let path = directory.join(format!("sync-{file}"));
-            match layout {
-                Layout::Preallocated | Layout::AroundCache => Preallocated::create(&path).map(|log| log.file),
-                Layout::Growing => create(&path),
-            }
-        })
+        .map(|file| Preallocated::create(&directory.join(format!("sync-{file}"))).map(|log| log.file))
         .collect::<io::Result<_>>()?;
     std::thread::scope(|scope| {
         let threads: Vec<_> =
-            logs.iter().map(|file| scope.spawn(move || write_and_sync(&**file, layout, duration))).collect();
+            logs.iter().map(|file| scope.spawn(move || write_and_sync(&**file, mode, duration))).collect();
         let mut all = Latencies::default();
         for thread in threads {
             all.add(&thread.join().expect("it does not panic")?);
@@ -82,17 +75,17 @@ pub fn measure(directory: &Path, files: usize, layout: Layout, duration: Duratio
     })
 }
 
-fn write_and_sync(file: &dyn DiskFile, layout: Layout, duration: Duration) -> io::Result<Latencies> {
+fn write_and_sync(file: &dyn DiskFile, mode: WriteMode, duration: Duration) -> io::Result<Latencies> {
     let (mut latencies, block) = (Latencies::default(), vec![b'x'; WRITE_BYTES]);
     let (begun, mut at) = (Instant::now(), 0);
     while begun.elapsed() < duration {
-        if layout != Layout::Growing && at + WRITE_BYTES as u64 > PREALLOCATED_BYTES {
+        if at + WRITE_BYTES as u64 > PREALLOCATED_BYTES {
             at = 0;
         }
         let since = Instant::now();
-        match layout {
-            Layout::AroundCache => file.write_blocks(at, &block)?,
-            Layout::Preallocated | Layout::Growing => file.write_at(at, &block)?,
+        match mode {
+            WriteMode::Direct => file.write_blocks(at, &block)?,
+            WriteMode::Buffered => file.write_at(at, &block)?,
         }
         file.sync_data()?;
         latencies.record(since.elapsed());
