@@ -51,7 +51,9 @@ impl Running {
         let (own, other) = UnixStream::pair().unwrap();
         own.set_read_timeout(Some(PATIENCE)).unwrap();
         let end = || OwnedFd::from(other.try_clone().unwrap());
-        let mut command = Command::new(RAFTKV);
+        // The command would inherit the ignored signals of a test run under `nohup`, or in the background of a script.
+        let mut command = Command::new("env");
+        command.args(["--default-signal=HUP,INT", RAFTKV]);
         command.args(words.split(' ')).args(["--", "sh", "-c", script].iter().filter(|_| !script.is_empty()));
         command.env("RAFTKV_SERVERS", cluster.addresses().join(",")).current_dir(cluster.directory.path());
         let process = command.stdin(end()).stdout(end()).stderr(end()).spawn().unwrap();
