@@ -11,11 +11,12 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use raftkv_api::Answer;
 use raftkv_api::CloseReason;
 use raftkv_base::Moment;
 use raftkv_base::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
 use raftkv_http2::PREFACE;
-use raftkv_net::{Answer, ClientSession, Standing, Tag, Visit};
+use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
 use raftkv_shared::reads::NodeCondition;
 use raftkv_wire::input::take_with;
 
@@ -80,41 +81,41 @@ impl HttpConnection {
 
     fn with_exchange<T>(
         &mut self,
-        visit: &mut Visit<'_>,
+        context: &mut RequestContext<'_>,
         work: impl FnOnce(&mut HttpExchange, &mut EtcdNode<'_, '_>) -> T,
     ) -> T {
-        let mut node = EtcdNode { site: &self.site, visit, call: self.call, known_users: &mut self.known_users };
+        let mut node = EtcdNode { site: &self.site, context, call: self.call, known_users: &mut self.known_users };
         work(&mut self.exchange, &mut node)
     }
 
     /// Clears `may_step` if the next state waits for an event.
-    fn step(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>) {
+    fn step(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         match self.state {
-            HttpState::Idle | HttpState::Reading => self.read_request(out, visit),
-            HttpState::Answering if self.input_ended && self.exchange.waits_for_others() => self.on_close(visit),
+            HttpState::Idle | HttpState::Reading => self.read_request(out, context),
+            HttpState::Answering if self.input_ended && self.exchange.waits_for_others() => self.on_close(context),
             HttpState::Answering => {
-                let progress = self.with_exchange(visit, |exchange, node| exchange.step(out, node));
-                self.on_progress(progress, out, visit.port.now);
+                let progress = self.with_exchange(context, |exchange, node| exchange.step(out, node));
+                self.on_progress(progress, out, context.port.now);
             }
             HttpState::Finished | HttpState::Broken(_) => self.may_step = false,
         }
     }
 
-    fn read_request(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>) {
+    fn read_request(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         let may_be_preface = self.is_new() && PREFACE.starts_with(&self.input);
         let taken = if may_be_preface { Ok(None) } else { take_with(&mut self.input, |input| self.parser.take(input)) };
         if self.input.is_empty() {
             self.input = BytesMut::new();
         }
-        let Some(taken) = taken.transpose() else { return self.await_request(out, visit.port.now) };
+        let Some(taken) = taken.transpose() else { return self.await_request(out, context.port.now) };
         let request = taken.as_ref().ok();
-        self.is_last = visit.port.is_stranger || request.is_none_or(|request| request.is_last);
-        self.is_last |= visit.served().conditions.has(NodeCondition::Removed);
+        self.is_last = context.port.lacks_certificate || request.is_none_or(|request| request.is_last);
+        self.is_last |= context.served().conditions.has(NodeCondition::Removed);
         self.wants_body = request.is_none_or(|request| request.method != "HEAD");
         self.call = self.call.checked_add(1).unwrap_or(1);
         self.state = HttpState::Answering;
-        let progress = self.with_exchange(visit, |exchange, node| exchange.begin(taken, out, node));
-        self.on_progress(progress, out, visit.port.now);
+        let progress = self.with_exchange(context, |exchange, node| exchange.begin(taken, out, node));
+        self.on_progress(progress, out, context.port.now);
     }
 
     fn await_request(&mut self, out: &mut BytesMut, now: Moment) {
@@ -156,8 +157,8 @@ impl HttpConnection {
     }
 }
 
-impl ClientSession for HttpConnection {
-    fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn ClientSession>> {
+impl MultiplexedProtocol for HttpConnection {
+    fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>> {
         if !self.exchange.is_streaming() {
             self.input.extend_from_slice(bytes);
             self.may_step = true;
@@ -175,26 +176,26 @@ impl ClientSession for HttpConnection {
         (self.input_ended, self.may_step) = (true, true);
     }
 
-    fn on_answer(&mut self, tag: Tag, answer: Answer) {
+    fn on_answer(&mut self, tag: CallTag, answer: Answer) {
         if tag.call == self.call {
             self.may_step = true;
             self.exchange.on_answer(tag.part, answer);
         }
     }
 
-    fn advance(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>) {
+    fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         self.may_step = true;
         for _ in 0..TURN_STEPS_MAX {
-            self.step(out, visit);
+            self.step(out, context);
             if !self.may_step || !out.is_empty() {
                 return;
             }
         }
     }
 
-    fn on_close(&mut self, visit: &mut Visit<'_>) {
+    fn on_close(&mut self, context: &mut RequestContext<'_>) {
         self.state = HttpState::Finished;
-        self.with_exchange(visit, HttpExchange::cancel);
+        self.with_exchange(context, HttpExchange::cancel);
     }
 
     fn has_work(&self) -> bool {
@@ -217,13 +218,15 @@ impl ClientSession for HttpConnection {
         self.input.capacity() + self.parser.held_bytes() + self.exchange.held_bytes()
     }
 
-    fn standing(&self) -> Standing {
+    fn phase(&self) -> ConnectionPhase {
         match self.state {
-            HttpState::Idle if self.input.is_empty() => Standing::Idle { since: self.until - HTTP_IDLE_DEADLINE },
-            HttpState::Finished => Standing::Finished,
-            HttpState::Broken(reason) => Standing::Broken(reason),
-            _ if self.exchange.has_watch() => Standing::Endless,
-            _ => Standing::Working,
+            HttpState::Idle if self.input.is_empty() => {
+                ConnectionPhase::Idle { since: self.until - HTTP_IDLE_DEADLINE }
+            }
+            HttpState::Finished => ConnectionPhase::Finished,
+            HttpState::Broken(reason) => ConnectionPhase::Broken(reason),
+            _ if self.exchange.has_watch() => ConnectionPhase::LongLived,
+            _ => ConnectionPhase::Working,
         }
     }
 }

@@ -10,15 +10,15 @@ use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallHost, ReadNeeds, WatchedRanges};
 use raftkv_kv::View;
-use raftkv_net::{Tag, Visit};
+use raftkv_net::{CallTag, RequestContext};
 use raftkv_shared::reads::{NodeCondition, RegisteredSet};
 
 use super::port::{Site, has_memory};
 
 pub struct EtcdNode<'a, 'v> {
     pub site: &'a Site,
-    pub visit: &'a mut Visit<'v>,
-    /// The number of the call in its session.
+    pub context: &'a mut RequestContext<'v>,
+    /// The number of the call in its connection.
     pub call: u32,
     pub known_users: &'a mut KnownUsers,
 }
@@ -47,7 +47,7 @@ impl EtcdNode<'_, '_> {
     }
 
     fn look_up(&self, token: &Secret) -> Option<KnownToken> {
-        let access = Some(self.visit.served().access()).filter(|access| !access.ignores_logins())?;
+        let access = Some(self.context.served().access()).filter(|access| !access.ignores_logins())?;
         let of_program = || Some((access.identify_token(token.expose())?, u64::MAX));
         let (identity, until_s) = access.identify_signed(token.expose()).or_else(of_program)?;
         Some(KnownToken { token: token.clone(), identity: Arc::new(identity), until_s })
@@ -78,7 +78,7 @@ impl WatchedRanges for StreamRanges {
 
 impl CallHost for EtcdNode<'_, '_> {
     fn now(&self) -> Moment {
-        self.visit.port.now
+        self.context.port.now
     }
 
     fn unix_ms(&self) -> u64 {
@@ -96,7 +96,7 @@ impl CallHost for EtcdNode<'_, '_> {
             cluster_id: self.site.roster.short_cluster_id(),
             member_id: self.site.roster.own().map_or(0, NodeId::get).into(),
             revision: 0,
-            raft_term: self.visit.served().term().0,
+            raft_term: self.context.served().term().0,
         }
     }
 
@@ -109,7 +109,7 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn leaderless_since(&self) -> Option<Moment> {
-        self.visit.served().leaderless_since()
+        self.context.served().leaderless_since()
     }
 
     fn answers_within(&self) -> Duration {
@@ -128,61 +128,61 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn count_refusal(&self, limit: CapacityLimit) {
-        self.visit.served().refusals.count(limit);
+        self.context.served().refusals.count(limit);
     }
 
     fn is_removed(&self) -> bool {
-        self.visit.served().conditions.has(NodeCondition::Removed)
+        self.context.served().conditions.has(NodeCondition::Removed)
     }
 
     fn is_diverged(&self) -> bool {
-        self.visit.served().conditions.has(NodeCondition::Diverged)
+        self.context.served().conditions.has(NodeCondition::Diverged)
     }
 
     fn is_full(&self) -> bool {
-        self.visit.served().conditions.has(NodeCondition::Full)
+        self.context.served().conditions.has(NodeCondition::Full)
     }
 
     fn has_memory(&self) -> bool {
-        has_memory(&self.visit.port)
+        has_memory(&self.context.port)
     }
 
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {
-        self.visit.served().read_sound(caller, needs, read).unwrap_or(Ok(()))
+        self.context.served().read_sound(caller, needs, read).unwrap_or(Ok(()))
     }
 
     fn sound_revision(&self) -> Option<Revision> {
-        self.visit.served().sound_revision()
+        self.context.served().sound_revision()
     }
 
     fn ask(&mut self, part: u16, caller: Caller, request: Request) -> Option<Answer> {
-        self.visit.ask(Tag { call: self.call, part }, caller, request)
+        self.context.ask(CallTag { call: self.call, part }, caller, request)
     }
 
     fn end_wait(&mut self) {
-        self.visit.end_wait(self.call);
+        self.context.end_wait(self.call);
     }
 
     fn watched_ranges(&self) -> Box<dyn WatchedRanges> {
-        Box::new(StreamRanges(self.visit.served().watched_sets.register()))
+        Box::new(StreamRanges(self.context.served().watched_sets.register()))
     }
 
     fn access_changes(&self) -> u64 {
-        self.visit.served().access_changes()
+        self.context.served().access_changes()
     }
 
     fn access_mode(&self) -> AccessMode {
-        self.visit.served().access_mode()
+        self.context.served().access_mode()
     }
 
     fn ignores_logins(&self) -> bool {
-        self.access_changes() == 0 || self.visit.served().access().ignores_logins()
+        self.access_changes() == 0 || self.context.served().access().ignores_logins()
     }
 
     fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>> {
         self.forget_outdated_users();
         if !self.known_users.of_last_token.as_ref().is_some_and(|last| is_same_token(&last.token, token)) {
-            self.visit.has_seen_secret = true;
+            self.context.has_seen_secret = true;
             self.known_users.of_last_token = self.look_up(token);
         }
         let known = self.known_users.of_last_token.as_ref()?;
@@ -191,26 +191,26 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn certified_user(&mut self) -> Option<Arc<Identity>> {
         self.forget_outdated_users();
-        self.known_users.of_certificate.get_or_insert_with(|| self.visit.certified_user().map(Arc::new)).clone()
+        self.known_users.of_certificate.get_or_insert_with(|| self.context.certified_user().map(Arc::new)).clone()
     }
 
     fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
-        raftkv_shared::reads::check_users_confirmed(self.visit.served(), answer)
+        raftkv_shared::reads::check_users_confirmed(self.context.served(), answer)
     }
 
     fn doubt_about_certificate(&self) -> Option<Error> {
-        self.visit.unmatched_certificate()?.doubt()
+        self.context.unmatched_certificate()?.doubt()
     }
 
     fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String> {
-        self.visit.served().access().sign_login(caller, until_s)
+        self.context.served().access().sign_login(caller, until_s)
     }
 
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error> {
-        self.visit.served().enforce(caller, needs)
+        self.context.served().enforce(caller, needs)
     }
 
     fn passes_unseen(&self, caller: Caller, needs: &ReadNeeds) -> bool {
-        self.visit.served().passes_unseen(caller, needs)
+        self.context.served().passes_unseen(caller, needs)
     }
 }

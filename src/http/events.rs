@@ -13,7 +13,7 @@ use raftkv_api as api;
 use raftkv_api::{CapacityLimit, ChangePage, ErrorCode, KeyRange, Order, Outcome, PageForm, Watch, WatchCursor};
 use raftkv_base::Revision;
 use raftkv_etcd::Shape;
-use raftkv_net::Circumstances;
+use raftkv_net::PortState;
 
 use super::port::Site;
 use super::query::{self, Query};
@@ -49,10 +49,10 @@ fn end_event(error: &HttpError) -> String {
 }
 
 /// Calls that may last for any time must leave connections for probes. Watches also leave some for keep-alives and locks.
-pub fn check_room(shape: Shape, port: &Circumstances, site: &Site) -> Result<(), api::Error> {
+pub fn check_room(shape: Shape, port: &PortState, site: &Site) -> Result<(), api::Error> {
     let (call, parts) =
         if matches!(shape, Shape::Dialogue | Shape::Queued) { ("keep-alive or lock", 64) } else { ("watch", 8) };
-    if site.connections_max.is_none_or(|slots| port.endless_connections < slots - slots / parts) {
+    if site.connections_max.is_none_or(|slots| port.long_lived_connections < slots - slots / parts) {
         return Ok(());
     }
     site.served.refusals.count(CapacityLimit::HttpWatches);
@@ -64,7 +64,7 @@ pub fn stream_head(content_type: &str) -> HttpResponse {
     HttpResponse::without_body(200).with("Content-Type", content_type).with("X-Accel-Buffering", "no")
 }
 
-pub fn watch(request: &HttpRequest, port: &Circumstances, site: &Site) -> Handled {
+pub fn watch(request: &HttpRequest, port: &PortState, site: &Site) -> Handled {
     let query = Query::parse(&request.query, &["prefix", "key", "start", "before", "from", "previous"])?;
     let mut range = match (query.bytes("key"), query.bytes("prefix")) {
         (Some(key), None) => api::check_key(&key).map(|()| KeyRange::key(key))?,

@@ -15,13 +15,14 @@ use std::mem::take;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use raftkv_api::Answer;
 use raftkv_api::access::AccessMode;
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::Moment;
 use raftkv_base::limits::{
     COUNTED_AT_ONCE_BYTES, HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX,
 };
-use raftkv_net::{Answer, Tag};
+use raftkv_net::CallTag;
 use raftkv_shared::events::result_cost_bytes;
 
 use super::etcd_node::EtcdNode;
@@ -30,7 +31,7 @@ use super::login::{HttpUser, after_login, challenge};
 use super::port::{PAUSE, Site, has_memory};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpProgress, ResponseSink};
-use super::routes::{Continuation, Handled, HttpStep, Visitor, is_probe, is_watch, route};
+use super::routes::{ClientTrust, Continuation, Handled, HttpStep, is_probe, is_watch, route};
 
 /// A watch holds its prefix in both ends of its range, and in the node's index of polls.
 const KEY_COPIES: usize = 3;
@@ -107,20 +108,21 @@ impl HttpExchange {
         out: &mut dyn ResponseSink,
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
-        let visit = &mut *node.visit;
-        let caller = if visit.port.is_stranger { Visitor::Stranger } else { Visitor::Trusted };
+        let context = &mut *node.context;
+        let caller = if context.port.lacks_certificate { ClientTrust::Untrusted } else { ClientTrust::Trusted };
         let handled = request.and_then(|request| {
             self.request_bytes = request.body.len();
             self.head_bytes = KEY_COPIES * (request.path.len() + request.query.len())
                 + request.header("authorization").map_or(0, str::len);
             self.has_watch = is_watch(&request);
             self.is_from_page = request.header("x-raftkv") == Some("page");
-            let credentials = self.user.begin(&request, visit);
-            let is_protected = is_probe(&request) && visit.served().access_mode() == AccessMode::On;
-            let handled = route(request, if is_protected { Visitor::Stranger } else { caller }, &visit.port, node.site);
+            let credentials = self.user.begin(&request, context);
+            let is_protected = is_probe(&request) && context.served().access_mode() == AccessMode::On;
+            let handled =
+                route(request, if is_protected { ClientTrust::Untrusted } else { caller }, &context.port, node.site);
             match credentials {
                 Some(credentials) => {
-                    visit.has_seen_secret = true;
+                    context.has_seen_secret = true;
                     after_login(credentials, handled)
                 }
                 None => handled,
@@ -133,7 +135,7 @@ impl HttpExchange {
         match take(&mut self.state) {
             ExchangeState::Performing(step) => self.perform(Ok(*step), out, node),
             ExchangeState::AwaitingRoom(request, then) => self.ask(*request, then, node),
-            ExchangeState::Asking { then, if_lost } if node.visit.port.now >= self.until => {
+            ExchangeState::Asking { then, if_lost } if node.context.port.now >= self.until => {
                 self.take_answer(Err(Error::new(if_lost, "the node has not answered; it hangs, or is stopping")), then)
             }
             asking @ ExchangeState::Asking { .. } => self.wait_in(asking, self.until),
@@ -161,7 +163,7 @@ impl HttpExchange {
         self.release_promise(node.site);
         match take(&mut self.state) {
             ExchangeState::Calling(call) => call.cancel(node),
-            ExchangeState::Asking { .. } => node.visit.end_wait(node.call),
+            ExchangeState::Asking { .. } => node.context.end_wait(node.call),
             _ => {}
         }
     }
@@ -203,14 +205,14 @@ impl HttpExchange {
                 HttpProgress::Works
             }
             HttpStep::Ask(request, then) => {
-                self.until = node.visit.port.now + node.site.node_timeout;
+                self.until = node.context.port.now + node.site.node_timeout;
                 match self.user.enter(request) {
                     Ok(request) => self.ask(request, then, node),
                     Err(refusal) => self.take_answer(Err(refusal), then),
                 }
             }
             HttpStep::Call(call) => {
-                self.has_watch = call.is_endless();
+                self.has_watch = call.is_long_lived();
                 self.run_call(call, out, node)
             }
         }
@@ -219,13 +221,13 @@ impl HttpExchange {
     /// The node can refuse the large answer of a read, but not that of a write. So a write first needs room for its answer,
     /// as values and as JSON.
     fn ask(&mut self, request: Request, then: Continuation, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
-        let EtcdNode { site, visit, call, .. } = node;
-        let now = visit.port.now;
+        let EtcdNode { site, context, call, .. } = node;
+        let now = context.port.now;
         let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
         // The waiting requests take memory too. Without a write in progress, they could wait for each other.
         let is_only = site.promised_bytes.load(Relaxed) == 0;
         let room_bytes = if is_only { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
-        if wanted_bytes > 0 && visit.port.buffered_bytes + wanted_bytes > room_bytes {
+        if wanted_bytes > 0 && context.port.buffered_bytes + wanted_bytes > room_bytes {
             if now < self.until && (!is_only || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
                 return self.wait_in(ExchangeState::AwaitingRoom(Box::new(request), then), now + PAUSE);
             }
@@ -238,7 +240,7 @@ impl HttpExchange {
         self.until = now + site.node_timeout + request.describe().wait().unwrap_or_default();
         let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
         self.question = self.question.wrapping_add(1);
-        match visit.ask(Tag { call: *call, part: self.question }, self.user.caller(), request) {
+        match context.ask(CallTag { call: *call, part: self.question }, self.user.caller(), request) {
             Some(answer) => self.take_answer(answer, then),
             None => self.wait_in(ExchangeState::Asking { then, if_lost }, self.until),
         }
@@ -252,7 +254,7 @@ impl HttpExchange {
         out: &mut dyn ResponseSink,
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
-        let port = &node.visit.port;
+        let port = &node.context.port;
         if self.promised_bytes == 0 && !has_memory(port) && result_cost_bytes(&answer) >= COUNTED_AT_ONCE_BYTES {
             self.until = self.until.min(port.now + MEMORY_AWAITED_MAX);
             if port.now < self.until {

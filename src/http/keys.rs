@@ -18,26 +18,26 @@ const PAGE_KEYS: u64 = 1000;
 
 /// The value of `If-Match` or `If-None-Match`.
 #[derive(Clone, Copy)]
-enum Tag {
+enum EntityTag {
     Any,
     Of(Revision),
 }
 
-impl Tag {
-    fn read(request: &HttpRequest, name: &str) -> Result<Option<Tag>, HttpError> {
+impl EntityTag {
+    fn read(request: &HttpRequest, name: &str) -> Result<Option<EntityTag>, HttpError> {
         let parse = |tag: &str| match tag.trim_start_matches("W/").trim_matches('"') {
-            "*" => Ok(Tag::Any),
-            digits => query::number(name, digits).map(Revision).map(Tag::Of),
+            "*" => Ok(EntityTag::Any),
+            digits => query::number(name, digits).map(Revision).map(EntityTag::Of),
         };
         request.header(name).map(parse).transpose()
     }
 
     fn matches(self, revision: Revision) -> bool {
-        if let Tag::Of(own) = self { own == revision } else { true }
+        if let EntityTag::Of(own) = self { own == revision } else { true }
     }
 
     fn expected(self, for_any: Expected, comparison: Comparison) -> Expected {
-        if let Tag::Of(revision) = self { Expected::Revision(comparison, revision) } else { for_any }
+        if let EntityTag::Of(revision) = self { Expected::Revision(comparison, revision) } else { for_any }
     }
 }
 
@@ -59,7 +59,7 @@ pub fn one(request: HttpRequest) -> Handled {
         }
         (path, None) => query::decoded(path)?,
     };
-    let (wanted, unwanted) = (Tag::read(&request, "if-match")?, Tag::read(&request, "if-none-match")?);
+    let (wanted, unwanted) = (EntityTag::read(&request, "if-match")?, EntityTag::read(&request, "if-none-match")?);
     let action = match request.method.as_str() {
         // A part would replace the whole value.
         "PUT" if request.header("content-range").is_some() => {
@@ -76,7 +76,7 @@ pub fn one(request: HttpRequest) -> Handled {
     write(action, wanted.into_iter().chain(unwanted).collect())
 }
 
-fn get(key: Bytes, at: Option<Revision>, wanted: Option<Tag>, unwanted: Option<Tag>) -> Handled {
+fn get(key: Bytes, at: Option<Revision>, wanted: Option<EntityTag>, unwanted: Option<EntityTag>) -> Handled {
     let request = match at {
         Some(revision) => Request::GetAt { key, revision },
         None => Request::Get { key, revision: None },

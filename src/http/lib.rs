@@ -1,10 +1,10 @@
 //! The HTTP port: HTTP/1, HTTP/2 and gRPC. The node runs a second event loop for it, with its own limits.
 //!
-//! This crate has the sessions of that loop, and uses no socket. A connection speaks HTTP/2 if it begins with that preface.
+//! This crate has the connections of that loop, and uses no socket. A connection speaks HTTP/2 if it begins with that preface.
 //!
 //! | file | content |
 //! |---|---|
-//! | `port` | starts the loop; the state that all sessions share |
+//! | `port` | starts the loop; the state that all connections share |
 //! | `connection`, `http2` | a connection in HTTP/1, and in HTTP/2 |
 //! | `exchange` | takes a request of either version to its answer |
 //! | `request`, `query`, `response` | the forms of HTTP |
@@ -40,4 +40,4 @@ pub mod routes;
 mod transaction;
 mod user;
 
-pub use port::{HttpSettings, Site, open_session, serve};
+pub use port::{HttpSettings, Site, open_connection, serve};

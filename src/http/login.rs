@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_api::access::{Caller, Identity};
 use raftkv_api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Request};
-use raftkv_net::Visit;
+use raftkv_net::RequestContext;
 use raftkv_shared::reads::{UnmatchedCertificate, check_users_confirmed};
 
 use super::request::HttpRequest;
@@ -63,9 +63,9 @@ impl HttpUser {
     }
 
     /// Takes the user of a new request. Returns the credentials if they need a login first.
-    pub fn begin(&mut self, request: &HttpRequest, visit: &mut Visit<'_>) -> Option<HeaderLogin> {
-        let changes = visit.served().access_changes();
-        let has_lease = visit.port.now < visit.served().until();
+    pub fn begin(&mut self, request: &HttpRequest, context: &mut RequestContext<'_>) -> Option<HeaderLogin> {
+        let changes = context.served().access_changes();
+        let has_lease = context.port.now < context.served().until();
         if changes == 0 && (has_lease || is_probe(request)) {
             return None;
         }
@@ -78,11 +78,11 @@ impl HttpUser {
         }
         // A proxy may add a header of its own, which does no harm while logins have no effect.
         let sent = request.header("authorization");
-        let header = sent.filter(|_| !visit.served().access().ignores_logins());
+        let header = sent.filter(|_| !context.served().access().ignores_logins());
         if !self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes) {
             let key = Some((header.map(str::to_string), changes));
-            self.identity = visit.certified_user().map(Arc::new);
-            self.unmatched = visit.unmatched_certificate();
+            self.identity = context.certified_user().map(Arc::new);
+            self.unmatched = context.unmatched_certificate();
             (self.holds_for, self.awaited) = if header.is_some() { (None, key) } else { (key, None) };
             if let Some(header) = header {
                 return Some(HeaderLogin::Needed(credentials_of(header)));

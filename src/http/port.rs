@@ -1,4 +1,4 @@
-//! Starts the loop of the HTTP port, and holds the state that its sessions share.
+//! Starts the loop of the HTTP port, and holds the state that its connections share.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use raftkv_base::Moment;
 use raftkv_base::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 use raftkv_metrics::{NetCounters, Stages};
-use raftkv_net::{Circumstances, ClientSession, LocalAccess, NetLimits, SessionSettings, SharedRoster};
+use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, PortState, SharedRoster};
 use raftkv_server::node::start::{Node, NodeError};
 use raftkv_shared::audit::AuditSink;
 use raftkv_shared::reads::Served;
@@ -17,9 +17,9 @@ use raftkv_tls::Certificates;
 
 use super::connection::HttpConnection;
 
-/// A session that waits for memory, or for a leader, looks again after this time.
+/// A connection that waits for memory, or for a leader, looks again after this time.
 pub const PAUSE: Duration = Duration::from_millis(10);
-/// A session looks at the deadlines of its calls this often.
+/// A connection looks at the deadlines of its calls this often.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct HttpSettings {
@@ -61,12 +61,12 @@ impl Site {
 }
 
 /// Whether a large request or answer may begin. The loop stops reading only later, so those that have begun can end.
-pub fn has_memory(port: &Circumstances) -> bool {
+pub fn has_memory(port: &PortState) -> bool {
     port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 2
 }
 
-/// The session of a connection that was accepted at `now`.
-pub fn open_session(site: &Arc<Site>, now: Moment) -> Box<dyn ClientSession> {
+/// The protocol of a connection that was accepted at `now`.
+pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProtocol> {
     Box::new(HttpConnection::new(Arc::clone(site), now))
 }
 
@@ -93,6 +93,6 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         write_deadline: HTTP_IDLE_DEADLINE,
         ..NetLimits::default()
     };
-    let open = Arc::new(move |now| open_session(&site, now));
-    node.serve_sessions(SessionSettings { listener, limits, counters: own_counters, open })
+    let open = Arc::new(move |now| open_connection(&site, now));
+    node.serve_multiplexed(MultiplexedSettings { listener, limits, counters: own_counters, open })
 }

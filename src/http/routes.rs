@@ -1,7 +1,8 @@
 //! Finds the handler of a request. Handlers return steps, and the exchange performs them.
 
+use raftkv_api::Answer;
 use raftkv_api::{Error, ErrorCode, Request};
-use raftkv_net::{Answer, Circumstances};
+use raftkv_net::PortState;
 
 use super::gateway::GatewayCall;
 use super::port::Site;
@@ -20,10 +21,10 @@ const TLS_REQUIRED: &str = "this node requires https, and a client's certificate
 
 /// The rights of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Visitor {
+pub enum ClientTrust {
     Trusted,
     /// It lacks the required certificate or user, and may ask only for the node's health.
-    Stranger,
+    Untrusted,
 }
 
 pub type Handled = Result<HttpStep, HttpError>;
@@ -63,9 +64,9 @@ pub fn is_probe(request: &HttpRequest) -> bool {
     request.path == "/health" || request.path == "/ready" || probes::has_checks(request)
 }
 
-pub fn route(request: HttpRequest, caller: Visitor, port: &Circumstances, site: &Site) -> Handled {
+pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: &Site) -> Handled {
     let path = request.path.as_str();
-    if caller == Visitor::Stranger && !is_probe(&request) {
+    if caller == ClientTrust::Untrusted && !is_probe(&request) {
         return Err(Error::new(ErrorCode::TlsRequired, TLS_REQUIRED).into());
     }
     origin::check(&request, site)?;

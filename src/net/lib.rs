@@ -2,7 +2,7 @@
 //!
 //! One port serves clients and peers. The first byte of a connection decides its protocol: frames, lines or RESP. A peer
 //! sends frames too, and its first frame is a hello. Clients' requests go to consensus through one callback
-//! ([`Deliver`]). Answers come back through the inbox of this thread ([`Mailbox`]). While this node holds a lease, this
+//! ([`Deliver`](raftkv_shared::events::Deliver)). Answers come back through the inbox of this thread ([`Mailbox`]). While this node holds a lease, this
 //! thread answers reads itself from the applied state ([`raftkv_shared::reads`]). Consensus and wal never see a socket. This
 //! thread never sees a disk, a name server or the state of consensus.
 //!
@@ -11,18 +11,18 @@
 //!
 //! | folder or file | content |
 //! |---|---|
-//! | `event` | the events into this thread and out of it: the contract with consensus |
-//! | `event_loop` | the order of a turn, deadlines, sockets and their slots |
-//! | `clients` | reading requests and writing answers. `conversation` and `request_queue` do so without a socket. `dispatch` answers reads by lease, and delivers all other requests |
-//! | `peers` | links to peers, their queues, and messages from peers; the choice between two processes with one node id |
-//! | `certificates` | checks open connections after a reload; the own certificate in the status |
-//! | `dismissal` | ends the connections of a node that is removed, or has no leader |
-//! | `sessions` | the same loop for the HTTP port, on a thread of its own |
-//! | `loop_group` | several loops for one port, if the operator asks for them |
-//! | `shared_polls`, `pushing` | one poll for all watchers of the same keys; the writes of its page |
-//! | `flights` | notices slow requests, and builds the timelines of traced ones |
-//! | `local`, `roster` | what other threads may know; the members for them |
-//! | `limits` | the limits of this thread, so that tests can lower them |
+//! | `event_loop` | [`Net`]: the order of a turn, accepting connections, and several loops for one port |
+//! | `connections` | the table of connections, with their sockets, deadlines and memory |
+//! | `peers` | the links to peers, and the messages from them |
+//! | `clients` | reads from clients and writes to them, on the node's own port and on the HTTP port |
+//! | `conversation` | the decoding, order and encoding of one ordered connection. Pure |
+//! | `dispatcher` | admission, local reads, runs, and the way to consensus and back, for all protocols. Pure |
+//! | `shared_polls` | one poll for all watchers of the same keys |
+//! | `port`, `tls`, `shared_budget` | what the loops of a port share: settings and counts, TLS rules, budgets |
+//! | `mailbox` | the inbox of a loop |
+//! | `local`, `roster` | the handles for other threads; the members for them |
+//! | `limits` | the limits of a loop, so that tests can lower them |
+//! | `slots`, `warning_limit` | a table with reusable ids; a limit on repeated warnings |
 //!
 //! **Limits.** No connection can make this thread wait. A turn does a limited amount of each kind of work, peers' work
 //! first, and leaves the rest on lists. So clients delay a heartbeat by the budget of one turn at most.
@@ -39,41 +39,49 @@
 //! It decides no rights: the rules of the cluster's users do, while authentication is on.
 //! A listing in the line protocol consists of pages, and only each page is atomic.
 
-mod certificates;
 mod clients;
-mod dismissal;
+mod connections;
+mod conversation;
+mod dispatcher;
 mod event_loop;
-mod flights;
 mod limits;
 mod local;
-mod loop_group;
 mod mailbox;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod peers;
-mod pushing;
+mod port;
 mod roster;
-mod sessions;
+mod shared_budget;
 mod shared_polls;
+mod slots;
 #[cfg(test)]
 mod tests;
+mod tls;
+mod warning_limit;
 
 use std::net::TcpListener;
 use std::sync::Arc;
 
-pub use clients::admission::Admission;
-pub use clients::conversation::{ConfirmedReads, Conversation, OtherSide, ReadBatch};
-pub use clients::read_rounds::{Confirmation, ReadRounds};
-pub use clients::request_queue::{Asked, RequestQueue};
+pub use clients::in_flight::UnreadAnswer;
+pub use clients::multiplexed::MultiplexedSettings;
+pub use clients::multiplexed::protocol::{CallTag, ConnectionPhase, MultiplexedProtocol};
 pub use clients::resp_host::{HostParts, resp_host};
+pub use conversation::request_queue::{PendingRequest, RequestQueue};
+pub use conversation::{Conversation, OtherSide};
+pub use dispatcher::admission::Admission;
+pub use dispatcher::context::{PortState, Remote, RequestContext};
+pub use dispatcher::local_reads::{ConfirmedReads, ReadBatch};
+pub use dispatcher::ordered_client::OrderedClient;
+pub use dispatcher::outgoing::Outgoing;
+pub use dispatcher::{Dispatcher, Recipients};
 /// The name of [`Conversation`] in the released versions.
 pub type Session = Conversation;
 pub use event_loop::Net;
-use event_loop::gate::Gate;
-pub use event_loop::gate::NodeTls;
-use event_loop::socket::Socket;
-pub use limits::NetLimits;
+pub use event_loop::group::LoopRole;
+pub use limits::{Memory, NetLimits};
 pub use local::LocalAccess;
-pub use loop_group::LoopRole;
-pub use mailbox::{Letter, Mailbox, Outbox};
+pub use mailbox::{LoopMessage, Mailbox, Outbox};
 pub use peers::addresses::PeerAddresses;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
@@ -83,8 +91,9 @@ use raftkv_metrics::Stages;
 use raftkv_shared::reads::Served;
 use raftkv_threads::Spin;
 pub use roster::SharedRoster;
-pub use sessions::{Answer, Circumstances, ClientSession, Desk, Remote, SessionSettings, Standing, Tag, Visit};
+pub use shared_budget::BudgetShare;
 pub use shared_polls::{PollAnswer, SharedPolls};
+pub use tls::NodeTls;
 
 /// The settings of a [`Net`].
 #[derive(Debug)]

@@ -3,23 +3,23 @@
 use raftkv_shared::events::ToNet;
 use raftkv_threads::InboxSender;
 
-use crate::loop_group::GroupLetter;
+use crate::event_loop::group::GroupMessage;
 use crate::peers::dial::Resolved;
 
 /// An item in the net thread's inbox.
 #[derive(Debug)]
-pub enum Letter {
+pub enum LoopMessage {
     Event(ToNet),
     /// The result of looking up a peer's name.
     Resolved(Resolved),
-    /// The node is about to stop. The module `sessions` describes the steps.
+    /// The node is about to stop. The module `clients::multiplexed` describes the steps.
     Drain,
     /// From another loop of the same port.
-    FromGroup(GroupLetter),
+    FromGroup(GroupMessage),
 }
 
 /// The sending end of the net thread's inbox. Its waker ends the thread's poll.
-pub type Mailbox = InboxSender<Letter, mio::Waker>;
+pub type Mailbox = InboxSender<LoopMessage, mio::Waker>;
 
 /// Sends events from consensus and the wal to the net thread. One call wakes the thread once at most, and not at all
 /// while the thread is awake.
@@ -34,7 +34,7 @@ impl Outbox for Mailbox {
             return;
         }
         for event in events.drain(..) {
-            self.put(Letter::Event(event));
+            self.put(LoopMessage::Event(event));
         }
         self.ring();
     }

@@ -34,7 +34,7 @@ fn read_of(key: &'static str) -> RangeRequest {
 }
 
 fn held_bytes(port: &PurePort) -> usize {
-    port.connections[FLOODER].session.held_bytes()
+    port.connections[FLOODER].protocol.held_bytes()
 }
 
 /// Sends the pieces until the connection ends, and drops the output. Returns the most memory that the session has reported.
@@ -108,7 +108,7 @@ fn a_client_that_reads_no_answers_to_its_pings_is_stopped() {
     let mut port = port_with_flooder(WINDOW_BYTES_MAX);
     let is_stopped = (0..10_000).any(|_| {
         port.feed(FLOODER, &frame(PING, 0, 0, &[0; 8]));
-        !port.connections[FLOODER].session.wants_input()
+        !port.connections[FLOODER].protocol.wants_input()
     });
     assert!(is_stopped && held_bytes(&port) < 2 * MIB);
     assert!(serves_another_client(&mut port));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv::base::limits::{GRPC_MESSAGE_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE};
-use raftkv::net::Standing;
+use raftkv::net::ConnectionPhase;
 use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest};
 
 use super::frames::*;
@@ -206,11 +206,11 @@ fn a_compressed_message_is_bounded_and_checked() {
 #[test]
 fn only_a_large_decompressed_message_waits_for_memory() {
     let mut peer = Peer::new();
-    peer.0.circumstances.buffered_bytes = HTTP_BUFFERED_BYTES_MAX;
+    peer.0.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX;
     peer.call(1, PUT, GZIP, &compressed(&put_of(100_000)));
     peer.call(3, PUT, GZIP, &compressed(&put_of(1000)));
     assert_eq!([peer.status(1), peer.status(3)], ["", WRITE_STATUS]);
-    peer.0.circumstances.buffered_bytes = 0;
+    peer.0.state.buffered_bytes = 0;
     peer.wait(1);
     assert_eq!(peer.status(1), WRITE_STATUS);
 }
@@ -247,10 +247,10 @@ fn a_faulty_plain_request_fails_alone_and_writes_nothing() {
 fn a_plain_watch_counts_as_a_watch_until_its_reset() {
     let mut peer = Peer::new();
     peer.send(&get(1, "/v1/watch?key=absent"));
-    assert_eq!((peer.0.waiting_polls(), peer.0.connections[0].session.standing()), (1, Standing::Endless));
+    assert_eq!((peer.0.waiting_polls(), peer.0.connections[0].protocol.phase()), (1, ConnectionPhase::LongLived));
     peer.send(&cancel(1));
     assert_eq!(peer.0.waiting_polls(), 0);
-    assert!(matches!(peer.0.connections[0].session.standing(), Standing::Idle { .. }));
+    assert!(matches!(peer.0.connections[0].protocol.phase(), ConnectionPhase::Idle { .. }));
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn the_last_goaway_covers_a_write_that_has_no_answer_yet() {
     let mut peer = Peer::new();
     peer.0.feed(0, &unary(5, PUT, &put_of(1)));
     let connection = &mut peer.0.connections[0];
-    connection.session.announce_close(&mut connection.output);
+    connection.protocol.announce_close(&mut connection.output);
     assert_eq!(peer.payloads(GOAWAY, 0), [0, 0, 0, 5, 0, 0, 0, 0]);
 }
 
@@ -268,5 +268,5 @@ fn the_ranges_of_plain_watches_count_in_the_memory_of_the_port() {
     let path = format!("/v1/watch?prefix={}", "x".repeat(4000));
     (0..100).for_each(|number| peer.send(&get(1 + 2 * number, &path)));
     assert_eq!(peer.0.waiting_polls(), 100);
-    assert!(peer.0.connections[0].session.held_bytes() >= 100 * 2 * 4000);
+    assert!(peer.0.connections[0].protocol.held_bytes() >= 100 * 2 * 4000);
 }

@@ -7,13 +7,13 @@ use raftkv_base::{Moment, Random};
 use raftkv_replica::MemoryUse;
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits as _;
-use raftkv_shared::events::{ConnectionId, FromNet, Origin, Requester};
+use raftkv_shared::events::{FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
 
 use super::chance::Chance;
 use super::checkers::Verdict;
 use super::disk::DiskRates;
 use super::faults::Fault;
-use super::node::{Actor, Running};
+use super::node::Actor;
 use super::plan::{Damages, MILLI, Nemesis, SECOND};
 use super::trace::Kind;
 use super::world::{Event, Time, World};
@@ -231,14 +231,10 @@ impl World {
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
     fn transfer(&mut self) {
         let caller = if self.plan.has_users { Caller::RESCUE } else { Caller::ANONYMOUS };
-        let origin = Origin::single(ConnectionId { slot: u32::MAX, generation: 0 }, 0);
+        let origin = Origin::new(ReplyAddress::Ticket(LoopId::FIRST, TicketId { slot: u32::MAX, generation: 0 }), 0);
         let origin = Origin { requester: Requester::local(caller), ..origin };
         for at in 0..self.plan.nodes {
             if !self.nodes[at].leads() {
-                continue;
-            }
-            let is_full = |running: &mut Running| !running.actors.net.admission.try_take(&raftkv_api::Request::Members);
-            if self.nodes[at].running().is_none_or(is_full) {
                 continue;
             }
             self.tally.count(Fault::Transferred);

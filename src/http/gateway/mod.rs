@@ -20,7 +20,7 @@ use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX, GATEWAY_RANGE_BYTES_MAX, GATEWAY_WATCHES_MAX};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{Answer, Call, CallError, CallHost, CallOptions, Dialect, ETCD_VERSION, Method, Progress, Shape};
-use raftkv_net::Circumstances;
+use raftkv_net::PortState;
 
 use super::events::{check_room, stream_head};
 use super::grpc::parse_timeout;
@@ -60,7 +60,7 @@ pub fn version() -> HttpResponse {
     HttpResponse::json(200, &serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION }))
 }
 
-pub fn serve(request: &HttpRequest, port: &Circumstances, site: &Site) -> HttpStep {
+pub fn serve(request: &HttpRequest, port: &PortState, site: &Site) -> HttpStep {
     match GatewayCall::new(request, port, site) {
         Ok(call) => HttpStep::Call(Box::new(call)),
         Err(status) => HttpStep::Respond(error::response(&status)),
@@ -68,7 +68,7 @@ pub fn serve(request: &HttpRequest, port: &Circumstances, site: &Site) -> HttpSt
 }
 
 impl GatewayCall {
-    fn new(request: &HttpRequest, port: &Circumstances, site: &Site) -> Result<GatewayCall, CallError> {
+    fn new(request: &HttpRequest, port: &PortState, site: &Site) -> Result<GatewayCall, CallError> {
         let method = Method::in_gateway(method_of(&request.path).unwrap_or_default())?;
         let [asked, answered] = SCHEMA.messages_of(method.path()).expect("the schema has each method of the table");
         let shape = method.shape();
@@ -109,7 +109,7 @@ impl GatewayCall {
         })
     }
 
-    pub fn is_endless(&self) -> bool {
+    pub fn is_long_lived(&self) -> bool {
         self.shape.is_endless()
     }
 

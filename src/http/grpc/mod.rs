@@ -65,7 +65,7 @@ impl GrpcStream {
         self.class
     }
 
-    pub fn is_endless(&self) -> bool {
+    pub fn is_long_lived(&self) -> bool {
         self.shape.is_endless() || self.shape == Shape::Dialogue
     }
 
@@ -125,14 +125,14 @@ impl GrpcStream {
         if std::mem::replace(&mut self.is_admitted, true) {
             return Ok(());
         }
-        if node.visit.port.is_stranger && self.needs_certificate {
+        if node.context.port.lacks_certificate && self.needs_certificate {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
-        if self.is_endless() {
-            check_room(self.shape, &node.visit.port, node.site)?;
+        if self.is_long_lived() {
+            check_room(self.shape, &node.context.port, node.site)?;
         }
         if let Some(timeout) = self.timeout {
-            self.call.set_deadline(node.visit.port.now + timeout);
+            self.call.set_deadline(node.context.port.now + timeout);
         }
         Ok(())
     }

@@ -22,13 +22,14 @@ mod turns;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use raftkv_api::Answer;
 use raftkv_api::CloseReason;
 use raftkv_base::Moment;
 use raftkv_base::limits::{
     GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
 };
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
-use raftkv_net::{Answer, ClientSession, Standing, Tag, Visit};
+use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
 use raftkv_shared::reads::NodeCondition;
 use responder::Responder;
 pub use responder::{StreamTurn, TrafficClass};
@@ -63,7 +64,7 @@ pub struct Http2Connection {
     /// A removed node sends nothing before the first request. gRPC's balancers wait for the server's settings, and so choose other
     /// nodes. An operator's curl or browser does not wait.
     withholds_settings: bool,
-    end: Option<Standing>,
+    end: Option<ConnectionPhase>,
 }
 
 impl Http2Connection {
@@ -90,11 +91,11 @@ impl Http2Connection {
         }
     }
 
-    fn cancel_closed(&mut self, visit: &mut Visit<'_>) {
+    fn cancel_closed(&mut self, context: &mut RequestContext<'_>) {
         for (id, responder) in self.streams.canceled.drain(..) {
             responder.cancel(&mut EtcdNode {
                 site: &self.site,
-                visit,
+                context,
                 call: id.cast_unsigned(),
                 known_users: &mut self.known_users,
             });
@@ -102,14 +103,14 @@ impl Http2Connection {
     }
 
     /// Sends the client to another node. The streams that would never end do so now.
-    fn go_away(&mut self, visit: &mut Visit<'_>) {
+    fn go_away(&mut self, context: &mut RequestContext<'_>) {
         self.streams.go_away();
         self.http2.go_away();
         self.streams.change_all(|id, stream| {
             if let Responder::Grpc(stream) = &mut stream.responder {
                 stream.on_drain(&mut EtcdNode {
                     site: &self.site,
-                    visit,
+                    context,
                     call: id.cast_unsigned(),
                     known_users: &mut self.known_users,
                 });
@@ -129,12 +130,12 @@ impl Http2Connection {
         }
     }
 
-    fn sweep(&mut self, visit: &mut Visit<'_>) {
+    fn sweep(&mut self, context: &mut RequestContext<'_>) {
         let jams = self.streams.jams();
         self.streams.change_all(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode {
                 site: &self.site,
-                visit,
+                context,
                 call: id.cast_unsigned(),
                 known_users: &mut self.known_users,
             });
@@ -145,7 +146,7 @@ impl Http2Connection {
     }
 
     /// Runs a stream. Returns [`StreamTurn::work_bytes`].
-    fn run(&mut self, id: StreamId, visit: &mut Visit<'_>) -> usize {
+    fn run(&mut self, id: StreamId, context: &mut RequestContext<'_>) -> usize {
         let Http2Connection { site, http2, streams, pausing, known_users, last_user, .. } = self;
         let jams = streams.jams();
         let mut turn = StreamTurn {
@@ -153,10 +154,10 @@ impl Http2Connection {
             http2,
             last_user,
             is_jammed: false,
-            has_room: streams.has_room_for_message() && has_memory(&visit.port),
-            node: EtcdNode { site, visit, call: id.cast_unsigned(), known_users },
+            has_room: streams.has_room_for_message() && has_memory(&context.port),
+            node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
             must_pause: false,
-            is_endless: false,
+            is_long_lived: false,
             work_bytes: 0,
         };
         streams.change(id, |stream: &mut Stream| {
@@ -166,7 +167,7 @@ impl Http2Connection {
                 pausing.push(id);
             }
         });
-        if turn.is_endless {
+        if turn.is_long_lived {
             streams.mark_endless(id);
         }
         turn.work_bytes
@@ -183,13 +184,13 @@ impl Http2Connection {
     }
 }
 
-impl ClientSession for Http2Connection {
-    fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn ClientSession>> {
+impl MultiplexedProtocol for Http2Connection {
+    fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>> {
         if self.end.is_none()
             && let Err(why) = self.http2.receive(bytes, &mut self.streams)
         {
             log::debug!("http: a connection of HTTP/2 is closed: {why}");
-            self.end = Some(Standing::Broken(CloseReason::Broken));
+            self.end = Some(ConnectionPhase::Broken(CloseReason::Broken));
         }
         if self.withholds_settings && !self.streams.is_empty() {
             self.withholds_settings = false;
@@ -198,41 +199,41 @@ impl ClientSession for Http2Connection {
     }
 
     fn on_end(&mut self) {
-        self.end.get_or_insert(Standing::Finished);
+        self.end.get_or_insert(ConnectionPhase::Finished);
     }
 
-    fn on_answer(&mut self, tag: Tag, answer: Answer) {
+    fn on_answer(&mut self, tag: CallTag, answer: Answer) {
         self.streams.change(tag.call.cast_signed(), |stream| stream.responder.on_answer(tag.part, answer));
     }
 
-    fn advance(&mut self, out: &mut BytesMut, visit: &mut Visit<'_>) {
+    fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         if self.end.is_some() || self.withholds_settings {
             return;
         }
-        let now = visit.port.now;
+        let now = context.port.now;
         self.active_at = now;
-        self.cancel_closed(visit);
-        let must_leave = visit.port.is_draining || visit.served().conditions.has(NodeCondition::Removed);
+        self.cancel_closed(context);
+        let must_leave = context.port.is_draining || context.served().conditions.has(NodeCondition::Removed);
         if must_leave && !self.streams.has_gone_away() {
-            self.go_away(visit);
+            self.go_away(context);
         }
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
             self.end_pauses();
         }
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
-            self.sweep(visit);
+            self.sweep(context);
         }
         let mut made_bytes = 0;
         for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
-            made_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, visit));
+            made_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
             if made_bytes >= TURN_BYTES_MAX {
                 break;
             }
         }
         if self.send(out).is_err() {
-            self.end = Some(Standing::Broken(CloseReason::Broken));
+            self.end = Some(ConnectionPhase::Broken(CloseReason::Broken));
         } else if self.http2.is_over() {
-            self.end = Some(Standing::Finished);
+            self.end = Some(ConnectionPhase::Finished);
         }
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
@@ -249,10 +250,10 @@ impl ClientSession for Http2Connection {
         }
     }
 
-    fn on_close(&mut self, visit: &mut Visit<'_>) {
-        self.end.get_or_insert(Standing::Finished);
+    fn on_close(&mut self, context: &mut RequestContext<'_>) {
+        self.end.get_or_insert(ConnectionPhase::Finished);
         self.streams.close_all();
-        self.cancel_closed(visit);
+        self.cancel_closed(context);
     }
 
     fn has_work(&self) -> bool {
@@ -274,12 +275,12 @@ impl ClientSession for Http2Connection {
         self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
     }
 
-    fn standing(&self) -> Standing {
+    fn phase(&self) -> ConnectionPhase {
         match self.end {
             Some(end) => end,
-            None if self.streams.is_empty() => Standing::Idle { since: self.active_at },
-            None if self.streams.has_endless() => Standing::Endless,
-            None => Standing::Working,
+            None if self.streams.is_empty() => ConnectionPhase::Idle { since: self.active_at },
+            None if self.streams.has_endless() => ConnectionPhase::LongLived,
+            None => ConnectionPhase::Working,
         }
     }
 

@@ -12,10 +12,10 @@ use std::mem::{replace, take};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use raftkv_api::Answer;
 use raftkv_base::Moment;
 use raftkv_base::limits::{GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX};
 use raftkv_http2::Header;
-use raftkv_net::Answer;
 
 use super::responder::{StreamTurn, TrafficClass};
 use crate::etcd_node::EtcdNode;
@@ -146,7 +146,7 @@ impl PlainStream {
         self.class
     }
 
-    pub fn is_endless(&self) -> bool {
+    pub fn is_long_lived(&self) -> bool {
         self.exchange.has_watch()
     }
 
@@ -231,9 +231,9 @@ impl PlainStream {
                 self.pass_output(turn);
             }
         }
-        turn.is_endless = self.is_endless();
+        turn.is_long_lived = self.is_long_lived();
         // The loop counts the connection only after its turn. The next stream must see this memory before that.
-        turn.node.visit.port.buffered_bytes += self.held_bytes().saturating_sub(held_bytes);
+        turn.node.context.port.buffered_bytes += self.held_bytes().saturating_sub(held_bytes);
     }
 
     fn step(&mut self, turn: &mut StreamTurn<'_, '_>) -> HttpProgress {
@@ -252,13 +252,13 @@ impl PlainStream {
             HttpProgress::Works => {}
             HttpProgress::Waits(until) => {
                 self.wakes_at = Some(until);
-                turn.must_pause = until <= turn.node.visit.port.now + PAUSE;
+                turn.must_pause = until <= turn.node.context.port.now + PAUSE;
             }
             HttpProgress::Responds(mut response) => {
                 self.output.body = response.body.take().filter(|_| self.wants_body).unwrap_or_default().into();
                 self.output.begin(response);
                 self.phase = if self.input_ended { PlainPhase::Answered } else { PlainPhase::Lingering };
-                self.wakes_at = Some(turn.node.visit.port.now + LINGER_MAX);
+                self.wakes_at = Some(turn.node.context.port.now + LINGER_MAX);
             }
             HttpProgress::Streamed => self.phase = PlainPhase::Answered,
             HttpProgress::Aborted => {

@@ -1,8 +1,8 @@
 //! The two protocols that a stream can carry, as its connection sees them.
 
 use bytes::BytesMut;
+use raftkv_api::Answer;
 use raftkv_http2::{Connection, Header, StreamId};
-use raftkv_net::Answer;
 
 use super::plain::PlainStream;
 use crate::etcd_node::EtcdNode;
@@ -35,7 +35,7 @@ pub struct StreamTurn<'a, 'v> {
     pub has_room: bool,
     /// The stream must run again after a pause.
     pub must_pause: bool,
-    pub is_endless: bool,
+    pub is_long_lived: bool,
     /// The bytes that the stream has encoded or decompressed.
     pub work_bytes: usize,
 }
@@ -48,10 +48,10 @@ impl Responder {
         }
     }
 
-    pub fn is_endless(&self) -> bool {
+    pub fn is_long_lived(&self) -> bool {
         match self {
-            Responder::Grpc(stream) => stream.is_endless(),
-            Responder::Plain(stream) => stream.is_endless(),
+            Responder::Grpc(stream) => stream.is_long_lived(),
+            Responder::Plain(stream) => stream.is_long_lived(),
         }
     }
 
@@ -115,7 +115,7 @@ impl Responder {
     pub fn on_sweep(&mut self, node: &mut EtcdNode<'_, '_>) {
         match self {
             Responder::Grpc(stream) => stream.call.on_sweep(node),
-            Responder::Plain(stream) => stream.on_sweep(node.visit.port.now),
+            Responder::Plain(stream) => stream.on_sweep(node.context.port.now),
         }
     }
 

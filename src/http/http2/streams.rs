@@ -35,7 +35,7 @@ pub struct Stream {
     pub responder: Responder,
     pub class: TrafficClass,
     pub is_pausing: bool,
-    is_endless: bool,
+    is_long_lived: bool,
     is_ready: bool,
     stuck_sweeps: u32,
     quantum: Quantum,
@@ -115,7 +115,7 @@ impl OpenStreams {
 
     /// A plain request turns out to be a watch only when it is routed.
     pub fn mark_endless(&mut self, id: StreamId) {
-        if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_endless, true)) {
+        if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_long_lived, true)) {
             self.endless += 1;
         }
     }
@@ -210,7 +210,7 @@ impl Streams for OpenStreams {
         let responder = self.head.open(id);
         let stream = Box::new(Stream {
             class: responder.class(),
-            is_endless: responder.is_endless(),
+            is_long_lived: responder.is_long_lived(),
             responder,
             is_pausing: false,
             is_ready: true,
@@ -218,7 +218,7 @@ impl Streams for OpenStreams {
             quantum: Quantum::default(),
             counted: Held::default(),
         });
-        self.endless += usize::from(stream.is_endless);
+        self.endless += usize::from(stream.is_long_lived);
         self.round.on_open(id);
         self.all.insert(id, stream);
         self.ready.push_back(id);
@@ -235,7 +235,7 @@ impl Streams for OpenStreams {
     fn on_close(&mut self, id: StreamId) {
         let Some(mut stream) = self.all.remove(id) else { return };
         self.totals[stream.class as usize].replace(stream.counted, Held::default());
-        self.endless -= usize::from(stream.is_endless);
+        self.endless -= usize::from(stream.is_long_lived);
         if stream.responder.is_running() {
             *stream.responder.output() = BytesMut::new();
             self.canceled.push((id, stream.responder));

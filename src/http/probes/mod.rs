@@ -15,7 +15,7 @@ use super::port::Site;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Handled, Visitor, ask, respond, unexpected};
+use super::routes::{ClientTrust, Handled, ask, respond, unexpected};
 
 /// A successful write counts this long, so that probes can't fill the log.
 const READY_FOR: Duration = Duration::from_secs(1);
@@ -25,9 +25,9 @@ fn probing_read() -> Request {
     Request::Get { key: PROBED_KEY.into(), revision: None }
 }
 
-pub fn ready(request: &HttpRequest, caller: Visitor, site: &Site) -> Handled {
+pub fn ready(request: &HttpRequest, caller: ClientTrust, site: &Site) -> Handled {
     // A page of another site can read the answer if its DNS name points at this node.
-    let caller = if origin::has_own_host(request, site) { caller } else { Visitor::Stranger };
+    let caller = if origin::has_own_host(request, site) { caller } else { ClientTrust::Untrusted };
     let must_write = wants_write(&request.query)?;
     // The status comes after the read, because a node that has lost its data learns from the log that it does not count.
     ask(probing_read(), move |read, _| {
@@ -73,7 +73,7 @@ fn check_reads(read: Result<Outcome, Error>, status: &Status) -> Result<(), Http
 }
 
 /// Commits an entry that changes nothing. Its put never runs, but a cluster without room refuses the entry for it.
-fn try_write(problems: Vec<String>, caller: Visitor) -> Handled {
+fn try_write(problems: Vec<String>, caller: ClientTrust) -> Handled {
     ask(
         Transaction::new().otherwise(Action::put(PROBED_KEY, vec![0; 256])).into(),
         move |outcome, site| match outcome {
@@ -91,8 +91,8 @@ fn ok() -> Handled {
     respond(HttpResponse::json(200, &json!({ "ok": true })))
 }
 
-fn not_ready(mut error: HttpError, mut problems: &[String], caller: Visitor) -> Handled {
-    if caller == Visitor::Stranger {
+fn not_ready(mut error: HttpError, mut problems: &[String], caller: ClientTrust) -> Handled {
+    if caller == ClientTrust::Untrusted {
         error.message = "this node is not ready; raftkv status shows the cause".to_string();
         problems = &[];
     }

@@ -1,387 +1,476 @@
-//! The event loop's work for clients: reading requests, and writing answers. `accepting` lets the clients in. Net thread.
+//! The clients of one loop. This file moves bytes between sockets and protocols, and events between the [`Dispatcher`] and consensus.
+//! It decides nothing about a request.
 //!
-//! This file moves bytes between sockets and conversations, within the bounds that all connections share.
-//! `conversation` finds the requests in the bytes, `request_queue` keeps their order, and `admission` counts them.
-//! `dispatch` answers reads by lease, and passes the other requests to consensus. `read_rounds` gets reads confirmed without a lease.
-//! `notices` serves subscribers, `resp_host` has the state that the connections in Redis's protocol share, and `user` the user of one connection.
+//! | file | content |
+//! |---|---|
+//! | `ordered`, `multiplexed` | the steps of one connection on the node's own port, and on the HTTP port |
+//! | `closing`, `lingering` | the reasons to end a connection; its last steps |
+//! | `recipients` | the dispatcher's way to the connections |
+//! | `budget` | the bound on the work of a turn |
+//! | `meter`, `in_flight` | the stages of requests; slow requests and traces |
+//! | `notices` | messages for the subscribers of Redis's channels |
+//! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
+//! | `pushing`, `postponed_pages` | the pages of shared polls; large pages that wait for memory |
 
-mod accepting;
-pub(crate) mod admission;
-pub(crate) mod conversation;
-pub(crate) mod detection;
-mod dispatch;
-mod kept;
-pub(crate) mod notices;
-pub(crate) mod postponed_pages;
-pub(crate) mod read_rounds;
-pub(crate) mod request_queue;
+mod bounded_cache;
+mod budget;
+mod closing;
+pub(crate) mod in_flight;
+mod lingering;
+mod meter;
+pub(crate) mod multiplexed;
+mod notices;
+pub(crate) mod ordered;
+mod postponed_pages;
+mod pushing;
+mod recipients;
 pub(crate) mod resp_host;
-pub(crate) mod user;
 
-use std::sync::atomic::Ordering;
+use std::collections::VecDeque;
+use std::io;
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, TURN_HANDSHAKES_MAX};
-use raftkv_base::{Moment, Step};
-use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress, reply_cost_bytes};
+use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
+use raftkv_base::{Moment, NodeId};
+use raftkv_metrics::NetCounters;
+use raftkv_redis::Notice;
+use raftkv_shared::events::{ConnectionId, Deliver, FromNet, LoopId, Origin, ReplyAddress, reply_cost_bytes};
+use raftkv_wire::Hello;
 
-use crate::clients::conversation::OtherSide;
-use crate::dismissal;
-use crate::event_loop::Net;
-use crate::event_loop::connection::{ConnectionRole, OpenConnection};
+use crate::clients::budget::TurnBudget;
+use crate::clients::meter::RequestMeter;
+use crate::clients::multiplexed::MultiplexedPort;
+use crate::clients::notices::{Notices, deliver_notice};
+use crate::clients::ordered::{Interruption, OrderedPort};
+use crate::clients::postponed_pages::PostponedPages;
+use crate::clients::pushing::Pushing;
+use crate::clients::recipients::TableRecipients;
+use crate::connections::ConnectionTable;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::connections::earliest;
+use crate::conversation::user::has_secret;
+use crate::port::PortHandles;
+use crate::tls::TlsPolicy;
+use crate::warning_limit::WarningLimit;
+use crate::{Admission, BudgetShare, Dispatcher, NetLimits, Outgoing};
 
-impl Net {
+pub enum ClientPort {
+    Ordered(OrderedPort),
+    Multiplexed(MultiplexedPort),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoopPhase {
+    Running,
+    /// Consensus has ended. The loop only writes the answers that it has.
+    Stopping,
+}
+
+/// What a connection needs after the write of a turn.
+#[derive(Clone, Copy, Debug)]
+pub enum NextStep {
+    /// Nothing before its next event.
+    Wait,
+    /// Another turn.
+    Continue,
+    /// Another read, as soon as the memory budget allows it.
+    Read,
+    Linger(CloseReason),
+    Close(CloseReason),
+}
+
+pub struct Clients {
+    node: NodeId,
+    limits: Arc<NetLimits>,
+    tls: TlsPolicy,
+    port: ClientPort,
+    phase: LoopPhase,
+    dispatcher: Dispatcher,
+    meter: RequestMeter,
+    budget: TurnBudget,
+    notices: Notices,
+    pushing: Pushing,
+    postponed: PostponedPages,
+    /// The buffer for one read. All clients share it.
+    chunk: Vec<u8>,
+    /// The connections that have just become [`ConnectionRole::Introduced`].
+    hellos: VecDeque<(ConnectionId, Box<Hello>)>,
+    eviction_warnings: WarningLimit,
+}
+
+impl Clients {
+    pub fn new(loop_id: LoopId, handles: &PortHandles, port: ClientPort, counters: Arc<NetCounters>) -> Clients {
+        let PortHandles { limits, served, .. } = handles;
+        Clients {
+            node: handles.node,
+            limits: Arc::clone(limits),
+            tls: handles.tls.clone(),
+            port,
+            phase: LoopPhase::Running,
+            dispatcher: Dispatcher::new(loop_id, Arc::clone(served), counters, limits.requests_max),
+            meter: RequestMeter::new(loop_id, handles),
+            budget: TurnBudget::new(limits.turn_client_bytes_max),
+            notices: Notices::default(),
+            pushing: Pushing::new(loop_id, Arc::clone(served), Instant::now()),
+            postponed: PostponedPages::default(),
+            chunk: vec![0; limits.read_chunk_bytes],
+            hellos: VecDeque::new(),
+            eviction_warnings: WarningLimit::default(),
+        }
+    }
+
+    pub fn port_for_further_loop(&self, handles: &PortHandles) -> ClientPort {
+        match &self.port {
+            ClientPort::Ordered(port) => ClientPort::Ordered(port.for_further_loop(handles)),
+            ClientPort::Multiplexed(port) => ClientPort::Multiplexed(port.clone()),
+        }
+    }
+
+    /// See [`Dispatcher::join_group`].
+    pub fn join_group(&mut self, requests: BudgetShare) {
+        self.dispatcher.join_group(requests);
+    }
+
+    pub fn admission(&self) -> &Admission {
+        self.dispatcher.admission()
+    }
+
+    pub fn budget(&mut self) -> &mut TurnBudget {
+        &mut self.budget
+    }
+
+    /// The role of a new connection that will get this id.
+    pub fn open(&self, id: ConnectionId, remote: IpAddr) -> ConnectionRole {
+        match &self.port {
+            ClientPort::Ordered(port) => ConnectionRole::Ordered(Box::new(port.open(id, remote, &self.dispatcher))),
+            ClientPort::Multiplexed(port) => ConnectionRole::Multiplexed(Box::new(port.open())),
+        }
+    }
+
+    /// The next connection that claims to be a peer's.
+    #[inline]
+    pub fn take_hello(&mut self) -> Option<(ConnectionId, Box<Hello>)> {
+        self.hellos.pop_front()
+    }
+
+    // ---- the turn ------------------------------------------------------------------------------------------
+
+    #[inline]
+    pub fn begin_turn(&mut self, now: Instant) {
+        self.meter.begin_turn();
+        if let ClientPort::Multiplexed(port) = &mut self.port {
+            port.begin_turn(now);
+        }
+    }
+
+    #[inline]
+    pub fn serve_watchers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        if !self.pushing.polls.is_empty() {
+            self.push_pages(table, consensus);
+        }
+    }
+
+    #[inline]
+    pub fn end_turn(&mut self, table: &mut ConnectionTable) {
+        self.meter.end_turn();
+        self.resume_pages(table);
+        if let ClientPort::Multiplexed(port) = &mut self.port {
+            port.maybe_end_drain(table);
+        }
+    }
+
+    /// Whether pages for watchers or notices for subscribers wait for the next turn.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.pushing.polls.has_answers() || !self.notices.is_empty()
+    }
+
+    #[inline]
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        let drain = if let ClientPort::Multiplexed(port) = &self.port { port.deadline() } else { None };
+        earliest(drain, earliest(self.postponed.deadline(now), self.pushing.deadline()))
+    }
+
+    /// Tells the admission how full the memory budget is.
+    #[inline]
+    pub fn note_memory(&mut self, table: &ConnectionTable) {
+        self.dispatcher.set_memory(table.memory_level());
+    }
+
+    fn account(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
+        table.account(id);
+        self.note_memory(table);
+    }
+
     // ---- reading -------------------------------------------------------------------------------------------
 
-    pub(crate) fn serve_client(&mut self, id: ConnectionId) {
+    /// Reads from a client, and passes its requests on. [`Clients::finish`] writes the answers of this turn.
+    pub fn serve(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         for _ in 0..self.limits.turn_reads_max {
-            let Some(connection) = self.connections.get_mut(id) else { return };
-            if !connection.has_wanted_input() || self.memory.must_client_wait(id, connection, &self.limits) {
-                return;
-            }
+            let Some(connection) = table.readable_client(id) else { return };
             if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
-                self.spent_bytes += self.limits.turn_client_bytes_max / TURN_HANDSHAKES_MAX;
+                self.budget.spend_handshake();
             }
             match connection.read(&mut self.chunk) {
                 Ok(None) => return,
-                Ok(Some(length)) if self.sessions.is_some() => self.on_session_input(id, length),
-                Ok(Some(length)) => self.on_input(id, length),
-                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
-                    self.gate.report(connection.remote, &error);
-                    return self.close(id, CloseReason::Unauthenticated);
+                Ok(Some(length)) => {
+                    self.budget.spend(length);
+                    connection.on_client_input(&self.chunk[..length]);
                 }
-                Err(error) => {
-                    log::debug!("net: {} can't be read: {error}", connection.remote);
-                    return self.close(id, CloseReason::Broken);
-                }
+                Err(error) => return self.on_read_error(table, id, &error),
             }
-            if self.spent_bytes >= self.limits.turn_client_bytes_max {
+            self.advance(table, consensus, id);
+            self.account(table, id);
+            if self.budget.is_spent() {
                 return; // the next turn reads the rest
             }
         }
     }
 
-    /// Handles `length` bytes in the chunk. With 0 bytes, the client has ended its output.
-    fn on_input(&mut self, id: ConnectionId, length: usize) {
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
-        self.spent_bytes += length;
-        if length == 0 {
-            connection.readable = false;
-            conversation.on_end();
-        } else {
-            Step::BytesIn.pass(format_args!("{length} bytes from {}", connection.remote));
-            conversation.on_bytes(&self.chunk[..length]);
+    #[cold]
+    fn on_read_error(&mut self, table: &mut ConnectionTable, id: ConnectionId, error: &io::Error) {
+        let Some(&OpenConnection { remote, .. }) = table.get(id) else { return };
+        if error.kind() == ErrorKind::PermissionDenied {
+            self.tls.report(remote, error);
+            return self.close(table, id, CloseReason::Unauthenticated);
         }
-        // `finish_client` writes the answers of this turn.
-        self.advance(id);
-        self.account(id);
+        log::debug!("net: {remote} can't be read: {error}");
+        self.close(table, id, CloseReason::Broken);
     }
 
-    /// Lets the conversation decode requests, answers some reads on this thread, and passes the other requests to
-    /// consensus. Copied output counts against the budget of the turn. Returns whether an answer may have made room for
-    /// more requests.
-    fn advance(&mut self, id: ConnectionId) -> bool {
-        self.answer_by_lease(id);
-        let Some(connection) = self.connections.get_mut(id) else { return false };
-        let ConnectionRole::Client(conversation) = &mut connection.role else { return false };
-        let (before, held_before) = (conversation.requests().output().len(), conversation.requests().held_bytes());
-        conversation.on_level(self.served.level());
-        let turn = conversation.advance(&mut self.admission, &mut self.asked);
-        // A protocol may filter a large answer, and write little of it.
-        let taken_bytes = held_before.saturating_sub(conversation.requests().held_bytes());
-        self.spent_bytes += conversation.requests().output().len().saturating_sub(before).max(taken_bytes);
-        if connection.transport.is_stranger() && (conversation.is_client() || !self.asked.is_empty()) {
-            if self.asked.iter().any(|asked| user::has_secret(&asked.request)) {
-                self.gate.note_secret(connection.remote, &connection.transport);
+    /// Goes on with the TLS handshake of a connection that is [`ConnectionRole::Arriving`]. Returns whether the handshake is complete.
+    #[inline(never)]
+    pub fn serve_arriving(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
+        let Some(connection) = table.get_mut(id).filter(|connection| connection.readable) else { return false };
+        self.budget.spend_handshake();
+        match connection.transport.go_on_with_handshake(&mut self.chunk) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => table.make_ready(id),
+            Err(error) if error.kind() != ErrorKind::WouldBlock => self.on_read_error(table, id, &error),
+            _ if connection.transport.is_handshaking() => {
+                connection.readable = connection.transport.may_have_input() || connection.input_ended;
+                if connection.readable {
+                    table.make_ready(id);
+                }
             }
-            let message = "this node requires TLS; name the folder of your own certificate with --certs DIR. With \
-                           --tls-mode login, a node needs only ca.pem in that folder";
-            self.refuse(id, ErrorCode::TlsRequired, message, CloseReason::Unauthenticated);
-            return false;
-        }
-        if connection.must_be_peer_by.is_some() && conversation.is_client() {
-            if self.counts.clients.load(Ordering::Relaxed) > self.limits.connections_max {
-                let connections = self.limits.connections_max;
-                let message =
-                    format!("all {connections} connections for clients are taken; try again later, or elsewhere");
-                self.refuse(id, ErrorCode::Busy, &message, CloseReason::TooManyConnections);
-                return false;
-            }
-            connection.must_be_peer_by = None;
-        }
-        let mut answered = !self.asked.is_empty() && self.answer_by_lease(id);
-        answered |= self.deliver(id);
-        self.maybe_end_wait(id);
-        match turn {
-            Ok(OtherSide::Client) => return answered,
-            Ok(OtherSide::Peer(hello)) => self.pass_on_hello(id, hello),
-            Err(reason) => self.close(id, reason),
+            _ => return true,
         }
         false
     }
 
-    #[inline(always)]
-    fn maybe_end_wait(&mut self, id: ConnectionId) {
-        if let Some(OpenConnection { waiting_poll: Some(sequence), role: ConnectionRole::Client(conversation), .. }) =
-            self.connections.get(id)
-            && !conversation.may_wait(*sequence)
+    pub fn serve_lingering(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
+        if let Some(connection) = table.get_mut(id)
+            && lingering::drop_input(connection, &mut self.chunk, self.limits.turn_reads_max, &mut self.budget)
         {
-            self.end_wait(id);
+            table.make_ready(id);
         }
     }
 
-    /// Asks consensus for the answer to this connection's waiting poll, if there is one.
-    pub(crate) fn end_wait(&mut self, id: ConnectionId) {
-        if self.connections.get_mut(id).and_then(|connection| connection.waiting_poll.take()).is_some() {
-            self.admission.waiting_polls -= 1;
-            self.pushing.pass(
-                self.now,
-                FromNet::EndWait { address: ReplyAddress::Connection(self.id, id) },
-                &mut *self.to_consensus,
-            );
-        }
-    }
-
-    /// Answers a poll after consensus has ended, so that a watcher on a line learns where to resume.
-    fn refuse_poll(&mut self, id: ConnectionId) {
-        if let Some(sequence) = self.connections.get(id).and_then(|connection| connection.waiting_poll) {
-            let why = format!("node {} is stopping; ask another one", self.me.id);
-            self.on_reply(
-                Origin::new(ReplyAddress::Connection(self.id, id), sequence),
-                Reply::refused(ErrorCode::ShuttingDown, why, None),
-                Moment::ZERO,
-            );
-        }
-    }
-
-    /// Refuses a client, and ends its connection. Consensus has none of its requests.
-    fn refuse(&mut self, id: ConnectionId, code: ErrorCode, message: &str, reason: CloseReason) {
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
-        let asked: usize = self.asked.drain(..).map(|asked| asked.admitted as usize).sum();
-        self.admission.give_back(asked + conversation.undispatched());
-        let output = conversation.refuse(code, message);
-        self.linger(id, output, reason);
-    }
-
-    // ---- answering -----------------------------------------------------------------------------------------
-
-    pub(crate) fn on_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
-        self.add_certificate_facts(&mut reply);
-        if let Some(unread) = self.flights.land(origin.flight, &reply, ready)
-            && let Some(connection) = self.asker_of(&origin).and_then(|id| self.connections.get_mut(id))
-        {
-            connection.unread.get_or_insert(unread);
-        }
-        if self.sessions.is_some() {
-            return self.on_ticket_reply(origin, reply, ready);
-        }
-        if matches!(origin.address, ReplyAddress::Confirmation(_)) {
-            return self.on_confirmation(origin, reply);
-        }
-        if origin.flight.is_traced() {
-            self.on_traced_reply(&origin);
-        }
-        self.counters.count_reply(&reply, origin.requests);
-        // Consensus has finished the request, even if the connection is closed.
-        self.admission.give_back(origin.admitted as usize);
-        let Some(id) = origin.address.connection() else { return };
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        if connection.waiting_poll.take_if(|sequence| *sequence == origin.sequence).is_some() {
-            self.admission.waiting_polls -= 1;
-        }
-        match reply_cost_bytes(&reply) {
-            bytes @ COUNTED_AT_ONCE_BYTES.. => self.pass_or_postpone(origin, reply, bytes, ready),
-            _ => self.pass_reply(origin, reply, ready),
-        }
-    }
-
-    fn pass_reply(&mut self, origin: Origin, mut reply: Reply, ready: Moment) {
-        let Some(id) = origin.address.connection() else { return };
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
-        if let Err(error) = &mut reply.result {
-            dismissal::on_error(conversation, error.code, &self.served);
-            if error.code == ErrorCode::LoginRequired
-                && origin.requester.caller.is_anonymous()
-                && let Some(name) = connection.transport.certificate_name()
-            {
-                raftkv_shared::reads::UnmatchedCertificate::new(name, &self.served).revise(error);
-            }
-        }
-        conversation.on_reply(origin.sequence, reply, &self.admission);
-        connection.unwritten.add(ready, origin.requests);
-        self.touch(id);
-    }
-
-    pub(crate) fn finish_client(&mut self, id: ConnectionId) {
-        let Some(ConnectionRole::Client(conversation)) =
-            self.connections.get_mut(id).map(|connection| &mut connection.role)
-        else {
-            return;
-        };
-        if conversation.requests().has_work(&self.admission) {
-            while self.advance(id) && self.spent_bytes < self.limits.turn_client_bytes_max {}
-        }
-        if self.stopping.is_some() {
-            self.refuse_poll(id);
-        }
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        match connection.flush(self.limits.turn_connection_bytes_max) {
-            Ok(written) => {
-                self.spent_bytes += written;
-                if connection.unread.is_some() {
-                    self.flights.follow_output(connection, written);
+    /// Lets the protocol of a connection work. Returns whether an answer may have made room for more requests.
+    fn advance(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) -> bool {
+        match &mut self.port {
+            ClientPort::Ordered(port) => {
+                let now = table.now();
+                let Some(connection) = table.get_mut(id) else { return false };
+                match port.advance(connection, &mut self.dispatcher, &mut self.budget, now) {
+                    Ok(has_answered) => {
+                        return (self.dispatcher.has_outgoing() && self.deliver(table, consensus)) || has_answered;
+                    }
+                    Err(interruption) => self.interrupt(table, id, interruption),
                 }
             }
+            ClientPort::Multiplexed(port) => {
+                self.budget.spend(port.advance(table, id, &mut self.dispatcher));
+                table.account(id);
+                while table.memory().exceeds(self.limits.buffered_bytes_max, 0) {
+                    self.close_largest(table);
+                }
+            }
+        }
+        false
+    }
+
+    #[cold]
+    fn interrupt(&mut self, table: &mut ConnectionTable, id: ConnectionId, interruption: Interruption) {
+        match interruption {
+            Interruption::Close(reason) => self.close(table, id, reason),
+            Interruption::Refused(output, reason) => self.linger(table, id, output, reason),
+            Interruption::Hello(hello) => {
+                if let Some(connection) = table.get_mut(id)
+                    && let Some(client) = connection.ordered()
+                {
+                    connection.role = ConnectionRole::Introduced { input: client.conversation.take_rest() };
+                    self.hellos.push_back((id, hello));
+                }
+            }
+        }
+    }
+
+    // ---- to consensus, and back ----------------------------------------------------------------------------
+
+    /// Delivers everything that the dispatcher has, also the requests that several connections share.
+    #[inline]
+    pub fn end_batch(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        self.dispatcher.end_batch();
+        if self.dispatcher.has_outgoing() {
+            self.deliver(table, consensus);
+        }
+    }
+
+    /// Passes the dispatcher's outgoing events on. Returns whether the meter has answered a request itself.
+    #[inline(never)]
+    fn deliver(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) -> bool {
+        let now = table.now();
+        let mut own_replies = Vec::new();
+        self.meter.begin_batch();
+        for mut outgoing in self.dispatcher.take_outgoing() {
+            if let Outgoing { event: FromNet::Request { origin, request, handed_on, .. }, client: Some(id) } =
+                &mut outgoing
+            {
+                let mut connection = table.get_mut(*id);
+                if has_secret(request)
+                    && let Some(connection) = &connection
+                {
+                    self.tls.note_secret(connection.remote, &connection.transport);
+                }
+                if let Some(reply) = self.meter.try_answer(origin, request, connection.as_deref_mut()) {
+                    own_replies.push((*origin, reply));
+                    continue;
+                }
+                *handed_on = self.meter.on_request(origin, request, connection, now);
+            }
+            if outgoing.concerns_watches() {
+                self.pushing.pass(now, outgoing.event, consensus);
+            } else {
+                consensus.deliver(outgoing.event);
+            }
+        }
+        if own_replies.is_empty() {
+            return false;
+        }
+        for (origin, reply) in own_replies {
+            self.budget.spend(reply_cost_bytes(&reply));
+            self.pass_reply(table, &origin, reply, Moment::ZERO);
+        }
+        true
+    }
+
+    /// See [`ToNet::Reply`](raftkv_shared::events::ToNet::Reply).
+    pub fn on_reply(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        origin: Origin,
+        reply: Reply,
+        ready: Moment,
+    ) {
+        if let ReplyAddress::SharedPoll(..) = origin.address {
+            return self.pushing.polls.on_reply(&origin, reply, ready, consensus);
+        }
+        self.meter.on_reply(table, &self.dispatcher, &origin, &reply, ready);
+        match origin.address.connection().map(|_| reply_cost_bytes(&reply)) {
+            Some(bytes @ COUNTED_AT_ONCE_BYTES..) => self.pass_or_postpone(table, origin, reply, bytes, ready),
+            _ => self.pass_reply(table, &origin, reply, ready),
+        }
+    }
+
+    fn pass_reply(&mut self, table: &mut ConnectionTable, origin: &Origin, reply: Reply, ready: Moment) {
+        self.dispatcher.on_reply(origin, reply, &mut TableRecipients { table, ready });
+    }
+
+    // ---- writing -------------------------------------------------------------------------------------------
+
+    /// Encodes and writes the answers of a connection, and decides its next step.
+    pub fn finish(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        self.encode_answers(table, consensus, id);
+        match self.write(table, id) {
+            NextStep::Wait => {}
+            NextStep::Continue => table.make_ready(id),
+            NextStep::Read => {
+                // The memory that the client holds now decides. The last count may be older.
+                table.account(id);
+                if table.readable_client(id).is_some() {
+                    table.make_ready(id);
+                }
+            }
+            NextStep::Linger(reason) => self.linger(table, id, BytesMut::new(), reason),
+            NextStep::Close(reason) => self.close(table, id, reason),
+        }
+        table.on_finished(id);
+        self.note_memory(table);
+    }
+
+    #[inline]
+    fn encode_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+        let has_work = match table.get_mut(id).map(|connection| &mut connection.role) {
+            Some(ConnectionRole::Ordered(client)) => {
+                client.conversation.requests().has_work(self.dispatcher.admission())
+            }
+            role => matches!(role, Some(ConnectionRole::Multiplexed(_))),
+        };
+        if has_work {
+            while self.advance(table, consensus, id) && !self.budget.is_spent() {}
+        }
+        // The refusal tells a watcher on a line where to resume.
+        if self.phase == LoopPhase::Stopping
+            && let Some(origin) = table.get_mut(id).and_then(|connection| connection.ordered()?.waiting_poll())
+        {
+            let why = format!("node {} is stopping; ask another one", self.node);
+            self.pass_reply(table, &origin, Reply::refused(ErrorCode::ShuttingDown, why, None), Moment::ZERO);
+        }
+    }
+
+    #[inline]
+    fn write(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> NextStep {
+        let port_bytes = table.memory().total_bytes();
+        let bytes_max = self.limits.turn_connection_bytes_max;
+        let Some(connection) = table.get_mut(id) else { return NextStep::Wait };
+        if let ConnectionRole::Lingering { .. } = connection.role {
+            return lingering::write_output(connection, bytes_max, &mut self.budget);
+        }
+        let written_bytes = match connection.flush(bytes_max) {
+            Ok(bytes) => bytes,
             Err(error) => {
                 log::debug!("net: {} can't be written: {error}", connection.remote);
-                assert!(holds(Guard::BrokenWriteCloses), "{error}");
-                return self.close(id, CloseReason::Broken);
+                #[cfg(feature = "mutants")]
+                crate::mutants::on_broken_write(&error);
+                return NextStep::Close(CloseReason::Broken);
             }
-        }
-        if !connection.has_output() {
-            self.stopwatch.on_written(&mut connection.unwritten);
-        }
-        let may_write_more = connection.may_write_more();
-        let ConnectionRole::Client(conversation) = &mut connection.role else { return };
-        conversation.release_drained();
-        // Consensus has ended, so no further answer comes.
-        let is_left_over = self.stopping.is_some()
-            && conversation.closes_at_stop()
-            && (connection.readable || !conversation.requests().is_drained())
-            && !conversation.has_output()
-            && !conversation.requests().has_work(&self.admission);
-        if let Some(reason) = conversation.finished().or(is_left_over.then_some(CloseReason::Stopping)) {
-            if conversation.input_ended() {
-                return self.close(id, reason);
-            }
-            self.admission.give_back(conversation.undispatched());
-            return self.linger(id, BytesMut::new(), reason);
-        }
-        // netcat may end its output and go on reading. Until the next write, that looks like a watcher that has left.
-        if conversation.input_ended()
-            && conversation.is_watching()
-            && self.counts.clients.load(Ordering::Relaxed) > self.limits.connections_max / 2
-        {
-            return self.close(id, CloseReason::Finished);
-        }
-        if conversation.requests().unread_bytes() > 2 * self.limits.connection_buffered_bytes_max {
-            return self.close(id, CloseReason::TooMuchUnread);
-        }
-        let has_work = conversation.requests().has_work(&self.admission) || may_write_more;
-        let has_unread_input = connection.readable && conversation.wants_input() && holds(Guard::UnreadRemembered);
-        if has_work {
-            self.make_ready(id);
-        } else if has_unread_input {
-            self.read_on_if_memory(id);
-        }
-    }
-
-    /// Makes a client with unread input ready, or lets it wait for memory.
-    pub(crate) fn read_on_if_memory(&mut self, id: ConnectionId) {
-        // The memory that the client holds now decides. The last count may be older.
-        self.account(id);
-        if let Some(connection) = self.connections.get_mut(id)
-            && !self.memory.must_client_wait(id, connection, &self.limits)
-        {
-            self.make_ready(id);
-        }
-    }
-
-    // ---- lingering -----------------------------------------------------------------------------------------
-
-    /// Closes a connection after its deadline. The client first gets the cause, if its input shows one.
-    pub(crate) fn end_overdue(&mut self, id: ConnectionId, reason: CloseReason) {
-        let role = self.connections.get_mut(id).map(|connection| &mut connection.role);
-        let why = match role {
-            Some(ConnectionRole::Client(conversation))
-                if reason == CloseReason::TooSlow && conversation.hesitates() =>
-            {
-                conversation.decide();
-                self.advance(id);
-                return self.touch(id);
-            }
-            Some(ConnectionRole::Client(conversation)) if reason == CloseReason::TooSlow => conversation.why_too_slow(),
-            _ => None,
         };
-        match why {
-            Some(output) => self.linger(id, output, reason),
-            None => self.close(id, reason),
-        }
-    }
-
-    /// Frees the buffers of a client. A watcher on a line keeps the rest of its current line, and learns where to resume.
-    pub(crate) fn end_for_memory(&mut self, id: ConnectionId) {
-        // TLS may have encrypted the first bytes of the output already.
-        if let Some(OpenConnection { role: ConnectionRole::Client(conversation), transport, .. }) =
-            self.connections.get_mut(id)
-            && let Some(output) = conversation.cut_watch(transport.held_bytes())
-        {
-            self.end_wait(id);
-            self.linger(id, output, CloseReason::Jam);
-            return self.account(id);
-        }
-        self.close(id, CloseReason::Jam);
-    }
-
-    /// Writes `output`, then waits until the client ends the connection too. A close with unread input would reset the
-    /// connection, and the client could lose the last answer.
-    pub(crate) fn linger(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason) {
-        self.count_refusal(reason);
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        let is_in_reserve = connection.must_be_peer_by.take().is_some();
-        let limits = &self.limits;
-        let wait = match reason {
-            _ if is_in_reserve => limits.reserve_hello_deadline,
-            CloseReason::Jam => limits.write_deadline,
-            _ => limits.linger_deadline,
-        };
-        let until = self.now + wait;
-        connection.role = ConnectionRole::Lingering { output, reason, ended_output: false, ended_input: false, until };
-        self.touch(id);
-        self.make_ready(id);
-    }
-
-    pub(crate) fn serve_lingering(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        for _ in 0..self.limits.turn_reads_max {
-            if !connection.readable {
-                return;
-            }
-            match connection.read(&mut self.chunk) {
-                Ok(Some(0)) | Err(_) => {
-                    connection.readable = false;
-                    if let ConnectionRole::Lingering { ended_input, .. } = &mut connection.role {
-                        *ended_input = true;
-                    }
-                }
-                Ok(read) => self.spent_bytes += read.unwrap_or(0),
+        self.budget.spend(written_bytes);
+        self.meter.on_written(connection, written_bytes);
+        match &self.port {
+            ClientPort::Ordered(port) => port.after_write(connection, self.dispatcher.admission(), self.phase),
+            ClientPort::Multiplexed(_) => {
+                MultiplexedPort::after_write(connection, written_bytes, port_bytes, self.phase)
             }
         }
-        // More bytes may come until the deadline.
-        self.make_ready(id);
     }
 
-    pub(crate) fn finish_lingering(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.get_mut(id) else { return };
-        let mut result = connection.flush(self.limits.turn_connection_bytes_max).map(|bytes| self.spent_bytes += bytes);
-        let may_write_more = connection.may_write_more();
-        let ConnectionRole::Lingering { output, reason, ended_output, ended_input, .. } = &mut connection.role else {
+    // ---- subscribers ---------------------------------------------------------------------------------------
+
+    pub fn add_notices(&mut self, notices: Vec<Notice>) {
+        self.notices.add(notices);
+    }
+
+    #[inline]
+    pub fn serve_subscribers(&mut self, table: &mut ConnectionTable) {
+        if self.notices.is_empty() {
             return;
-        };
-        let written = output.is_empty();
-        if result.is_ok() && written && !std::mem::replace(ended_output, true) {
-            result = connection.transport.end_output();
         }
-        if result.is_err() || (written && *ended_input) {
-            let reason = *reason;
-            self.close(id, reason);
-        } else if may_write_more {
-            self.make_ready(id);
+        self.budget.renew();
+        while !self.budget.is_spent()
+            && let Some(notice) = self.notices.take()
+        {
+            let lost =
+                deliver_notice(table, self.dispatcher.loop_id(), self.dispatcher.served(), &notice, &mut self.budget);
+            lost.into_iter().for_each(|(id, reason)| self.end_subscriber(table, id, reason));
         }
+        self.note_memory(table);
     }
 }

@@ -5,17 +5,18 @@
 //! ends. Redis's clients then connect and subscribe again.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use raftkv_api::CloseReason;
 use raftkv_api::access::Need;
 use raftkv_base::limits::{SMALL_CLIENT_BYTES, TURN_READ_COST_BYTES};
 use raftkv_redis::{Delivery, Notice};
 use raftkv_shared::events::{ConnectionId, LoopId};
+use raftkv_shared::reads::Served;
 
-use crate::Net;
-use crate::event_loop::connection::ConnectionRole;
-use crate::limits::Memory;
+use crate::clients::budget::TurnBudget;
+use crate::connections::ConnectionTable;
+use crate::connections::connection::OpenConnection;
+use crate::{Memory, OrderedClient};
 
 /// The notices that wait because the publishers are faster than this thread.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -47,7 +48,7 @@ impl Notices {
         self.waiting.extend(notices);
     }
 
-    fn take(&mut self) -> Option<Notice> {
+    pub fn take(&mut self) -> Option<Notice> {
         self.waiting.pop_front().inspect(|notice| self.bytes -= notice.held_bytes())
     }
 }
@@ -68,60 +69,57 @@ fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
     (LoopId((number >> 24) as u8) == loop_id).then_some(connection)
 }
 
-impl Net {
-    #[inline]
-    pub(crate) fn deliver_notices(&mut self) {
-        if !self.notices.is_empty() {
-            self.deliver_some_notices();
+/// Writes `notice` to the subscribers of this loop. Returns the connections that must end. The caller ends them, because the end of
+/// a subscription needs the lock that this function holds.
+pub fn deliver_notice(
+    table: &mut ConnectionTable,
+    loop_id: LoopId,
+    served: &Served,
+    notice: &Notice,
+    budget: &mut TurnBudget,
+) -> Vec<(ConnectionId, CloseReason)> {
+    let (channels, mut lost) = (served.redis.channels(), Vec::new());
+    if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = notice {
+        budget.spend(TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name));
+    }
+    channels.deliver(notice, &mut |number, delivery| {
+        if let Some(id) = connection_of(number, loop_id) {
+            budget.spend(TURN_READ_COST_BYTES + delivery.message.len());
+            lost.extend(push(table, served, id, notice, delivery).err().map(|reason| (id, reason)));
+        } else {
+            budget.spend(SKIPPED_SUBSCRIBER_COST_BYTES);
         }
+    });
+    let missing = channels.lost_by(notice).into_iter().filter_map(|number| connection_of(number, loop_id));
+    lost.extend(missing.map(|id| (id, CloseReason::MessagesLost)));
+    lost
+}
+
+/// After an error, the connection must end.
+fn push(
+    table: &mut ConnectionTable,
+    served: &Served,
+    id: ConnectionId,
+    notice: &Notice,
+    delivery: &Delivery<'_>,
+) -> Result<(), CloseReason> {
+    let bytes_max = if table.memory_level() == Memory::Short { SMALL_CLIENT_BYTES } else { UNREAD_BYTES_MAX };
+    let Some(OrderedClient { conversation, .. }) = table.get_mut(id).and_then(OpenConnection::ordered) else {
+        return Ok(());
+    };
+    if let Notice::Message { channel: key, .. } | Notice::Key { key, .. } = notice
+        && served.access_changes() > 0
+        && served.enforce(conversation.caller(), &Need::get(key)).is_err()
+    {
+        let is_kept = delivery.is_filtered() && !served.access().is_stranger(conversation.caller());
+        return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
     }
 
-    fn deliver_some_notices(&mut self) {
-        let (served, mut work_bytes) = (Arc::clone(&self.served), 0);
-        while work_bytes < self.limits.turn_client_bytes_max
-            && let Some(notice) = self.notices.take()
-        {
-            let (channels, mut lost) = (served.redis.channels(), Vec::new());
-            if let Notice::Message { channel: name, .. } | Notice::Key { key: name, .. } = &notice {
-                work_bytes += TURN_READ_COST_BYTES + MATCHED_BYTE_COST * channels.work_bytes(name);
-            }
-            channels.deliver(&notice, &mut |number, delivery| {
-                if let Some(id) = connection_of(number, self.id) {
-                    work_bytes += TURN_READ_COST_BYTES + delivery.message.len();
-                    lost.extend(self.push(id, &notice, delivery).err().map(|reason| (id, reason)));
-                } else {
-                    work_bytes += SKIPPED_SUBSCRIBER_COST_BYTES;
-                }
-            });
-            let missing = channels.lost_by(&notice).into_iter().filter_map(|number| connection_of(number, self.id));
-            lost.extend(missing.map(|id| (id, CloseReason::MessagesLost)));
-            // A closed connection ends its subscriptions, which needs the lock.
-            drop(channels);
-            lost.into_iter().for_each(|(id, reason)| self.end_subscriber(id, reason));
-        }
+    if conversation.requests().pending_bytes() + delivery.message.len() > bytes_max {
+        return Err(CloseReason::TooMuchUnread);
     }
-
-    /// After an error, the connection must end.
-    fn push(&mut self, id: ConnectionId, notice: &Notice, delivery: &Delivery<'_>) -> Result<(), CloseReason> {
-        let Some(ConnectionRole::Client(conversation)) =
-            self.connections.get_mut(id).map(|connection| &mut connection.role)
-        else {
-            return Ok(());
-        };
-        if let Notice::Message { channel: key, .. } | Notice::Key { key, .. } = notice
-            && self.served.access_changes() > 0
-            && self.served.enforce(conversation.caller(), &Need::get(key)).is_err()
-        {
-            let is_kept = delivery.is_filtered() && !self.served.access().is_stranger(conversation.caller());
-            return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
-        }
-        let bytes_max = if self.admission.memory() == Memory::Short { SMALL_CLIENT_BYTES } else { UNREAD_BYTES_MAX };
-        if conversation.requests().pending_bytes() + delivery.message.len() > bytes_max {
-            return Err(CloseReason::TooMuchUnread);
-        }
-        conversation.push(delivery);
-        self.account(id);
-        self.touch(id);
-        Ok(())
-    }
+    conversation.push(delivery);
+    table.account(id);
+    table.touch(id);
+    Ok(())
 }

@@ -11,7 +11,8 @@ use raftkv_api::{ChangePage, Outcome, Reply};
 use raftkv_base::Moment;
 use raftkv_shared::events::Origin;
 
-use crate::event_loop::Net;
+use crate::clients::{Clients, LoopPhase};
+use crate::connections::ConnectionTable;
 
 /// Pages fill this fraction of the buffers at most. Escapes on a line can multiply their size.
 const PARTS_OF_BUFFERS: usize = 6;
@@ -32,14 +33,14 @@ impl PostponedPages {
     }
 }
 
-impl Net {
-    fn room_for_pages_bytes(&mut self) -> usize {
-        let buffered_bytes = self.memory.total_bytes();
+impl Clients {
+    fn room_for_pages_bytes(&mut self, table: &ConnectionTable) -> usize {
+        let buffered_bytes = table.memory().total_bytes();
         let room = (self.limits.buffered_bytes_max / PARTS_OF_BUFFERS).saturating_sub(buffered_bytes);
-        self.postponed.full_since = (room == 0).then(|| self.postponed.full_since.unwrap_or(self.now));
+        self.postponed.full_since = (room == 0).then(|| self.postponed.full_since.unwrap_or(table.now()));
         match self.postponed.full_since {
-            _ if self.stopping.is_some() => usize::MAX,
-            Some(since) if since + ROOM_AWAITED_MAX <= self.now => {
+            _ if self.phase == LoopPhase::Stopping => usize::MAX,
+            Some(since) if since + ROOM_AWAITED_MAX <= table.now() => {
                 self.limits.scarce_from_bytes().saturating_sub(buffered_bytes)
             }
             _ => room,
@@ -47,32 +48,39 @@ impl Net {
     }
 
     /// Passes a large answer to its connection, unless it is a page that finds no room.
-    pub(super) fn pass_or_postpone(&mut self, origin: Origin, mut reply: Reply, bytes: usize, ready: Moment) {
+    pub(super) fn pass_or_postpone(
+        &mut self,
+        table: &mut ConnectionTable,
+        origin: Origin,
+        mut reply: Reply,
+        bytes: usize,
+        ready: Moment,
+    ) {
         if let Ok(Outcome::Changes { page, .. }) = &mut reply.result
             && let Some(first) = page.changes.first()
-            && self.room_for_pages_bytes() == 0
+            && self.room_for_pages_bytes(table) == 0
         {
             // The key shares its memory with the value.
             let next_key = Bytes::copy_from_slice(&first.key);
             **page = ChangePage::new(Vec::new(), first.revision, next_key);
             return self.postponed.queue.push_back((origin, reply, bytes));
         }
-        self.pass_reply(origin, reply, ready);
+        self.pass_reply(table, &origin, reply, ready);
         if let Some(id) = origin.address.connection() {
-            self.account(id);
+            self.account(table, id);
         }
     }
 
     /// Each turn calls this, so that a later shortage begins its own wait.
-    pub(crate) fn resume_pages(&mut self) {
-        let mut room = self.room_for_pages_bytes();
+    pub(super) fn resume_pages(&mut self, table: &mut ConnectionTable) {
+        let mut room = self.room_for_pages_bytes(table);
         while room > 0
             && let Some((origin, reply, bytes)) = self.postponed.queue.pop_front()
         {
             room = room.saturating_sub(bytes);
-            self.pass_reply(origin, reply, Moment::ZERO);
+            self.pass_reply(table, &origin, reply, Moment::ZERO);
             if let Some(id) = origin.address.connection() {
-                self.make_ready(id);
+                table.make_ready(id);
             }
         }
     }

@@ -18,7 +18,7 @@ use raftkv_metrics::NetCounters;
 use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
 use raftkv_shared::reads::Served;
 
-use super::kept::Kept;
+use crate::clients::bounded_cache::BoundedCache;
 
 /// The parts of its node that a [`RespHost`] uses.
 #[derive(Debug, Default)]
@@ -35,8 +35,8 @@ pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
         random: Random::new(parts.seed),
         clients: 0,
         last_client: 0,
-        cursors: Kept::new(RESP_CURSORS_BYTES_MAX),
-        scripts: Kept::new(RESP_SCRIPTS_BYTES_MAX),
+        cursors: BoundedCache::new(RESP_CURSORS_BYTES_MAX),
+        scripts: BoundedCache::new(RESP_SCRIPTS_BYTES_MAX),
     };
     Arc::new(NetHost { parts, unix_ms, state: Mutex::new(state) })
 }
@@ -55,8 +55,8 @@ struct HostState {
     clients: u64,
     last_client: i64,
     /// For each cursor: its key, and the cursor before it in the same scan.
-    cursors: Kept<Cursor, Cursor>,
-    scripts: Kept<Bytes, ()>,
+    cursors: BoundedCache<Cursor, Cursor>,
+    scripts: BoundedCache<Bytes, ()>,
 }
 
 impl PlanHost for NetHost {
@@ -122,7 +122,7 @@ impl RespHost for NetHost {
     }
 
     fn forget_scripts(&self) {
-        self.state.lock().scripts = Kept::new(RESP_SCRIPTS_BYTES_MAX);
+        self.state.lock().scripts = BoundedCache::new(RESP_SCRIPTS_BYTES_MAX);
     }
 
     fn with_channels(&self, work: &mut dyn FnMut(&mut Channels)) {

@@ -23,341 +23,203 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `lanes` | the lists of connections with work to do, peers first |
-//! | `memory_budget` | the memory that connections share, and the steps when it runs short |
-//! | `deadlines` | the deadlines of connections |
-//! | `connection`, `slots` | one connection, and the table of all |
-//! | `socket`, `transport`, `gate` | the socket; TLS on it; the limits before a certificate, and later checks |
-//! | `listener` | accepting connections |
-//! | `warning_limit` | a limit on repeated warnings |
+//! | `setup` | builds the loops of a port |
+//! | `accepting`, `listener` | accepts connections, and moves them to their loop |
+//! | `group` | several loops for one port, if the operator asks for them |
+//! | `saturation` | tells the operator when a port needs more loops |
 //!
 //! The loop owns the poll, all sockets and the inbox. It waits only in the poll: never for a disk, a name server, a
 //! lock or another thread. Each step does a limited amount of work and leaves the rest to the next turn.
 
-pub(crate) mod connection;
-mod deadlines;
-pub(crate) mod gate;
-mod lanes;
-pub(crate) mod listener;
-mod memory_budget;
-pub(crate) mod slots;
-pub(crate) mod socket;
-pub(crate) mod transport;
-pub(crate) mod warning_limit;
+mod accepting;
+pub(crate) mod group;
+mod listener;
+mod saturation;
+mod setup;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use mio::event::Event;
-use mio::{Events, Poll, Token, Waker};
+use mio::{Events, Token, Waker};
 use raftkv_api::CloseReason;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
-use raftkv_base::{Moment, NodeId, Random};
-use raftkv_clock::unix_ms;
-use raftkv_metrics::{NetCounters, NetMeter};
-use raftkv_redis::RespHost;
-use raftkv_shared::events::{ConnectionId, Deliver, FromNet, LoopId, PeerCredit, ReplyAddress, ToNet};
-use raftkv_shared::reads::Served;
-use raftkv_threads::{Inbox, Spin, inbox_with};
-use raftkv_tls::Anonymous;
-use raftkv_wire::Attempt;
+use raftkv_metrics::NetCounters;
+use raftkv_shared::events::{ConnectionId, Deliver, LoopId, ToNet};
+use raftkv_threads::{Inbox, Spin};
 
-use crate::clients::admission::Admission;
-use crate::clients::notices::Notices;
-use crate::clients::postponed_pages::PostponedPages;
-use crate::clients::request_queue::Asked;
-use crate::event_loop::connection::{ConnectionRole, OpenConnection};
-use crate::event_loop::lanes::Lanes;
+use crate::clients::Clients;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::connections::work_queues::QueueKind;
+use crate::connections::{ConnectionTable, id_of};
+use crate::event_loop::group::LoopGroup;
 use crate::event_loop::listener::Listener;
-use crate::event_loop::memory_budget::MemoryBudget;
-use crate::event_loop::slots::Slots;
-use crate::event_loop::warning_limit::WarningLimit;
-use crate::flights::Flights;
-use crate::loop_group::saturation::Saturation;
-use crate::loop_group::{LoopGroup, LoopRole, PortCounts};
-use crate::peers::handshake::Me;
-use crate::peers::links::Link;
-use crate::peers::rivals::Rivalry;
-use crate::pushing::Pushing;
-use crate::sessions::SessionPort;
-use crate::{Gate, HostParts, Letter, Mailbox, NetConfig, NetLimits, ReadRounds, SharedRoster, resp_host};
+use crate::event_loop::saturation::Saturation;
+use crate::peers::{ForwardedRequest, Peers};
+use crate::port::PortHandles;
+use crate::tls::CertificateChecks;
+use crate::tls::why_unproved;
+use crate::warning_limit::WarningLimit;
+use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
-const EVENTS_AT_ONCE: usize = 1024;
 /// The loop asks whether it is saturated only in one of this many turns.
-const TURNS_A_LOOK: u64 = 256;
+const TURNS_PER_SAMPLE: u64 = 256;
 
-const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
-
-pub fn token_of(id: ConnectionId) -> Token {
-    Token((id.generation as usize) << 32 | id.slot as usize)
-}
-
-pub fn id_of(token: Token) -> ConnectionId {
-    ConnectionId { slot: token.0 as u32, generation: (token.0 >> 32) as u32 }
-}
-
-/// The whole state of the net thread. Any thread may call [`Net::new`]. [`Net::run`] is the net thread's main function.
+/// One event loop. Any thread may call [`Net::new`]. [`Net::run`] is the main function of the loop's thread.
 pub struct Net {
-    pub(crate) id: LoopId,
+    id: LoopId,
+    port: PortHandles,
     /// `None`: this is the only loop of its port.
-    pub(crate) group: Option<Box<LoopGroup>>,
-    saturation: Saturation,
-    pub(crate) me: Me,
-    pub(crate) roster: SharedRoster,
-    pub(crate) resp_host: Arc<dyn RespHost>,
-    pub(crate) notices: Notices,
-    pub(crate) limits: Arc<NetLimits>,
-    pub(crate) poll: Poll,
+    group: Option<Box<LoopGroup>>,
+    table: ConnectionTable,
+    peers: Peers,
+    clients: Clients,
+    consensus: Box<dyn Deliver>,
+    inbox: Inbox<LoopMessage, Waker>,
+    /// The sending end of `inbox`.
+    mailbox: Mailbox,
+    /// Number of messages that the last turn took from the inbox.
+    messages_taken: usize,
     events: Events,
-    inbox: Inbox<Letter, Waker>,
-    /// Number of letters that the last turn took from the inbox.
-    letters_taken: usize,
-    /// Size of the messages that peers sent in the last turn.
-    pub(crate) from_peers_bytes: usize,
-    pub(crate) spin: Spin,
-    /// The threads that look up names send their answers here.
-    pub(crate) to_self: Mailbox,
-    pub(crate) listener: Listener,
-    pub(crate) gate: Gate,
-    pub(crate) connections: Slots<OpenConnection>,
-    lanes: Lanes,
-    /// The part of [`NetLimits::turn_client_bytes_max`] that clients have used. Reading and writing each have the whole
-    /// budget.
-    pub(crate) spent_bytes: usize,
-    pub(crate) memory: MemoryBudget,
-    pub(crate) postponed: PostponedPages,
-    pub(crate) pushing: Pushing,
-    deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
-    pub(crate) admission: Admission,
-    pub(crate) counts: Arc<PortCounts>,
-    /// The reads of connections that wait for a confirmation. Only the loops of a group hold reads.
-    pub(crate) rounds: ReadRounds<(ConnectionId, Vec<Asked>)>,
-    pub(crate) counters: Arc<NetCounters>,
-    pub(crate) stopwatch: NetMeter,
-    pub(crate) flights: Flights,
-    pub(crate) to_consensus: Box<dyn Deliver>,
-    /// The buffer for one read. All connections share it.
-    pub(crate) chunk: Vec<u8>,
-    pub(crate) asked: Vec<Asked>,
-    /// `None`: the port speaks the node's own protocols.
-    pub(crate) sessions: Option<Box<SessionPort>>,
-    pub(crate) links: BTreeMap<NodeId, Link>,
-    /// Identifies the last hello that this node has sent.
-    pub(crate) attempt: Attempt,
-    /// The newest accepted connection of each peer.
-    pub(crate) inbound: BTreeMap<NodeId, ConnectionId>,
-    /// The reasons for refused handshakes that the log has already.
-    pub(crate) refusals: BTreeSet<String>,
-    /// For each peer that connected again while its older connection was open: the processes that may run under its id.
-    pub(crate) rivalries: BTreeMap<NodeId, Rivalry>,
-    pub(crate) rival_warnings: WarningLimit,
-    pub(crate) flap_warnings: WarningLimit,
-    pub(crate) full_warnings: WarningLimit,
-    pub(crate) random: Random,
-    pub(crate) served: Arc<Served>,
-    pub(crate) clock: fn() -> Moment,
-    /// The time that `clock` showed at the start of this turn. This sample is too old to confirm a read by lease. Only
-    /// tests use it: they remove [`Guard::ClockAfterRequest`] to prove that such a mistake is noticed.
-    pub(crate) clock_at_turn: Moment,
-    /// The start of this turn.
-    pub(crate) now: Instant,
+    spin: Spin,
+    listener: Listener,
+    full_warnings: WarningLimit,
+    certificate_checks: CertificateChecks,
+    counters: Arc<NetCounters>,
+    saturation: Saturation,
     /// Set by `ToNet::Stop`: the loop ends at this time, even if some output is not written yet.
-    pub(crate) stopping: Option<Instant>,
+    stopping: Option<Instant>,
 }
 
 impl Net {
-    /// The net thread calls `to_consensus`, which must not block.
-    pub fn new(
-        config: NetConfig,
-        to_consensus: Box<dyn Deliver>,
-        peer_credit: PeerCredit,
-    ) -> io::Result<(Net, Mailbox)> {
-        Net::with_id(LoopId::FIRST, config, to_consensus, peer_credit)
-    }
-
-    pub(crate) fn with_id(
-        id: LoopId,
-        config: NetConfig,
-        to_consensus: Box<dyn Deliver>,
-        peer_credit: PeerCredit,
-    ) -> io::Result<(Net, Mailbox)> {
-        let poll = Poll::new()?;
-        let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
-        let listener = config.listener.map(|socket| Listener::new(socket, poll.registry(), LISTENER));
-        let (limits, now) = (Arc::new(config.limits), Instant::now());
-        let mut links: BTreeMap<NodeId, Link> =
-            config.me.peers().map(|peer| (peer.id, Link::new(peer.clone(), &limits, now))).collect();
-        for (id, address) in config.optional_addresses {
-            if let Some(link) = links.get_mut(&id) {
-                link.may_be_at(address);
-            }
-        }
-        let counters = Arc::<NetCounters>::default();
-        let host_parts = HostParts {
-            served: Arc::clone(&config.served),
-            counters: Arc::clone(&counters),
-            cluster_name: config.me.cluster_name.clone(),
-            seed: config.seed,
-        };
-        let net = Net {
-            id,
-            group: None,
-            saturation: Saturation::new(now),
-            roster: SharedRoster::of(&config.me),
-            resp_host: resp_host(host_parts, || unix_ms(SystemTime::now())),
-            me: config.me,
-            poll,
-            events: Events::with_capacity(EVENTS_AT_ONCE),
-            inbox,
-            letters_taken: 0,
-            from_peers_bytes: 0,
-            spin: config.spin,
-            to_self: mailbox.clone(),
-            listener: listener.transpose()?.unwrap_or_default(),
-            gate: Gate::new(config.tls, Anonymous::Refused, limits.connections_max),
-            connections: Slots::new(limits.connections_max),
-            lanes: Lanes::default(),
-            spent_bytes: 0,
-            postponed: PostponedPages::default(),
-            pushing: Pushing::new(id, Arc::clone(&config.served), now),
-            memory: MemoryBudget::new(peer_credit),
-            deadlines: BinaryHeap::new(),
-            admission: Admission::with_counts(limits.requests_max, config.served.refusals.clone()),
-            counts: Arc::default(),
-            rounds: ReadRounds::new(id),
-            counters,
-            notices: Notices::default(),
-            flights: Flights::new(id, config.stages.clone()),
-            stopwatch: NetMeter::new(config.stages),
-            to_consensus,
-            chunk: vec![0; limits.read_chunk_bytes],
-            asked: Vec::new(),
-            sessions: None,
-            links,
-            attempt: Attempt { process: NonZeroU64::MIN | RandomState::new().hash_one(config.seed), number: 0 },
-            inbound: BTreeMap::new(),
-            refusals: BTreeSet::new(),
-            rivalries: BTreeMap::new(),
-            rival_warnings: WarningLimit::default(),
-            flap_warnings: WarningLimit::default(),
-            full_warnings: WarningLimit::default(),
-            random: Random::new(config.seed),
-            served: config.served,
-            clock: config.clock,
-            clock_at_turn: Moment::ZERO,
-            now,
-            stopping: None,
-            limits,
-        };
-        Ok((net, mailbox))
-    }
-
     /// Call this before [`Net::run`], which consumes the `Net`.
     pub fn counters(&self) -> Arc<NetCounters> {
         Arc::clone(&self.counters)
     }
 
     pub fn roster(&self) -> SharedRoster {
-        self.roster.clone()
-    }
-
-    /// Runs the loop. Returns after [`ToNet::Stop`], or when the system's poll fails.
-    pub fn run(mut self) -> io::Result<()> {
-        self.prepare_thread();
-        while !self.is_stopped() {
-            self.turn()?;
-        }
-        for id in self.connections.ids() {
-            self.close(id, CloseReason::Stopping);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn turn(&mut self) -> io::Result<()> {
-        self.sleep()?;
-        let turns = self.counters.turns.fetch_add(1, Ordering::Relaxed);
-        self.now = Instant::now();
-        if self.group.is_some() {
-            self.note_memory();
-            self.maybe_find_idle_again();
-        }
-        if turns.is_multiple_of(TURNS_A_LOOK) && self.saturation.is_due(self.now) && self.serves_clients() {
-            self.saturation.look(self.now, turns);
-        }
-        if !holds(Guard::ClockAfterRequest) {
-            self.clock_at_turn = (self.clock)();
-        }
-        self.stopwatch.begin_turn();
-        self.begin_sessions_turn();
-        self.note_events();
-        self.take_letters();
-        self.serve_peers();
-        self.tend_links();
-        self.finish_peers();
-        self.recheck_certificates();
-        self.maybe_accept();
-        self.serve_clients();
-        self.deliver_notices();
-        self.deliver_gathered();
-        self.to_consensus.turn_ends();
-        self.close_overdue();
-        self.finish_clients();
-        if !self.pushing.polls.is_empty() {
-            self.push_pages();
-        }
-        self.maybe_close_largest();
-        self.deliver_gathered();
-        // Some requests waited for an answer that came in this turn. `finish_clients` has delivered them just now.
-        self.to_consensus.turn_ends();
-        self.stopwatch.end_turn();
-        self.flights.end_turn(self.stopwatch.looked());
-        // This step comes last, so that it sees all memory that this turn freed. Otherwise, the thread could sleep
-        // although these connections have work.
-        if self.group.is_some() {
-            self.note_memory();
-        }
-        self.resume_waiting();
-        self.resume_pages();
-        self.counters.watchers.store(self.admission.waiting_polls, Ordering::Relaxed);
-        self.counters.set_buffered(self.memory.buffered_bytes());
-        self.end_sessions_turn();
-        Ok(())
+        self.port.roster.clone()
     }
 
     pub fn serves_clients(&self) -> bool {
         matches!(self.role(), None | Some(LoopRole::Clients))
     }
 
-    /// Passes on the requests that several connections share.
-    #[inline(always)]
-    fn deliver_gathered(&mut self) {
-        if self.sessions.is_some() {
-            self.deliver_from_desk();
+    /// Runs the loop. Returns after [`ToNet::Stop`], or when the system's poll fails.
+    pub fn run(mut self) -> io::Result<()> {
+        if let Some(group) = &mut self.group {
+            group.prepare_thread();
         }
-        if let Some(confirmation) = self.rounds.close_round() {
-            self.to_consensus.deliver(confirmation);
+        while !self.is_stopped() {
+            self.turn()?;
         }
+        for id in self.table.ids() {
+            self.close(id, CloseReason::Stopping);
+        }
+        Ok(())
     }
 
+    /// `None`: this is the only loop of its port.
+    pub fn role(&self) -> Option<LoopRole> {
+        self.group.as_ref().map(|group| group.role())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn table(&self) -> &ConnectionTable {
+        &self.table
+    }
+
+    pub(crate) fn turn(&mut self) -> io::Result<()> {
+        self.sleep()?;
+        self.begin_turn();
+        self.note_events();
+        self.take_messages();
+        self.serve_peers();
+        self.recheck_certificates();
+        self.maybe_accept();
+        self.serve_clients();
+        self.clients.serve_subscribers(&mut self.table);
+        self.end_batch();
+        self.close_overdue();
+        self.finish_clients();
+        self.clients.serve_watchers(&mut self.table, &mut *self.consensus);
+        if self.table.was_scarce_for_long() {
+            self.clients.evict_largest(&mut self.table);
+        }
+        // Some requests waited for an answer that came in this turn. `finish_clients` has released them just now.
+        self.end_batch();
+        self.end_turn();
+        Ok(())
+    }
+
+    fn begin_turn(&mut self) {
+        let turns = self.counters.turns.fetch_add(1, Ordering::Relaxed);
+        let now = Instant::now();
+        self.table.begin_turn(now);
+        if self.group.is_some() {
+            self.settle_budgets();
+            self.maybe_search_idle_again();
+        }
+        if turns.is_multiple_of(TURNS_PER_SAMPLE) && self.saturation.is_due(now) && self.serves_clients() {
+            self.saturation.sample(now, turns);
+        }
+        #[cfg(feature = "mutants")]
+        crate::mutants::begin_turn(self.port.clock);
+        self.peers.credit().begin_turn();
+        self.clients.begin_turn(now);
+    }
+
+    /// Passes on all that the clients have brought, and lets consensus wake.
+    #[inline(always)]
+    fn end_batch(&mut self) {
+        while let Some((id, hello)) = self.clients.take_hello() {
+            self.on_hello(id, hello);
+        }
+        self.clients.end_batch(&mut self.table, &mut *self.consensus);
+        self.consensus.turn_ends();
+    }
+
+    /// The waiting connections resume last, so that they see all memory that this turn has freed. Otherwise, the thread could sleep
+    /// although they have work.
+    fn end_turn(&mut self) {
+        let has_closed = self.table.take_has_closed();
+        if has_closed {
+            // The listener may have waited for a free descriptor.
+            self.listener.retry_now();
+        }
+        if has_closed || self.group.is_some() {
+            self.settle_budgets();
+        }
+        self.table.resume_waiting();
+        self.peers.credit().resume_waiting(&mut self.table);
+        self.clients.end_turn(&mut self.table);
+        self.counters.watchers.store(self.clients.admission().waiting_polls(), Ordering::Relaxed);
+        self.counters.set_buffered(self.table.memory().buffered_bytes());
+    }
+
+    #[inline(never)]
+    fn settle_budgets(&mut self) {
+        self.table.settle_memory();
+        self.clients.note_memory(&self.table);
+    }
+
+    // ---- waiting -------------------------------------------------------------------------------------------
+
     fn sleep(&mut self) -> io::Result<()> {
-        let has_work_left = !self.lanes.are_idle() || self.pushing.polls.has_answers();
+        let has_work_left = !self.table.is_idle() || self.clients.has_work();
         if !has_work_left && self.spin()? {
             return Ok(());
         }
         self.saturation.counts.turns_with_work_left += u64::from(has_work_left);
-        let idle = !has_work_left && !self.may_accept() && self.notices.is_empty();
+        let idle = !has_work_left && !self.may_accept();
         // `may_sleep` raises the sleeping flag before it checks the inbox: see `threads::sleeper`.
         let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };
-        let polled = self.poll.poll(&mut self.events, timeout);
+        let polled = self.table.poll(&mut self.events, timeout);
         self.inbox.awake();
         match polled {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
@@ -372,25 +234,43 @@ impl Net {
     /// Under heavy load, the thread sleeps at once, so that events gather and one turn handles them together. It also
     /// sleeps at once if the last turn had no events, only a deadline.
     fn spin(&mut self) -> io::Result<bool> {
-        let is_light = self.admission.requests() <= SPIN_EVENTS_MAX + self.admission.waiting_polls
-            && self.letters_taken <= SPIN_EVENTS_MAX
-            && self.from_peers_bytes <= SPIN_PEER_BYTES_MAX;
-        let was_mere_time = self.events.is_empty() && self.letters_taken == 0;
-        if self.spin.is_off() || !is_light || was_mere_time {
+        let is_light = self.clients.admission().limited_requests() <= SPIN_EVENTS_MAX
+            && self.messages_taken <= SPIN_EVENTS_MAX
+            && self.peers.credit().turn_bytes() <= SPIN_PEER_BYTES_MAX;
+        let had_only_deadline = self.events.is_empty() && self.messages_taken == 0;
+        if self.spin.is_off() || !is_light || had_only_deadline {
             return Ok(false);
         }
-        let Net { spin, inbox, poll, events, .. } = self;
+        let Net { spin, inbox, table, events, .. } = self;
         let found = spin.wait(|| {
             if !inbox.is_empty() {
                 return Some(Ok(()));
             }
-            match poll.poll(events, Some(Duration::ZERO)) {
+            match table.poll(events, Some(Duration::ZERO)) {
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => Some(Err(error)),
                 _ => (!events.is_empty()).then_some(Ok(())),
             }
         });
         found.transpose().map(|found| found.is_some())
     }
+
+    /// Time until the next deadline. The poll may sleep slightly longer, since it counts in milliseconds.
+    fn until_deadline(&self) -> Option<Duration> {
+        let now = self.table.now();
+        let deadlines = [
+            self.table.deadline(),
+            self.peers.deadline(now),
+            self.clients.deadline(now),
+            self.listener.retry_at(),
+            self.next_idle_search(),
+            self.port.tls.settings().map(|_| self.certificate_checks.deadline(now)),
+            self.stopping,
+        ];
+        let next = deadlines.into_iter().flatten().min()?;
+        Some(next.saturating_duration_since(Instant::now()))
+    }
+
+    // ---- events --------------------------------------------------------------------------------------------
 
     fn note_events(&mut self) {
         let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
@@ -407,98 +287,185 @@ impl Net {
 
     /// Does nothing if the connection has closed, even if another connection uses its slot.
     fn note_event(&mut self, id: ConnectionId, event: &Event) {
-        let Some(connection) = self.connections.get_mut(id) else { return };
+        let Some(connection) = self.table.get_mut(id) else { return };
         // After the end of its input, a quiet watcher is neither read nor written. So only this event shows the error.
-        if event.is_error()
-            && matches!(&connection.role, ConnectionRole::Client(conversation) if conversation.is_watching())
-        {
+        if event.is_error() && connection.ordered().is_some_and(|client| client.conversation.is_watching()) {
             return self.close(id, CloseReason::Broken);
         }
         let has_ended = event.is_read_closed() || event.is_error();
         connection.input_ended |= has_ended;
         connection.readable |= event.is_readable() || has_ended;
         connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
-        self.make_ready(id);
+        self.table.make_ready(id);
     }
 
-    fn take_letters(&mut self) {
-        (self.letters_taken, self.from_peers_bytes) = (0, 0);
-        for _ in 0..self.limits.turn_events_max {
-            let Some(letter) = self.inbox.drain().next() else { return };
-            self.letters_taken += 1;
-            match letter {
-                Letter::Drain => self.on_drain(),
-                Letter::FromGroup(letter) => self.on_group_letter(letter),
-                Letter::Resolved(resolved) => self.on_resolved(resolved),
-                Letter::Event(ToNet::Reply { origin, reply, ready })
-                    if matches!(origin.address, ReplyAddress::SharedPoll(..)) =>
-                {
-                    self.on_shared_reply(&origin, reply, ready)
+    fn take_messages(&mut self) {
+        self.messages_taken = 0;
+        for _ in 0..self.port.limits.turn_events_max {
+            let Some(message) = self.inbox.drain().next() else { return };
+            self.messages_taken += 1;
+            match message {
+                LoopMessage::Event(event) => self.on_event(event),
+                LoopMessage::Drain => self.clients.begin_drain(&mut self.table),
+                LoopMessage::FromGroup(message) => self.on_group_message(message),
+                LoopMessage::Resolved(_) if self.stopping.is_some() => {}
+                LoopMessage::Resolved(resolved) => {
+                    self.peers.on_resolved(&mut self.table, &mut *self.consensus, resolved)
                 }
-                Letter::Event(ToNet::Reply { origin, reply, ready }) => self.on_reply(origin, reply, ready),
-                Letter::Event(ToNet::Send { message }) => self.on_send(message),
-                Letter::Event(ToNet::Forward { to, id, term, caller, request }) => {
-                    self.on_forward(to, id, term, caller, request)
-                }
-                Letter::Event(ToNet::ForwardReply { to, id, reply }) => self.on_forward_reply(to, id, reply),
-                Letter::Event(ToNet::Tell { to, note }) => self.on_tell(to, note),
-                Letter::Event(ToNet::ExchangeCounts) => self.exchange_counts(),
-                Letter::Event(ToNet::SetMembers { members }) => self.on_set_members(members),
-                Letter::Event(ToNet::SetClusterId { cluster }) => self.on_set_cluster_id(cluster),
-                Letter::Event(ToNet::Notices(notices)) => self.notices.add(notices),
-                Letter::Event(ToNet::Stop) => self.on_stop(),
-                Letter::Event(ToNet::Dismiss(dismissal)) => self.on_dismissal(dismissal),
             }
         }
     }
 
-    /// Closes a connection at once. To close the connection of a link, call `lose_link`, which also updates the link.
-    pub(crate) fn close(&mut self, id: ConnectionId, reason: CloseReason) {
-        self.end_wait(id);
-        self.leave_session(id);
-        let Some(mut connection) = self.connections.remove(id) else { return };
-        if connection.has_watch_set {
-            self.to_consensus.deliver(FromNet::EndWatchSet { address: ReplyAddress::Connection(self.id, id) });
+    #[inline(always)]
+    fn on_event(&mut self, event: ToNet) {
+        let Net { port, table, peers, clients, consensus, .. } = self;
+        let consensus = &mut **consensus;
+        match event {
+            ToNet::Reply { origin, mut reply, ready } => {
+                port.tls.add_certificate_facts(&mut reply, &port.roster, &port.served);
+                clients.on_reply(table, consensus, origin, reply, ready);
+            }
+            ToNet::Notices(notices) => clients.add_notices(notices),
+            ToNet::Dismiss(dismissal) => clients.on_dismissal(table, dismissal),
+            ToNet::Send { message } => peers.on_send(table, consensus, message),
+            ToNet::Forward { to, id, term, caller, request } => {
+                peers.on_forward(table, consensus, to, ForwardedRequest { id, term, caller, request })
+            }
+            ToNet::ForwardReply { to, id, reply } => peers.on_forward_reply(table, consensus, to, id, reply),
+            ToNet::Tell { to, note } => peers.on_tell(table, consensus, to, note),
+            ToNet::ExchangeCounts => peers.exchange_counts(table, consensus),
+            ToNet::SetMembers { members } => peers.on_set_members(table, consensus, members),
+            ToNet::SetClusterId { cluster } => peers.on_set_cluster_id(table, consensus, cluster),
+            ToNet::Stop => self.on_stop(),
         }
-        self.flights.end_unread(&mut connection);
-        log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
-        self.counters.count_closed(reason);
-        if !matches!(connection.role, ConnectionRole::Lingering { .. }) {
-            self.count_refusal(reason);
+    }
+
+    // ---- connections ---------------------------------------------------------------------------------------
+
+    // Each step handles only the connections that are on its list at the start. Those that join later wait for the next turn.
+
+    fn serve_peers(&mut self) {
+        for _ in 0..self.table.ready_count(QueueKind::Peers) {
+            self.serve_next(QueueKind::Peers);
         }
-        self.counters.open.fetch_sub(1, Ordering::Relaxed);
-        self.memory.release(&connection);
-        self.note_memory();
-        if connection.counts_as_client() {
-            self.count_one_client_less();
+        if self.stopping.is_none() && self.peers.count() > 0 {
+            self.peers.handle_due_links(&mut self.table, &mut *self.consensus);
         }
+        for _ in 0..self.table.touched_count(QueueKind::Peers) {
+            self.finish_next(QueueKind::Peers);
+        }
+    }
+
+    fn serve_clients(&mut self) {
+        self.clients.budget().renew();
+        for _ in 0..self.table.ready_count(QueueKind::Clients).min(self.port.limits.turn_connections_max) {
+            if self.clients.budget().is_spent() {
+                return;
+            }
+            self.serve_next(QueueKind::Clients);
+        }
+    }
+
+    fn finish_clients(&mut self) {
+        self.clients.budget().renew();
+        for _ in 0..self.table.touched_count(QueueKind::Clients).min(self.port.limits.turn_connections_max) {
+            if self.clients.budget().is_spent() && holds(Guard::TurnBounded) {
+                return;
+            }
+            self.finish_next(QueueKind::Clients);
+        }
+    }
+
+    /// The role decides, because it may have changed while the connection was on its list.
+    fn serve_next(&mut self, queue: QueueKind) {
+        let Some((id, connection)) = self.table.next_ready(queue) else { return };
         match connection.role {
-            ConnectionRole::Client(conversation) => self.admission.give_back(conversation.undispatched()),
-            ConnectionRole::Peer(peer) if self.inbound.get(&peer.from) == Some(&id) => {
-                self.inbound.remove(&peer.from);
-                self.to_consensus.deliver(FromNet::InboundDown { peer: peer.from });
+            ConnectionRole::Lingering { .. } => self.clients.serve_lingering(&mut self.table, id),
+            _ if self.stopping.is_some() => {}
+            ConnectionRole::Ordered(_) | ConnectionRole::Multiplexed(_) => {
+                self.clients.serve(&mut self.table, &mut *self.consensus, id)
             }
-            _ => {}
+            ConnectionRole::Arriving { .. } => self.serve_arriving(id),
+            ConnectionRole::Introduced { .. } => {}
+            ConnectionRole::Peer(_) => self.peers.serve_inbound(&mut self.table, &mut *self.consensus, id),
+            ConnectionRole::Dialed { peer, .. } => {
+                self.peers.serve_dialed(&mut self.table, &mut *self.consensus, id, peer)
+            }
         }
-        // The listener may have waited for a free descriptor.
-        self.listener.retry_now();
+    }
+
+    #[inline]
+    fn finish_next(&mut self, queue: QueueKind) {
+        let Some((id, connection)) = self.table.next_touched(queue) else { return };
+        match connection.role {
+            ConnectionRole::Ordered(_) | ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. } => {
+                return self.clients.finish(&mut self.table, &mut *self.consensus, id);
+            }
+            ConnectionRole::Arriving { .. } | ConnectionRole::Introduced { .. } => {}
+            ConnectionRole::Peer(_) => self.peers.finish_inbound(&mut self.table, &mut *self.consensus, id),
+            ConnectionRole::Dialed { peer, .. } => {
+                self.peers.finish_dialed(&mut self.table, &mut *self.consensus, id, peer)
+            }
+        }
+        self.table.on_finished(id);
+        self.clients.note_memory(&self.table);
+    }
+
+    /// Closes the connections that have lost their right since their handshake.
+    fn recheck_certificates(&mut self) {
+        let Some(tls) = self.port.tls.settings() else { return };
+        for id in self.certificate_checks.due_for_check(tls, self.table.now(), || self.table.ids()) {
+            let Some(connection) = self.table.get(id) else { continue };
+            let is_peer = matches!(connection.role, ConnectionRole::Peer(_));
+            let unproved = why_unproved(&self.port.served, connection).filter(|_| is_peer).map(io::Error::other);
+            let Some(error) = connection.transport.recheck().err().or(unproved) else { continue };
+            self.port.tls.report(connection.remote, &error);
+            match connection.role {
+                ConnectionRole::Dialed { peer, .. } => self.peers.lose_link(
+                    &mut self.table,
+                    &mut *self.consensus,
+                    peer,
+                    CloseReason::Unauthenticated,
+                    &error.to_string(),
+                ),
+                _ => self.close(id, CloseReason::Unauthenticated),
+            }
+        }
+    }
+
+    fn close_overdue(&mut self) {
+        while let Some((id, reason)) = self.table.next_overdue() {
+            if self.table.get(id).is_some_and(OpenConnection::is_peer) {
+                self.peers.close(&mut self.table, &mut *self.consensus, id, reason);
+            } else {
+                self.clients.end_overdue(&mut self.table, &mut *self.consensus, id, reason);
+            }
+        }
+    }
+
+    /// Closes a connection at once. While the loop runs, a link ends by [`Peers::lose_link`] instead.
+    fn close(&mut self, id: ConnectionId, reason: CloseReason) {
+        if self.table.get(id).is_some_and(OpenConnection::is_peer) {
+            self.peers.close(&mut self.table, &mut *self.consensus, id, reason);
+        } else {
+            self.clients.close(&mut self.table, id, reason);
+        }
     }
 
     fn on_stop(&mut self) {
         log::debug!("net: stopping");
-        self.listener.stop(self.poll.registry());
-        self.push_last_pages();
-        self.stopping.get_or_insert(self.now + self.limits.linger_deadline);
-        self.stop_sessions();
-        for id in self.connections.ids() {
-            self.touch(id);
+        self.listener.stop(self.table.registry());
+        self.clients.stop(&mut self.table, &mut *self.consensus);
+        self.stopping.get_or_insert(self.table.now() + self.port.limits.linger_deadline);
+
+        for id in self.table.ids() {
+            self.table.touch(id);
         }
     }
 
     fn is_stopped(&self) -> bool {
         let Some(by) = self.stopping else { return false };
-        let delays_stop = |id: &ConnectionId| self.connections.get(*id).is_some_and(OpenConnection::delays_stop);
-        let writing = self.connections.ids().iter().any(delays_stop) || self.links.values().any(Link::has_output);
-        by <= self.now || (!writing && self.inbox.is_empty() && self.lanes.are_idle())
+        let writing = self.table.iter().any(|(_, connection)| connection.delays_stop()) || self.peers.has_output();
+        by <= self.table.now() || (!writing && self.inbox.is_empty() && self.table.is_idle())
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raftkv_base::{NodeId, Random};
 
-use crate::{Letter, Mailbox};
+use crate::{LoopMessage, Mailbox};
 
 /// The mean pause while a peer's process is missing. The process may return without its data, and must hear of its cluster
 /// before it serves a cluster of its own: see `PEERS_AWAITED` in `node/replica/members/wrong_cluster.rs`.
@@ -63,17 +63,17 @@ pub struct Resolved {
 pub fn resolve(peer: NodeId, dial: u64, address: &Arc<str>, mailbox: &Mailbox) {
     // An IP address needs no look-up, and so no thread.
     if let Ok(literal) = address.parse::<SocketAddr>() {
-        mailbox.send(Letter::Resolved(Resolved { peer, dial, addresses: Ok(vec![literal]) }));
+        mailbox.send(LoopMessage::Resolved(Resolved { peer, dial, addresses: Ok(vec![literal]) }));
         return;
     }
     let (name, to_net) = (Arc::clone(address), mailbox.clone());
     let look_up = move || {
         let addresses = addresses_of(&name);
-        to_net.send(Letter::Resolved(Resolved { peer, dial, addresses }));
+        to_net.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
     };
     if let Err(error) = thread::Builder::new().name("resolve".into()).spawn(look_up) {
         let addresses = Err(format!("no thread to look up {address}: {error}"));
-        mailbox.send(Letter::Resolved(Resolved { peer, dial, addresses }));
+        mailbox.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
     }
 }
 

@@ -56,7 +56,7 @@ impl Me {
     }
 
     /// A process without the right certificate learns nothing about the cluster.
-    pub fn refusal_of_stranger(&self, why: String) -> HelloReply {
+    pub fn refusal_of_unauthenticated(&self, why: String) -> HelloReply {
         let (cluster_name, address, founders, members_index) = Default::default();
         let from = Identity {
             cluster: None,

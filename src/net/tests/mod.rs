@@ -3,7 +3,6 @@
 
 mod clients;
 mod conversation;
-mod desk;
 mod groups;
 mod hostile;
 mod leases;

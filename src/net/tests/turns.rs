@@ -10,7 +10,7 @@ use raftkv_wire::{Hello, HelloReply, PeerFrame};
 use super::links::{heartbeat, identity};
 use super::watchers::page;
 use super::*;
-use crate::event_loop::connection::ConnectionRole;
+use crate::connections::connection::ConnectionRole;
 
 const CLIENTS: usize = 20;
 
@@ -26,6 +26,12 @@ struct Stepped {
 
 impl Stepped {
     fn start(limits: NetLimits) -> Stepped {
+        Stepped::with_tls(limits, None)
+    }
+
+    /// Node 2 speaks no TLS, so `tls` must be optional.
+    fn with_tls(limits: NetLimits, tls: Option<NodeTls>) -> Stepped {
+        let has_tls = tls.is_some();
         let (own, peers) = (listener(), listener());
         let address = own.local_addr().unwrap();
         let config = config(1, own, &[(2, peers.local_addr().unwrap())], limits);
@@ -42,8 +48,12 @@ impl Stepped {
                 to_test.send(event).expect("the test keeps the receiver");
             }
         });
-        let (mut net, mailbox) = Net::new(config, deliver, PeerCredit::default()).unwrap();
+        let (mut net, mailbox) = Net::new(NetConfig { tls, ..config }, deliver, PeerCredit::default()).unwrap();
         let peer = thread::spawn(move || {
+            if has_tls {
+                // The next attempt is plain.
+                drop(peers.accept().unwrap());
+            }
             let mut socket = Client(peers.accept().unwrap().0);
             socket.0.set_read_timeout(Some(DEADLINE)).unwrap();
             socket.frame();
@@ -123,12 +133,12 @@ fn a_turn_pushes_a_shared_page_within_its_budgets_of_connections_and_bytes() {
         let mut watchers: Vec<Client> = (1..CLIENTS).map(|_| Client::connect(node.address)).collect();
         watchers.iter_mut().for_each(|client| client.poll(1, POLL_WAIT_MAX));
         let origin = node.next_request();
-        while node.net.admission.waiting_polls < CLIENTS {
+        while node.net.counters().watchers.load(std::sync::atomic::Ordering::Relaxed) < CLIENTS {
             node.net.turn().unwrap();
         }
         node.mailbox.send_all(&mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: page(&[5], 6) }]);
         node.net.turn().unwrap();
-        assert_eq!(node.net.admission.waiting_polls, CLIENTS - pushes);
+        assert_eq!(node.net.counters().watchers.load(std::sync::atomic::Ordering::Relaxed), CLIENTS - pushes);
     }
 }
 
@@ -214,9 +224,8 @@ fn an_answer_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
     client.end();
     let origin = node.next_request();
     let has_ended = |node: &Stepped| {
-        let connection =
-            node.net.connections.get(origin.address.connection().unwrap()).expect("it waits for its answer");
-        matches!(&connection.role, ConnectionRole::Client(conversation) if conversation.input_ended())
+        let connection = node.net.table().get(origin.address.connection().unwrap()).expect("it waits for its answer");
+        matches!(&connection.role, ConnectionRole::Ordered(client) if client.conversation.input_ended())
     };
     while !has_ended(&node) {
         node.net.turn().unwrap();
@@ -308,8 +317,7 @@ fn a_turn_takes_only_a_few_handshakes() {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
     let certificates = Certificates::load(TlsFiles::in_directory(folder.path())).unwrap();
-    let mut node = Stepped::start(NetLimits::default());
-    node.net.gate.tls = Some(NodeTls { certificates, mode: TlsMode::Required });
+    let mut node = Stepped::with_tls(NetLimits::default(), Some(NodeTls { certificates, mode: TlsMode::Optional }));
     // Each handshake fails in its first step, so the counter shows the steps.
     let mut clients: Vec<_> = (0..CLIENTS).map(|_| Client::connect(node.address)).collect();
     clients.iter_mut().for_each(|client| client.write("\x16 no handshake"));

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Buf;
 use raftkv::base::limits::HTTP_BUFFERED_BYTES_MAX;
-use raftkv::net::Standing;
+use raftkv::net::ConnectionPhase;
 
 use super::port::PurePort;
 
 const GOAWAY: u8 = 7;
 
 /// The bits of the second byte choose the circumstances.
-const STRANGER: u8 = 1;
+const LACKS_CERTIFICATE: u8 = 1;
 const SHORT_OF_MEMORY: u8 = 2;
 const SLOW_CLIENT: u8 = 4;
 const DRAINS_MIDWAY: u8 = 8;
@@ -46,21 +46,21 @@ pub fn grpc_session(bytes: &[u8]) -> bool {
         return false;
     }
     let mut port = PurePort::new(vec![b'v'; 300].into());
-    port.circumstances.is_stranger = flags & STRANGER != 0;
-    port.circumstances.buffered_bytes = if flags & SHORT_OF_MEMORY != 0 { HTTP_BUFFERED_BYTES_MAX } else { 0 };
+    port.state.lacks_certificate = flags & LACKS_CERTIFICATE != 0;
+    port.state.buffered_bytes = if flags & SHORT_OF_MEMORY != 0 { HTTP_BUFFERED_BYTES_MAX } else { 0 };
     let pause = Duration::from_millis(if flags & SLOW_CLIENT != 0 { 600 } else { 1 });
     let client = port.connect();
     let pieces = input.chunks(1 + usize::from(*piece_size));
     let midway = pieces.len() / 2;
     for (number, piece) in pieces.enumerate() {
-        port.circumstances.is_draining = flags & DRAINS_MIDWAY != 0 && number > midway;
+        port.state.is_draining = flags & DRAINS_MIDWAY != 0 && number > midway;
         port.feed(client, piece);
         if flags & BUSY_LOOP == 0 || number % 2 == 1 {
             port.pass_time(pause);
         }
     }
     port.pass_time(pause);
-    let is_broken = matches!(port.connections[client].session.standing(), Standing::Broken(_));
+    let is_broken = matches!(port.connections[client].protocol.phase(), ConnectionPhase::Broken(_));
     port.close(client);
     assert_eq!(port.waiting_polls(), 0);
     let frames = sent_frames(&port.connections[client].output);

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use raftkv::http::Site;
 use raftkv::http::request::{HttpRequest, RequestParser};
 use raftkv::http::response::HttpError;
-use raftkv::http::routes::{HttpStep, Visitor, route};
+use raftkv::http::routes::{ClientTrust, HttpStep, route};
 
 use super::port::{PurePort, check_frame};
 use super::within_memory;
@@ -24,7 +24,7 @@ pub fn http_request(bytes: &[u8]) -> bool {
     let whole = within_memory(bytes, || first_request(bytes, usize::MAX));
     assert_eq!(whole, first_request(bytes, 1));
     let handled =
-        within_memory(bytes, || route(whole?.ok()?, Visitor::Trusted, &Default::default(), &Site::default()).ok());
+        within_memory(bytes, || route(whole?.ok()?, ClientTrust::Trusted, &Default::default(), &Site::default()).ok());
     let Some(HttpStep::Ask(request, _)) = handled else { return false };
     check_frame(&request);
     true

@@ -1,4 +1,4 @@
-//! The HTTP port without sockets, threads or clock: real sessions at a real desk. A fixed store stands for consensus. It
+//! The HTTP port without sockets, threads or clock: real protocols at a real dispatcher. A fixed store stands for consensus. It
 //! answers reads, and refuses all other requests.
 
 use std::collections::BTreeMap;
@@ -10,34 +10,45 @@ use raftkv::api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv::base::limits::ETCD_LEVEL;
 use raftkv::base::{Command, Moment, Operation};
 use raftkv::events::{ConnectionId, FromNet, Origin, ReplyAddress};
-use raftkv::http::{Site, open_session};
-use raftkv::net::{Circumstances, ClientSession, Desk, Standing};
+use raftkv::http::{Site, open_connection};
+use raftkv::net::{ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState};
 use raftkv::reads::{Served, answer};
 use raftkv::wire;
+use raftkv_api::Answer;
+use raftkv_net::{CallTag, Outgoing, Recipients, RequestContext};
+use raftkv_shared::events::LoopId;
 
-/// Sessions that still work after this many turns without input are in an endless loop.
+/// Connections that still work after this many turns without input are in an endless loop.
 const TURNS_MAX: usize = 100_000;
 
 pub struct PureConnection {
-    pub session: Box<dyn ClientSession>,
+    pub protocol: Box<dyn MultiplexedProtocol>,
     pub output: BytesMut,
 }
 
 impl PureConnection {
     pub fn is_open(&self) -> bool {
-        !matches!(self.session.standing(), Standing::Finished | Standing::Broken(_))
+        !matches!(self.protocol.phase(), ConnectionPhase::Finished | ConnectionPhase::Broken(_))
     }
 }
 
 pub struct PurePort {
     pub connections: Vec<PureConnection>,
-    pub circumstances: Circumstances,
+    pub state: PortState,
     /// The number of requests that have reached consensus.
     pub requests: usize,
     site: Arc<Site>,
     served: Arc<Served>,
-    desk: Desk,
+    dispatcher: Dispatcher,
     waiting_polls: BTreeMap<ReplyAddress, (Origin, Request)>,
+}
+
+struct Connections<'a>(&'a mut [PureConnection]);
+
+impl Recipients for Connections<'_> {
+    fn on_answer(&mut self, id: ConnectionId, tag: CallTag, answer: Answer) {
+        self.0[id.slot as usize].protocol.on_answer(tag, answer);
+    }
 }
 
 fn connection_id(client: usize) -> ConnectionId {
@@ -63,10 +74,10 @@ impl PurePort {
         served.publish_soundness(true);
         PurePort {
             connections: Vec::new(),
-            circumstances: Circumstances::default(),
+            state: PortState::default(),
             requests: 0,
             site: Arc::new(Site { node_timeout: Duration::from_secs(10), ..Site::default() }),
-            desk: Desk::new(Arc::clone(&served), Arc::default(), 1 << 16),
+            dispatcher: Dispatcher::new(LoopId::FIRST_OF_HTTP, Arc::clone(&served), Arc::default(), 1 << 16),
             served,
             waiting_polls: BTreeMap::new(),
         }
@@ -74,16 +85,16 @@ impl PurePort {
 
     /// Returns the index of the new connection.
     pub fn connect(&mut self) -> usize {
-        let session = open_session(&self.site, self.circumstances.now);
-        self.connections.push(PureConnection { session, output: BytesMut::new() });
+        let protocol = open_connection(&self.site, self.state.now);
+        self.connections.push(PureConnection { protocol, output: BytesMut::new() });
         self.connections.len() - 1
     }
 
-    /// Gives the session input, but no turn.
+    /// Gives the protocol input, but no turn.
     pub fn feed(&mut self, client: usize, bytes: &[u8]) {
-        let session = &mut self.connections[client].session;
-        if let Some(successor) = session.on_bytes(bytes) {
-            *session = successor;
+        let protocol = &mut self.connections[client].protocol;
+        if let Some(successor) = protocol.on_bytes(bytes) {
+            *protocol = successor;
         }
     }
 
@@ -93,43 +104,49 @@ impl PurePort {
     }
 
     pub fn pass_time(&mut self, time: Duration) {
-        self.circumstances.now = self.circumstances.now + time;
+        self.state.now = self.state.now + time;
         self.settle();
     }
 
     pub fn close(&mut self, client: usize) {
-        let (id, now) = (connection_id(client), self.circumstances.now);
-        self.connections[client].session.on_close(&mut self.desk.visit(
+        let (id, now) = (connection_id(client), self.state.now);
+        self.connections[client].protocol.on_close(&mut RequestContext::new(
+            &mut self.dispatcher,
             id,
-            self.circumstances,
+            self.state,
             &|| now,
             raftkv::net::Remote::LOCAL,
         ));
-        self.desk.on_close(id);
+        self.dispatcher.close_multiplexed(id);
         self.answer_requests();
     }
 
     pub fn waiting_polls(&self) -> usize {
-        self.desk.waiting_polls()
+        self.dispatcher.admission().waiting_polls()
     }
 
-    /// Takes turns until no session has work.
+    /// Takes turns until no protocol has work.
     fn settle(&mut self) {
-        assert!((0..TURNS_MAX).any(|_| !self.turn()), "a session never rests");
+        assert!((0..TURNS_MAX).any(|_| !self.turn()), "a protocol never rests");
     }
 
-    /// Returns whether a session has worked.
+    /// Returns whether a protocol has worked.
     fn turn(&mut self) -> bool {
-        let now: Moment = self.circumstances.now;
+        let now: Moment = self.state.now;
         let mut has_worked = false;
         for (client, connection) in self.connections.iter_mut().enumerate() {
-            let is_due = connection.session.wakes_at().is_some_and(|at| at <= now);
-            if connection.is_open() && (is_due || connection.session.has_work()) {
+            let is_due = connection.protocol.wakes_at().is_some_and(|at| at <= now);
+            if connection.is_open() && (is_due || connection.protocol.has_work()) {
                 let mut out = BytesMut::new();
                 let clock = || now;
-                let mut visit =
-                    self.desk.visit(connection_id(client), self.circumstances, &clock, raftkv::net::Remote::LOCAL);
-                connection.session.advance(&mut out, &mut visit);
+                let mut context = RequestContext::new(
+                    &mut self.dispatcher,
+                    connection_id(client),
+                    self.state,
+                    &clock,
+                    raftkv::net::Remote::LOCAL,
+                );
+                connection.protocol.advance(&mut out, &mut context);
                 connection.output.extend_from_slice(&out);
                 has_worked = true;
             }
@@ -139,14 +156,15 @@ impl PurePort {
     }
 
     fn answer_requests(&mut self) {
-        for event in self.desk.take_events().collect::<Vec<_>>() {
+        self.dispatcher.end_batch();
+        for Outgoing { event, .. } in self.dispatcher.take_outgoing().collect::<Vec<_>>() {
             match event {
                 FromNet::Request { origin, request, .. } => self.on_request(origin, request),
                 FromNet::EndWait { address } => {
                     let (origin, poll) = self.waiting_polls.remove(&address).expect("the poll waits");
                     self.reply(origin, &poll);
                 }
-                _ => panic!("a desk has no peers"),
+                _ => panic!("a dispatcher has no peers"),
             }
         }
     }
@@ -170,8 +188,6 @@ impl PurePort {
             }
             _ => Reply::refused(ErrorCode::OutcomeUnknown, "this store only reads", None),
         };
-        self.desk.on_reply(origin, reply, |id, tag, answer| {
-            self.connections[id.slot as usize].session.on_answer(tag, answer);
-        });
+        self.dispatcher.on_reply(&origin, reply, &mut Connections(&mut self.connections));
     }
 }

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use raftkv::api::{Leader, Outcome, Reply, Request, Written};
 use raftkv::base::limits::RUNS_LEVEL;
 use raftkv::base::{CloseReason, NodeId, Operation, Random, Revision};
-use raftkv::net::{Admission, Asked, Conversation, NetLimits, OtherSide};
+use raftkv::net::{Admission, Conversation, NetLimits, OtherSide, PendingRequest};
 use raftkv::wire::Hello;
 
 const ANSWERING: NodeId = NodeId::new(3).unwrap();
@@ -70,7 +70,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
     let mut session =
         Conversation::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(Default::default(), || 0), 0);
     session.on_level(level);
-    let mut admission = Admission::new(REQUESTS_MAX);
+    let mut admission = Admission::new(REQUESTS_MAX, Default::default());
     let (mut asked, mut output) = (Vec::new(), Vec::new());
     let (mut unsaid, mut has_ended) = (said, false);
     let end = loop {
@@ -94,7 +94,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
         if session.has_output() {
             take(session.requests().output(), &mut output);
         } else if !asked.is_empty() {
-            let Asked { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
+            let PendingRequest { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
             assert_eq!(request.check(), Ok(()), "the session lets only valid requests pass");
             admission.give_back(admitted as usize);
             session.on_reply(sequence, answer(&request), &admission);
@@ -117,7 +117,7 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
 }
 
 /// The requests in progress are those that wait in the session, and those that it has passed on.
-fn check_counts(session: &Conversation, admission: &Admission, asked: &[Asked]) {
+fn check_counts(session: &Conversation, admission: &Admission, asked: &[PendingRequest]) {
     let passed_on: usize = asked.iter().map(|asked| asked.admitted as usize).sum();
     assert_eq!(admission.requests(), session.undispatched() + passed_on, "requests are counted wrongly");
 }

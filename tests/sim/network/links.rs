@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_base::{ClusterId, LogIndex, NodeId};
-use raftkv_net::{Conversation, LinkQueue, OtherSide};
+use raftkv_net::{Admission, Conversation, LinkQueue, OtherSide};
 use raftkv_shared::events::{FromNet, KnownMembers};
 
 use super::super::checkers::Verdict;
@@ -82,7 +82,8 @@ impl World {
         let mut conversation =
             Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
         conversation.on_bytes(&bytes);
-        let Ok(OtherSide::Peer(hello)) = conversation.advance(&mut net.admission, &mut Vec::new()) else {
+        let mut admission = Admission::new(net.limits.requests_max, Default::default());
+        let Ok(OtherSide::Peer(hello)) = conversation.advance(&mut admission, &mut Vec::new()) else {
             unreachable!("a hello was sent")
         };
         let peers: Vec<NodeId> = net.links.keys().copied().collect();

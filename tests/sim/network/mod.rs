@@ -6,11 +6,11 @@
 //! any network, so its messages are lost, repeated and reordered at random. Forwarded requests and their answers rely
 //! on TCP: they arrive once and in order, or the link breaks.
 
+mod http;
 mod links;
 mod moves;
 mod polls;
 mod serving;
-mod sessions;
 mod shown;
 mod thread;
 mod traffic;

@@ -1,24 +1,20 @@
-//! The node's end of each client connection. The production `Conversation` decodes the client's bytes, and its requests
-//! go to consensus.
+//! The node's end of each ordered connection. The production `Conversation` and `Dispatcher` handle its requests. This file only
+//! calls their steps, and lets time pass between the steps of a read by lease.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::Reply;
-use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_net::{Asked, Conversation, OtherSide, ReadBatch};
-use raftkv_server::node::consensus::ConsensusEvent;
-use raftkv_server::node::exits::Exits;
-use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress, Requester};
+use raftkv_net::{Conversation, OrderedClient, OtherSide, ReadBatch};
+use raftkv_shared::events::{ConnectionId, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_shared::reads::Unconfirmed;
 
-use super::super::agents::FIRST_AGENT;
 use super::super::checkers::{Verdict, memory};
 use super::super::faults::Fault;
 use super::super::node::Actor;
 use super::super::world::{Event, World};
-use super::thread::ClientConversation;
+use super::thread::{NodeNet, OrderedConnection};
 
 impl World {
     /// A client's connection reaches the node.
@@ -31,10 +27,18 @@ impl World {
         net.generations[slot as usize] += 1;
         let conversation =
             Conversation::new(net.me.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
-        let (asked, held) = Default::default();
-        let client = ClientConversation { generation, conversation, conn, is_reading: false, asked, held };
-        net.conversations.insert(slot, client);
-        self.conns[conn as usize].server = Some((epoch, ConnectionId { slot, generation }));
+        let id = ConnectionId { slot, generation };
+        let client = OrderedClient::new(net.loop_of(id), id, Requester::ANONYMOUS.address(), conversation);
+        let open = OrderedConnection {
+            generation,
+            client,
+            conn,
+            is_reading: false,
+            pending: Vec::new(),
+            held: BytesMut::new(),
+        };
+        net.clients.by_slot.insert(slot, open);
+        self.conns[conn as usize].server = Some((epoch, id));
     }
 
     pub fn on_client_bytes(&mut self, conn: u32, bytes: &Bytes) -> Verdict {
@@ -43,12 +47,12 @@ impl World {
             return Ok(());
         };
         debug_assert_eq!(epoch, self.nodes[at].epoch);
-        if let Some((conversation, _)) = self.net(at).and_then(|net| net.conversation(connection)) {
-            if conversation.is_reading {
-                conversation.held.extend_from_slice(bytes);
+        if let Some((open, _)) = self.net(at).and_then(|net| net.connection(connection)) {
+            if open.is_reading {
+                open.held.extend_from_slice(bytes);
                 return Ok(());
             }
-            conversation.conversation.on_bytes(bytes);
+            open.client.conversation.on_bytes(bytes);
             self.advance(at, connection)?;
         }
         self.arm(at);
@@ -60,35 +64,39 @@ impl World {
         let (at, server) = (self.conns[conn as usize].at, self.conns[conn as usize].server);
         let Some((_, connection)) = server.filter(|(epoch, _)| *epoch == self.nodes[at].epoch) else { return };
         let Some(net) = self.net(at) else { return };
-        if net.conversation(connection).is_some() {
-            let gone = net.conversations.remove(&connection.slot).expect("it was just found");
-            let asked: usize = gone.asked.iter().map(|asked| asked.admitted as usize).sum();
-            net.admission.give_back(asked + gone.conversation.undispatched());
+        if let Some((open, dispatcher)) = net.connection(connection) {
+            dispatcher.close_ordered(&mut open.client, &mut open.pending);
+            net.clients.by_slot.remove(&connection.slot);
+            self.deliver_outgoing(at);
         }
-        // Only agents send polls that wait.
-        if self.conns[conn as usize].client >= FIRST_AGENT {
-            self.pass_to_consensus(at, FromNet::EndWait { address: ReplyAddress::of(connection) });
-            self.arm(at);
+    }
+
+    /// The way from all dispatchers of a node to its consensus.
+    pub(super) fn deliver_outgoing(&mut self, at: usize) {
+        let events = self.net(at).map(NodeNet::take_outgoing).unwrap_or_default();
+        if events.is_empty() {
+            return;
         }
+        for outgoing in events {
+            if outgoing.concerns_watches() {
+                self.pass_to_consensus(at, outgoing.event);
+            } else {
+                self.deliver(at, outgoing.event);
+            }
+        }
+        self.arm(at);
     }
 
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
-        if matches!(origin.address, ReplyAddress::Ticket(..)) {
-            return net.http.on_reply(origin, reply);
-        }
-        if matches!(origin.address, ReplyAddress::SharedPoll(..)) {
-            return self.on_shared_reply(at, &origin, reply);
-        }
-        if matches!(origin.address, ReplyAddress::Confirmation(_)) {
-            return self.on_confirmation(at, origin, reply);
-        }
-        net.admission.give_back(origin.admitted as usize);
-        let Some(id) = origin.address.connection() else { return };
-        if let Some((conversation, admission)) = net.conversation(id) {
-            conversation.conversation.on_reply(origin.sequence, reply, admission);
-            if !net.touched.contains(&id) {
-                net.touched.push(id);
+        match origin.address {
+            ReplyAddress::SharedPoll(..) => self.on_shared_reply(at, &origin, reply),
+            address if address.loop_id() == LoopId::FIRST_OF_HTTP => net.http.on_reply(&origin, reply),
+            address => {
+                let is_confirmed = reply.result.is_ok();
+                net.dispatchers[usize::from(address.loop_id().0)].on_reply(&origin, reply, &mut net.clients);
+                let reads = std::mem::take(&mut net.clients.round_reads);
+                self.tally.add(Fault::ReadByLoop, if is_confirmed { reads } else { 0 });
             }
         }
     }
@@ -102,83 +110,46 @@ impl World {
     fn begin_reading(&mut self, at: usize, connection: ConnectionId) -> bool {
         let (epoch, stands) = (self.nodes[at].epoch, self.plan.read_stands);
         let Some((actors, exits)) = self.turn(at, Actor::Net) else { return false };
-        let served = Arc::clone(&actors.net.served);
-        let Some((client, admission)) = actors.net.conversation(connection) else { return false };
-        if client.is_reading {
+        let Some((open, dispatcher)) = actors.net.connection(connection) else { return false };
+        if open.is_reading {
             return true;
         }
-        client.conversation.follow_access(&served, || None);
-        let Some(batch) = client.conversation.read_batch(&served, admission, &client.asked) else { return false };
-        client.is_reading = true;
+        dispatcher.follow_access(&mut open.client, || None);
+        let Some(batch) = dispatcher.read_batch(&mut open.client, &open.pending) else { return false };
+        open.is_reading = true;
         let delay = stands.draw(exits.random);
         self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Read(batch) });
         true
     }
 
-    /// Passes on the requests that the lease has not answered: into a round of their loop, or to consensus.
-    fn pass_on_asked(&mut self, at: usize, connection: ConnectionId) {
-        let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
-        let (served, loops) = (Arc::clone(&actors.net.served), actors.net.rounds.len());
-        let Some((client, _)) = actors.net.conversation(connection) else { return };
-        if loops > 0
-            && let Some(held) = client.conversation.hold_reads(&served, &mut client.asked)
-        {
-            let rounds = &mut actors.net.rounds[connection.slot as usize % loops];
-            rounds.add((connection, held));
-            return exits.to_consensus(ConsensusEvent::FromNet(rounds.close_round().expect("it has reads")));
+    fn submit(&mut self, at: usize, connection: ConnectionId) {
+        if let Some((open, dispatcher)) = self.net(at).and_then(|net| net.connection(connection)) {
+            dispatcher.submit(&mut open.client, &mut open.pending);
+            self.deliver_outgoing(at);
         }
-        for request in take_requests(connection, &client.conversation, &mut client.asked) {
-            self.pass_to_consensus(at, request);
-        }
-    }
-
-    /// A loop answers the reads of its rounds, from the state that it finds now.
-    fn on_confirmation(&mut self, at: usize, origin: Origin, reply: Reply) {
-        let Some((actors, mut exits)) = self.turn(at, Actor::Net) else { return };
-        let (net, place, mut answered) = (&mut actors.net, usize::from(origin.address.loop_id().0), 0);
-        let served = Arc::clone(&net.served);
-        net.rounds[place].on_reply(&origin, reply);
-        while let Some((round, confirmation)) = net.rounds[place].take_answered() {
-            for (connection, mut held) in round {
-                let Some((ClientConversation { conversation, .. }, admission)) = net.conversation(connection) else {
-                    net.admission.give_back(held.iter().map(|asked| asked.admitted as usize).sum());
-                    continue;
-                };
-                let count = |_: &_, reply: &Reply| answered += u64::from(reply.result.is_ok());
-                conversation.answer_held(&mut held, &confirmation, &served, admission, count);
-                for request in take_requests(connection, conversation, &mut held) {
-                    exits.to_consensus(ConsensusEvent::FromNet(request));
-                }
-                if !net.touched.contains(&connection) {
-                    net.touched.push(connection);
-                }
-            }
-        }
-        self.tally.add(Fault::ReadByLoop, answered);
     }
 
     fn decode_and_answer(&mut self, at: usize, connection: ConnectionId) -> Verdict {
-        self.pass_on_asked(at, connection);
+        self.submit(at, connection);
         let Some(net) = self.net(at) else { return Ok(()) };
-        let (me, level, bound) = (net.me.id, net.served.level(), 2 * net.limits.connection_buffered_bytes_max);
-        let Some((client, admission)) = net.conversation(connection) else { return Ok(()) };
-        client.conversation.on_level(level);
+        let (me, bound) = (net.me.id, 2 * net.limits.connection_buffered_bytes_max);
+        let Some((open, dispatcher)) = net.connection(connection) else { return Ok(()) };
         let mut output = BytesMut::new();
         loop {
-            match client.conversation.advance(admission, &mut client.asked) {
+            match dispatcher.advance(&mut open.client, &mut open.pending) {
                 Ok(OtherSide::Client) => {}
                 other => unreachable!("a client sent a handshake or a broken frame: {other:?}"),
             }
-            let more = client.conversation.requests().output().split();
+            let more = open.client.conversation.requests().output().split();
             if more.is_empty() {
                 break;
             }
             output.extend_from_slice(&more);
         }
-        memory::on_held(me, "bytes of a connection", client.conversation.buffered_bytes(), bound)?;
-        let (conn, ended) = (client.conn, client.conversation.finished().is_some());
-        if !client.asked.is_empty() && !self.begin_reading(at, connection) {
-            self.pass_on_asked(at, connection);
+        memory::on_held(me, "bytes of a connection", open.client.conversation.buffered_bytes(), bound)?;
+        let (conn, ended) = (open.conn, open.client.conversation.finished().is_some());
+        if open.pending.is_empty() || !self.begin_reading(at, connection) {
+            self.submit(at, connection);
         }
         if !output.is_empty() {
             self.send_to_client(conn, output.freeze());
@@ -212,9 +183,8 @@ impl World {
         let (epoch, stands, now) = (self.nodes[at].epoch, self.plan.read_stands, self.nodes[at].clock.now(self.now));
         let Some((actors, exits)) = self.turn(at, Actor::Net) else { return };
         let now = actors.stood_since.filter(|_| !holds(Guard::ClockAfterRequest)).unwrap_or(now);
-        let served = Arc::clone(&actors.net.served);
-        let Some((client, admission)) = actors.net.conversation(connection) else { return };
-        let confirmed = client.conversation.confirm_batch(batch, &served, now, admission, &mut client.asked, |_, _| {});
+        let Some((open, dispatcher)) = actors.net.connection(connection) else { return };
+        let confirmed = dispatcher.confirm_batch(&mut open.client, &mut open.pending, batch, now, |_| {});
         let delay = stands.draw(exits.random);
         let stage = match confirmed {
             Some(reads) => {
@@ -231,21 +201,12 @@ impl World {
 
     /// Gives the conversation the bytes that have come during its batch. Returns false if the connection is gone.
     fn end_reading(&mut self, at: usize, connection: ConnectionId) -> bool {
-        let Some((client, _)) = self.net(at).and_then(|net| net.conversation(connection)) else { return false };
-        client.is_reading = false;
-        let held = std::mem::take(&mut client.held);
-        client.conversation.on_bytes(&held);
+        let Some((open, _)) = self.net(at).and_then(|net| net.connection(connection)) else { return false };
+        open.is_reading = false;
+        let held = std::mem::take(&mut open.held);
+        open.client.conversation.on_bytes(&held);
         true
     }
-}
-
-fn take_requests(connection: ConnectionId, conversation: &Conversation, asked: &mut Vec<Asked>) -> Vec<FromNet> {
-    let requester = Requester::local(conversation.caller());
-    let event = |Asked { sequence, request, if_not_leading, requests, admitted, .. }| {
-        let origin = Origin { requests, admitted, requester, ..Origin::single(connection, sequence) };
-        FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO }
-    };
-    asked.drain(..).map(event).collect()
 }
 
 /// The last completed step of a batch of reads that the net thread answers itself.

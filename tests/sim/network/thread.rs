@@ -4,46 +4,80 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use raftkv_base::limits::REQUESTS_MAX;
 use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
 use raftkv_net::{
-    Admission, Asked, Backoff, Conversation, LinkQueue, Me, NetLimits, PeerAddresses, ReadRounds, SharedPolls,
+    Backoff, BudgetShare, Dispatcher, LinkQueue, Me, Memory, NetLimits, OrderedClient, Outgoing, PeerAddresses,
+    PendingRequest, Recipients, SharedPolls, UnreadAnswer,
 };
 use raftkv_shared::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
 use raftkv_shared::reads::Served;
 
 use super::super::node::CLUSTER_NAME;
 use super::WireId;
-use super::sessions::HttpPort;
+use super::http::HttpPort;
 
 /// The network thread of a node.
 pub struct NodeNet {
     pub me: Me,
     pub limits: Arc<NetLimits>,
-    pub admission: Admission,
-    pub conversations: BTreeMap<u32, ClientConversation>,
+    /// One for each loop of clients on the node's own port.
+    pub dispatchers: Vec<Dispatcher>,
+    pub clients: OrderedConnections,
     /// For each slot, the generation of its next connection.
     pub generations: Vec<u32>,
     pub links: BTreeMap<NodeId, Link>,
     pub inbound: BTreeMap<NodeId, Inbound>,
     pub credit: PeerCredit,
     pub random: Random,
-    pub touched: Vec<ConnectionId>,
+
     pub served: Arc<Served>,
     pub http: HttpPort,
     pub shared_polls: SharedPolls,
-    /// Those of each loop of clients. Empty: the node has one loop.
-    pub rounds: Vec<ReadRounds<(ConnectionId, Vec<Asked>)>>,
 }
 
-pub struct ClientConversation {
+#[derive(Default)]
+pub struct OrderedConnections {
+    pub by_slot: BTreeMap<u32, OrderedConnection>,
+    /// The connections that have got answers in this turn.
+    pub touched: Vec<ConnectionId>,
+    /// The reads that have got their answers from a read round.
+    pub round_reads: u64,
+}
+
+impl OrderedConnections {
+    fn get_mut(&mut self, id: ConnectionId) -> Option<&mut OrderedConnection> {
+        self.by_slot.get_mut(&id.slot).filter(|connection| connection.generation == id.generation)
+    }
+}
+
+impl Recipients for OrderedConnections {
+    fn ordered(&mut self, id: ConnectionId) -> Option<&mut OrderedClient> {
+        self.get_mut(id).map(|connection| &mut connection.client)
+    }
+
+    fn on_replied(&mut self, id: ConnectionId, _: u32) {
+        if !self.touched.contains(&id) {
+            self.touched.push(id);
+        }
+    }
+
+    fn on_round_ended(&mut self, id: ConnectionId, reads: usize, _: Option<UnreadAnswer>) -> Option<Memory> {
+        self.round_reads += reads as u64;
+        self.on_replied(id, reads as u32);
+        None
+    }
+}
+
+pub struct OrderedConnection {
     pub generation: u32,
-    pub conversation: Conversation,
+    pub client: OrderedClient,
     pub conn: u32,
     /// The thread has read a batch, and has not answered it yet. Input that comes meanwhile waits in `held`.
     pub is_reading: bool,
     pub held: BytesMut,
     /// The dispatched requests that consensus has not got yet.
-    pub asked: Vec<Asked>,
+    pub pending: Vec<PendingRequest>,
 }
 
 pub struct Link {
@@ -82,43 +116,63 @@ impl NodeNet {
         let links = me.peers().map(|peer| (peer.id, Link::new(&peer.address, &limits))).collect();
         NodeNet {
             me,
-            admission: Admission::new(limits.requests_max),
+            dispatchers: vec![Dispatcher::new(LoopId::FIRST, Arc::clone(&served), Arc::default(), limits.requests_max)],
             limits,
-            conversations: BTreeMap::new(),
+            clients: OrderedConnections::default(),
             generations: Vec::new(),
             links,
             inbound: BTreeMap::new(),
             credit: PeerCredit::default(),
             random,
-            touched: Vec::new(),
-            rounds: Vec::new(),
+
             http: HttpPort::new(Arc::clone(&served)),
             shared_polls: SharedPolls::new(LoopId::FIRST, Arc::clone(&served)),
             served,
         }
     }
 
-    /// The steps of two connections interleave freely in any case, as those of two loops do. So only the rounds are new.
+    /// The steps of two connections interleave freely in any case, as those of two loops do. So only the dispatchers are new.
     pub fn use_loops(&mut self, loops: u32) {
         if loops > 1 {
-            self.rounds = (0..loops as u8).map(|id| ReadRounds::new(LoopId(id))).collect();
-            self.http = HttpPort::new(Arc::clone(&self.served)).with_rounds();
+            let requests_max = self.limits.requests_max;
+            let further = (1..loops as u8)
+                .map(|id| Dispatcher::new(LoopId(id), Arc::clone(&self.served), Arc::default(), requests_max));
+            self.dispatchers.extend(further);
+            let share = BudgetShare::new(requests_max, loops as usize);
+            self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.join_group(share.clone()));
+            self.http.dispatcher.join_group(BudgetShare::new(REQUESTS_MAX, 1));
         }
     }
 
     pub fn free_slot(&mut self) -> u32 {
-        let free = (0..).find(|slot| !self.conversations.contains_key(slot)).expect("connections are few");
+        let free = (0..).find(|slot| !self.clients.by_slot.contains_key(slot)).expect("connections are few");
         if self.generations.len() <= free as usize {
             self.generations.push(0);
         }
         free
     }
 
-    /// The conversation of this connection, and the admission limits that all conversations of the node share.
-    pub fn conversation(&mut self, id: ConnectionId) -> Option<(&mut ClientConversation, &mut Admission)> {
-        let conversation =
-            self.conversations.get_mut(&id.slot).filter(|conversation| conversation.generation == id.generation)?;
-        Some((conversation, &mut self.admission))
+    pub fn loop_of(&self, id: ConnectionId) -> LoopId {
+        LoopId((id.slot as usize % self.dispatchers.len()) as u8)
+    }
+
+    /// The connection, and the dispatcher of its loop.
+    pub fn connection(&mut self, id: ConnectionId) -> Option<(&mut OrderedConnection, &mut Dispatcher)> {
+        let place = usize::from(self.loop_of(id).0);
+        Some((self.clients.get_mut(id)?, &mut self.dispatchers[place]))
+    }
+
+    /// Ends the batches of all loops, and returns their events. The loops also exchange their claims on the shared limit.
+    pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
+        // The first pass publishes all claims, and the second one reads them.
+        self.dispatchers.iter_mut().for_each(|dispatcher| dispatcher.set_memory(Memory::Free));
+        let mut outgoing = Vec::new();
+        for dispatcher in self.dispatchers.iter_mut().chain([&mut self.http.dispatcher]) {
+            dispatcher.set_memory(Memory::Free);
+            dispatcher.end_batch();
+            outgoing.extend(dispatcher.take_outgoing());
+        }
+        outgoing
     }
 }
 

@@ -77,8 +77,9 @@ impl World {
             result.expect("memory takes everything");
             out.push((wire, bytes));
         }
-        memory::on_held(id, "requests under way", net.admission.requests(), 2 * net.limits.requests_max)?;
-        let touched = std::mem::take(&mut net.touched);
+        let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
+        memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max)?;
+        let touched = std::mem::take(&mut net.clients.touched);
         for (wire, bytes) in out {
             for frame in frames_of(bytes) {
                 self.send_frame(wire, frame);
@@ -87,7 +88,7 @@ impl World {
         for connection in touched {
             self.advance(at, connection)?;
         }
-        self.run_sessions(at);
+        self.run_http_connections(at);
         Ok(())
     }
 

@@ -7,7 +7,7 @@
 //! connection.
 //!
 //! ```text
-//! Waiting --pause is over--> Resolving --addresses--> Connecting --connected, hello sent--> Greeting --welcome--> Up
+//! Waiting --pause is over--> Resolving --addresses--> Connecting --connected, hello sent--> Handshaking --welcome--> Up
 //! ```
 //!
 //! When a link is up, consensus gets `LinkUp`. After any failure, consensus gets `LinkDown`, and the link returns to
@@ -30,11 +30,8 @@ use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
 use raftkv_shared::events::ConnectionId;
 
-use crate::NetLimits;
-use crate::peers::addresses::PeerAddresses;
-use crate::peers::dial::Backoff;
-use crate::peers::link_queue::LinkQueue;
-use crate::peers::rivals::ProcessIdentity;
+use crate::peers::duplicates::ProcessIdentity;
+use crate::{Backoff, LinkQueue, NetLimits, PeerAddresses};
 
 /// The link on which this node sends to one peer.
 pub struct Link {
@@ -55,7 +52,7 @@ pub struct Link {
     /// The last connection began with TLS, and the link did not come up. With TLS optional, the next one is plain.
     has_tried_tls: bool,
     /// The last answer came from a node that has formed a cluster of its own. It must hear of this one after each start.
-    is_estranged: bool,
+    has_own_cluster: bool,
     /// Which of this node's subscriptions the present connection has reported.
     counts: CountCursor,
 }
@@ -64,7 +61,7 @@ enum LinkState {
     Waiting { until: Instant },
     Resolving,
     Connecting { connection: ConnectionId, rest: VecDeque<SocketAddr>, until: Instant },
-    Greeting { connection: ConnectionId, until: Instant },
+    Handshaking { connection: ConnectionId, until: Instant },
     Up(Up),
 }
 
@@ -102,7 +99,7 @@ impl Link {
             stalled_since: None,
             flaps: 0,
             has_tried_tls: false,
-            is_estranged: false,
+            has_own_cluster: false,
             counts: CountCursor::default(),
         }
     }
@@ -123,7 +120,7 @@ impl Link {
     }
 
     /// The peer has connected to this node, so it runs. A restarted follower would otherwise wait for the end of the pause.
-    pub fn on_greeted(&mut self, now: Instant) {
+    pub fn on_inbound_hello(&mut self, now: Instant) {
         if let LinkState::Waiting { until } = &mut self.state
             && self.flaps < LINK_FLAPS_MAX
         {
@@ -134,7 +131,7 @@ impl Link {
     fn connection(&self) -> Option<ConnectionId> {
         match self.state {
             LinkState::Waiting { .. } | LinkState::Resolving => None,
-            LinkState::Connecting { connection, .. } | LinkState::Greeting { connection, .. } => Some(connection),
+            LinkState::Connecting { connection, .. } | LinkState::Handshaking { connection, .. } => Some(connection),
             LinkState::Up(Up { connection, .. }) => Some(connection),
         }
     }
@@ -202,12 +199,12 @@ impl Link {
         self.is_up() && !self.queue.is_empty()
     }
 
-    /// The next time at which `Net::tend_links` must handle this link.
+    /// The next time at which `Peers::handle_due_links` must handle this link.
     pub fn deadline(&self, limits: &NetLimits) -> Option<Instant> {
         match self.state {
-            LinkState::Waiting { until } | LinkState::Connecting { until, .. } | LinkState::Greeting { until, .. } => {
-                Some(until)
-            }
+            LinkState::Waiting { until }
+            | LinkState::Connecting { until, .. }
+            | LinkState::Handshaking { until, .. } => Some(until),
             LinkState::Resolving => None,
             LinkState::Up(_) if !holds(Guard::StalledLinkClosed) => None,
             LinkState::Up(_) => self.stalled_since.map(|since| since + limits.link_write_deadline),
@@ -230,7 +227,7 @@ mod tests {
             (Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() }, now + LINK_STEADY_AFTER);
         for (flaps, expected) in [(0, now), (LINK_FLAPS_MAX, later)] {
             let mut link = Link { flaps, ..Link::new(peer.clone(), &limits, later) };
-            link.on_greeted(now);
+            link.on_inbound_hello(now);
             assert_eq!(link.deadline(&limits), Some(expected));
         }
     }

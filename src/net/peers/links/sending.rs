@@ -4,34 +4,41 @@
 //! message is dropped, because consensus allows for lost messages. This file opens no connection: see
 //! [`super::connecting`].
 
-use raftkv_api::access::Caller;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, Outcome, Reply, Request};
+use raftkv_base::NodeId;
 use raftkv_base::limits::{
     COUNTED_AT_ONCE_BYTES, LABELS_LEVEL, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
 };
-use raftkv_base::{NodeId, Term};
 use raftkv_raft::Message;
 use raftkv_redis::CountCursor;
-use raftkv_shared::events::{ConnectionId, FromNet, no_link_to_leader, reply_cost_bytes};
+use raftkv_shared::events::{ConnectionId, Deliver, FromNet, no_link_to_leader, reply_cost_bytes};
 use raftkv_wire::{PeerFrame, REACHED_PEERS_MAX};
 
 use super::LinkState;
-use crate::event_loop::Net;
-use crate::peers::link_queue::Urgency;
+use crate::Urgency;
+use crate::connections::ConnectionTable;
+use crate::peers::{ForwardedRequest, Peers};
 
-impl Net {
-    pub(crate) fn on_send(&mut self, message: Message) {
+impl Peers {
+    pub fn on_send(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, message: Message) {
         let (to, urgency) = (message.to, Urgency::of(&message));
         if !self.links.get(&to).is_some_and(|link| link.knows(&message)) {
             return;
         }
-        self.queue_for(to, urgency, &PeerFrame::Raft(message));
+        self.queue_for(table, consensus, to, urgency, &PeerFrame::Raft(message));
     }
 
     /// Forwards a client's request to the leader. If it can't be sent, the net thread refuses it here. Such a request
     /// was certainly not applied, since no other node has it.
-    pub(crate) fn on_forward(&mut self, to: NodeId, id: u64, term: Term, caller: Caller, request: Request) {
+    pub fn on_forward(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: NodeId,
+        forward: ForwardedRequest,
+    ) {
+        let ForwardedRequest { id, term, caller, request } = forward;
         let up = self.links.get(&to).filter(|link| link.is_up());
         let refusal = match up {
             None => Some(no_link_to_leader(to)),
@@ -59,16 +66,25 @@ impl Net {
         match refusal {
             Some((code, message)) => {
                 let reply = Reply::refused(code, message, None);
-                self.to_consensus.deliver(FromNet::Unsent { to, id, reply });
+                consensus.deliver(FromNet::Unsent { to, id, reply });
             }
-            None => self.queue_for(to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request }),
+            None => {
+                self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request })
+            }
         }
     }
 
     /// Sends the answer to a forwarded request. If the result of a read would fill more than half of the queue, the
     /// client gets `busy` instead. So reads can't overload the link, which heartbeats need. A transaction that has
     /// read much gets `outcome_unknown` in that case. The result of any other write is always sent.
-    pub(crate) fn on_forward_reply(&mut self, to: NodeId, id: u64, mut reply: Reply) {
+    pub fn on_forward_reply(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: NodeId,
+        id: u64,
+        mut reply: Reply,
+    ) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
         let refusal = match &reply.result {
             Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. } | Outcome::Changes { .. }) => {
@@ -89,11 +105,17 @@ impl Net {
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
             reply = Reply::refused(code, message, reply.leader);
         }
-        self.queue_for(to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
+        self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
     }
 
     /// Sends a note to the peer `to`, or to all peers. A note about a forwarded request shares its queue, and so keeps its place.
-    pub(crate) fn on_tell(&mut self, to: Option<NodeId>, note: PeerNote) {
+    pub fn on_tell(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: Option<NodeId>,
+        note: PeerNote,
+    ) {
         let urgency = match note {
             PeerNote::Incidents { .. } | PeerNote::Snapshot { .. } | PeerNote::SpaceAlarm { .. } => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } => Urgency::Data,
@@ -102,13 +124,13 @@ impl Net {
         let receivers =
             self.links.iter().filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(LABELS_LEVEL));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.queue_for(to, urgency, &frame);
+            self.queue_for(table, consensus, to, urgency, &frame);
         }
     }
 
     /// Tells the peers how many subscribers this node has, and notices the peers that have stopped doing so.
     #[inline(never)]
-    pub(crate) fn exchange_counts(&mut self) {
+    pub fn exchange_counts(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         let mut reports = Vec::new();
         self.served.redis.change_channels(|channels| {
             channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
@@ -123,37 +145,51 @@ impl Net {
             }
         });
         for (to, report) in reports {
-            self.queue_for(to, Urgency::Data, &PeerFrame::Subscribers(report));
+            self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Subscribers(report));
         }
     }
 
     /// Tells all peers where this node reaches the others. The caller does this whenever a link comes up.
-    pub(super) fn pass_on_addresses(&mut self) {
+    pub(super) fn pass_on_addresses(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         let reached = self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed.clone()));
         let frame = PeerFrame::Reached(reached.take(REACHED_PEERS_MAX).collect());
         let receivers = self.links.iter().filter(|(_, link)| link.up().is_some_and(|up| up.takes_addresses));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.queue_for(to, Urgency::Control, &frame);
+            self.queue_for(table, consensus, to, Urgency::Control, &frame);
         }
     }
 
     /// Queues `frame`, or drops it if the link is down. Consensus knows that from `FromNet::LinkDown`.
-    fn queue_for(&mut self, to: NodeId, urgency: Urgency, frame: &PeerFrame) {
+    fn queue_for(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        to: NodeId,
+        urgency: Urgency,
+        frame: &PeerFrame,
+    ) {
         let Some(link) = self.links.get_mut(&to) else { return };
         let Some(connection) = link.up().map(|up| up.connection) else { return };
         match link.queue.push(urgency, |out| raftkv_wire::encode_peer(frame, out)) {
-            Ok(()) => self.touch(connection),
+            Ok(()) => table.touch(connection),
             Err(_) => {
                 let why = format!("more than {} bytes wait to be sent to it", self.limits.link_queue_bytes_max);
-                self.lose_link(to, CloseReason::QueueFull, &why);
+                self.lose_link(table, consensus, to, CloseReason::QueueFull, &why);
             }
         }
     }
 
     /// Writes queued messages to the peer, as far as the budget of this turn allows. The next turn writes the rest.
-    pub(crate) fn finish_dialed(&mut self, id: ConnectionId, peer: NodeId) {
+    pub fn finish_dialed(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+        peer: NodeId,
+    ) {
+        let now = table.now();
         let Some(link) = self.links.get_mut(&peer).filter(|link| link.connection() == Some(id)) else { return };
-        let Some(connection) = self.connections.get_mut(id) else { return };
+        let Some(connection) = table.get_mut(id) else { return };
         if !connection.writable || matches!(link.state, LinkState::Connecting { .. }) {
             return;
         }
@@ -164,12 +200,12 @@ impl Net {
         }
         match result {
             Ok(()) if link.queue.is_empty() => {}
-            Ok(()) => self.touch(id),
+            Ok(()) => table.touch(id),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
                 connection.writable = false;
-                link.stalled_since.get_or_insert(self.now);
+                link.stalled_since.get_or_insert(now);
             }
-            Err(error) => self.lose_link(peer, CloseReason::Broken, &error.to_string()),
+            Err(error) => self.lose_link(table, consensus, peer, CloseReason::Broken, &error.to_string()),
         }
     }
 }

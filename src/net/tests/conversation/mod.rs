@@ -12,22 +12,22 @@ use raftkv_base::{Random, Revision};
 
 use super::{Store, node_id, put_done, value};
 use crate::limits::Memory;
-use crate::{Admission, Asked, Conversation, NetLimits, OtherSide};
+use crate::{Admission, Conversation, NetLimits, OtherSide, PendingRequest};
 
 struct Talk {
     conversation: Conversation,
     admission: Admission,
     /// The requests that have no answer yet.
-    asked: Vec<Asked>,
+    pending: Vec<PendingRequest>,
     closed: Option<CloseReason>,
 }
 
 fn talk_within(limits: NetLimits) -> Talk {
-    let admission = Admission::new(limits.requests_max);
+    let admission = Admission::new(limits.requests_max, Default::default());
     Talk {
         conversation: Conversation::new(node_id(1), Arc::new(limits), crate::resp_host(Default::default(), || 0), 0),
         admission,
-        asked: Vec::new(),
+        pending: Vec::new(),
         closed: None,
     }
 }
@@ -38,7 +38,7 @@ fn talk() -> Talk {
 
 impl Talk {
     fn advance(&mut self) {
-        match self.conversation.advance(&mut self.admission, &mut self.asked) {
+        match self.conversation.advance(&mut self.admission, &mut self.pending) {
             Ok(OtherSide::Client) => {}
             Ok(OtherSide::Peer(hello)) => panic!("{hello:?} from a client"),
             Err(reason) => self.closed = Some(reason),
@@ -59,7 +59,7 @@ impl Talk {
     /// The requests without an answer, each as `verb key`.
     fn asks(&self) -> Vec<String> {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let name = |asked: &Asked| match &asked.request {
+        let name = |pending: &PendingRequest| match &pending.request {
             Request::Write(Operation::Put { key, .. }) => format!("put {}", text(key)),
             Request::Write(Operation::Delete { key }) => format!("delete {}", text(key)),
             Request::Writes(operations) => format!("{} writes", operations.len()),
@@ -88,13 +88,13 @@ impl Talk {
             Request::Run(run) => format!("run of {}", run.len()),
             other => format!("{other:?}"),
         };
-        self.asked.iter().map(name).collect()
+        self.pending.iter().map(name).collect()
     }
 
     fn answer(&mut self, place: usize, reply: Reply) {
-        let asked = self.asked.remove(place);
-        self.admission.give_back(asked.admitted as usize);
-        self.conversation.on_reply(asked.sequence, reply, &self.admission);
+        let pending = self.pending.remove(place);
+        self.admission.give_back(pending.admitted as usize);
+        self.conversation.on_reply(pending.sequence, reply, &self.admission);
         self.advance();
     }
 
@@ -193,12 +193,12 @@ fn reads_by_any_node_and_reads_by_the_leader_wait_for_each_other() {
     assert_eq!(talk.asks(), ["put a"], "reads wait for earlier writes of their connection");
     talk.answer(0, put_done());
     assert_eq!(talk.asks(), ["get a", "list 1 after -"]);
-    assert!(talk.asked.iter().all(|asked| asked.if_not_leading == IfNotLeading::Read));
+    assert!(talk.pending.iter().all(|pending| pending.if_not_leading == IfNotLeading::Read));
     talk.answer(1, keys(&["a"], true));
     assert_eq!(talk.asks(), ["get a"]);
     talk.answer(0, value(&"1".into()));
     assert_eq!(talk.asks(), ["get b", "get c"]);
-    assert!(talk.asked.iter().all(|asked| asked.if_not_leading == IfNotLeading::Forward));
+    assert!(talk.pending.iter().all(|pending| pending.if_not_leading == IfNotLeading::Forward));
     talk.answer(0, value(&"2".into()));
     assert_eq!(talk.asks(), ["get c"]);
     talk.answer(0, value(&"3".into()));
@@ -223,7 +223,7 @@ fn answers_leave_in_the_order_of_the_requests_whatever_order_they_come_in() {
 fn what_is_quoted_reaches_the_store_as_bytes_and_comes_back_quoted() {
     let mut talk = talk();
     talk.says("PUT \"a b\" \"\\x00\\n\"\r\n");
-    let Request::Write(Operation::Put { key, value: stored }) = talk.asked[0].request.clone() else { panic!() };
+    let Request::Write(Operation::Put { key, value: stored }) = talk.pending[0].request.clone() else { panic!() };
     assert_eq!((&key[..], &stored[..]), (&b"a b"[..], &b"\x00\n"[..]));
     talk.answer(0, put_done());
     talk.says("GET \"a b\"\n");
@@ -245,7 +245,7 @@ fn frames_are_answered_in_order_under_their_own_ids() {
     }
     assert_eq!(talk.asks(), ["get k7", "get k3", "get k9"]);
     for place in [2, 0, 0] {
-        let Request::Get { key, .. } = &talk.asked[place].request else { panic!() };
+        let Request::Get { key, .. } = &talk.pending[place].request else { panic!() };
         let reply = value(&key.clone());
         talk.answer(place, reply);
     }
@@ -448,8 +448,8 @@ fn large_answers_slow_down_the_reads_that_ask_for_them() {
     }
     let large = Bytes::from(vec![b'x'; 100_000]);
     let mut answered = 0;
-    while !talk.asked.is_empty() {
-        assert!(talk.asked.len() * large.len() <= bound + large.len(), "{} reads in flight", talk.asked.len());
+    while !talk.pending.is_empty() {
+        assert!(talk.pending.len() * large.len() <= bound + large.len(), "{} reads in flight", talk.pending.len());
         talk.answer(0, value(&large));
         answered += 1;
         talk.hears();
@@ -458,7 +458,7 @@ fn large_answers_slow_down_the_reads_that_ask_for_them() {
     for _ in 0..500 {
         talk.says("GET a\n");
     }
-    while talk.asked.len() < 400 {
+    while talk.pending.len() < 400 {
         talk.answer(0, value(&"small".into()));
         talk.hears();
     }
@@ -501,7 +501,7 @@ fn an_idle_connection_keeps_no_room_for_as_many_requests_as_it_once_had() {
         "the room is counted: {}",
         talk.conversation.buffered_bytes()
     );
-    while !talk.asked.is_empty() {
+    while !talk.pending.is_empty() {
         talk.answer(0, put_done());
     }
     talk.hears();
@@ -532,9 +532,9 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
         let (mut one_by_one, mut store, mut expected) = (talk_within(limits.clone()), Store::default(), String::new());
         for line in &script {
             one_by_one.says(line);
-            while !one_by_one.asked.is_empty() || one_by_one.conversation.has_output() {
-                if !one_by_one.asked.is_empty() {
-                    let reply = store.answer(one_by_one.asked[0].request.clone());
+            while !one_by_one.pending.is_empty() || one_by_one.conversation.has_output() {
+                if !one_by_one.pending.is_empty() {
+                    let reply = store.answer(one_by_one.pending[0].request.clone());
                     one_by_one.answer(0, reply);
                 }
                 expected += &one_by_one.hears();
@@ -547,8 +547,8 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
         // order.
         let mut replies: Vec<(u64, Reply)> = Vec::new();
         loop {
-            for asked in piped.asked.drain(..) {
-                replies.push((asked.sequence, store.answer(asked.request)));
+            for pending in piped.pending.drain(..) {
+                replies.push((pending.sequence, store.answer(pending.request)));
             }
             match random.below(3) {
                 0 if !input.is_empty() && piped.conversation.wants_input() => {
@@ -564,7 +564,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
                 }
                 _ => heard += &piped.hears(),
             }
-            let quiet = !piped.conversation.has_output() && piped.asked.is_empty() && replies.is_empty();
+            let quiet = !piped.conversation.has_output() && piped.pending.is_empty() && replies.is_empty();
             if input.is_empty() && quiet && !piped.conversation.requests().has_work(&piped.admission) {
                 break;
             }
@@ -578,9 +578,9 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
 fn a_connection_has_a_bounded_number_of_copying_commands_in_flight() {
     let mut talk = talk();
     talk.says("*3\r\n$6\r\nAPPEND\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(100));
-    assert_eq!(talk.asked.len(), 43, "the largest copies take 64 MiB");
+    assert_eq!(talk.pending.len(), 43, "the largest copies take 64 MiB");
     talk.answer(0, Reply::refused(raftkv_api::ErrorCode::Busy, "try again", None));
-    assert_eq!((talk.asked.len(), talk.asked[42].sequence), (43, 43));
+    assert_eq!((talk.pending.len(), talk.pending[42].sequence), (43, 43));
 }
 
 #[test]
@@ -597,7 +597,7 @@ fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_cause
         talk.answer(0, value(&"v".into()));
         assert_eq!(talk.conversation.finished(), None, "an answer is unwritten");
         assert_eq!(talk.hears(), "$1\r\nv\r\n");
-        assert_eq!((talk.conversation.finished(), talk.asked.len()), (Some(CloseReason::Stopping), 0));
+        assert_eq!((talk.conversation.finished(), talk.pending.len()), (Some(CloseReason::Stopping), 0));
         assert_eq!(talk.admission.requests(), talk.conversation.undispatched());
     }
 }

@@ -78,7 +78,7 @@ fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
     talk.conversation.on_level(RUNS_LEVEL);
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
-    assert_eq!(talk.asked[0].requests, 129, "the metrics count each write");
+    assert_eq!(talk.pending[0].requests, 129, "the metrics count each write");
     talk.answer(0, puts_done(129));
     assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use raftkv_net::{Letter, LoopRole, Mailbox, Me, Net, NetConfig, Outbox, SessionSettings};
+use raftkv_net::{LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig, Outbox};
 use raftkv_shared::events::{KnownMembers, LoopId, ToNet};
 use raftkv_threads::{InboxSender, Spin};
 
@@ -34,7 +34,7 @@ impl PortLoops {
     /// The mailboxes of the node's own port.
     pub fn own_mailboxes(&self) -> Mailboxes {
         let first_with_clients = self.nets.iter().position(Net::serves_clients).expect("some loop serves clients");
-        Mailboxes { own: self.mailboxes.clone(), first_with_clients, sessions: OnceLock::new() }
+        Mailboxes { own: self.mailboxes.clone(), first_with_clients, http: OnceLock::new() }
     }
 
     /// The names of the threads begin with `name`. Without one of its loops, the node must end.
@@ -62,25 +62,25 @@ pub struct Mailboxes {
     pub own: Vec<Mailbox>,
     /// From this place on, the loops of `own` serve clients.
     first_with_clients: usize,
-    pub sessions: OnceLock<Vec<Mailbox>>,
+    pub http: OnceLock<Vec<Mailbox>>,
 }
 
 impl Outbox for Mailboxes {
     fn send_all(&self, events: &mut Vec<ToNet>) {
-        match (&self.own[..], self.sessions.get()) {
+        match (&self.own[..], self.http.get()) {
             ([only], None) => only.send_all(events),
-            (_, sessions) => self.sort_and_send(events, sessions.map_or(&[], Vec::as_slice)),
+            (_, http) => self.sort_and_send(events, http.map_or(&[], Vec::as_slice)),
         }
     }
 }
 
 impl Mailboxes {
-    fn sort_and_send(&self, events: &mut Vec<ToNet>, sessions: &[Mailbox]) {
-        // For each port, one bit for each loop that has got a letter.
-        let (ports, mut written) = ([&self.own[..], sessions], [0_u128; 2]);
+    fn sort_and_send(&self, events: &mut Vec<ToNet>, http: &[Mailbox]) {
+        // For each port, one bit for each loop that has got a message.
+        let (ports, mut written) = ([&self.own[..], http], [0_u128; 2]);
         let mut put = |LoopId(id): LoopId, event| {
             let (port, place) = (id / LoopId::FIRST_OF_HTTP.0, id % LoopId::FIRST_OF_HTTP.0);
-            ports[usize::from(port)][usize::from(place)].put(Letter::Event(event));
+            ports[usize::from(port)][usize::from(place)].put(LoopMessage::Event(event));
             written[usize::from(port)] |= 1 << place;
         };
         for event in events.drain(..) {
@@ -93,7 +93,7 @@ impl Mailboxes {
                 }
                 ToNet::Dismiss(dismissal) => {
                     for mailbox in ports.into_iter().flatten() {
-                        mailbox.send(Letter::Event(ToNet::Dismiss(*dismissal)));
+                        mailbox.send(LoopMessage::Event(ToNet::Dismiss(*dismissal)));
                     }
                 }
                 _ => put(LoopId::FIRST, event),
@@ -109,8 +109,8 @@ impl Mailboxes {
     }
 
     pub fn stop_all(&self) {
-        for mailbox in self.sessions.get().into_iter().flatten().chain(&self.own) {
-            mailbox.send(Letter::Event(ToNet::Stop));
+        for mailbox in self.http.get().into_iter().flatten().chain(&self.own) {
+            mailbox.send(LoopMessage::Event(ToNet::Stop));
         }
     }
 }
@@ -118,8 +118,8 @@ impl Mailboxes {
 impl Node {
     /// Starts the loops of the HTTP port. Call this once at most.
     #[doc(hidden)]
-    pub fn serve_sessions(&mut self, settings: SessionSettings) -> Result<(), NodeError> {
-        let SessionSettings { listener, limits, counters, open } = settings;
+    pub fn serve_multiplexed(&mut self, settings: MultiplexedSettings) -> Result<(), NodeError> {
+        let MultiplexedSettings { listener, limits, counters, open } = settings;
         let failed = |source| super::io("the HTTP thread can't be started", source);
         let config = NetConfig {
             me: Me { known: KnownMembers::default(), ..self.me.clone() },
@@ -142,9 +142,9 @@ impl Node {
             }
         });
         let (shared, to_consensus) = ((self.access.roster.clone(), counters), ToConsensus::boxed(&self.core.inbox));
-        let first = Net::for_sessions(config, open, shared, to_consensus, after_drain).map_err(failed)?;
+        let first = Net::multiplexed(config, open, shared, to_consensus, after_drain).map_err(failed)?;
         let loops = PortLoops::new(first, self.net_threads, &self.core.inbox).map_err(failed)?;
-        assert!(self.mailboxes.sessions.set(loops.mailboxes.clone()).is_ok(), "a node has one port of sessions");
+        assert!(self.mailboxes.http.set(loops.mailboxes.clone()).is_ok(), "a node has one HTTP port");
         self.loops.extend(loops.spawn("http", &self.core.ender).map_err(failed)?);
         Ok(())
     }

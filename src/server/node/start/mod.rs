@@ -30,7 +30,7 @@ use raftkv_api::MemberChange;
 use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, is_same_address};
 use raftkv_disk::{Damage, DataDir, OpenError, ReadSoFar, Wanted, may_write_again, random_u128};
 use raftkv_metrics::NetCounters;
-use raftkv_net::{Letter, LocalAccess, Me, Net, NetConfig, NodeTls};
+use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
 use raftkv_replica::PEERS_AWAITED;
 use raftkv_shared::events::{Deliver, FromNet, KnownMembers, PeerCredit};
 use raftkv_shared::reads::Served;
@@ -114,8 +114,8 @@ impl Deliver for ToConsensus {
 
 impl Stopper {
     pub fn stop(&self) {
-        match self.mailboxes.sessions.get() {
-            Some(sessions) => sessions.iter().for_each(|mailbox| _ = mailbox.send(Letter::Drain)),
+        match self.mailboxes.http.get() {
+            Some(http) => http.iter().for_each(|mailbox| _ = mailbox.send(LoopMessage::Drain)),
             None => _ = self.entrance.send(ConsensusEvent::Stop),
         }
     }

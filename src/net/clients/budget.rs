@@ -1,0 +1,33 @@
+//! The bound on the work for clients in one step of a turn. Pure.
+
+use raftkv_base::limits::TURN_HANDSHAKES_MAX;
+
+/// Reading, writing and the pages of watchers each get the whole of [`crate::NetLimits::turn_client_bytes_max`].
+#[derive(Debug)]
+pub struct TurnBudget {
+    spent_bytes: usize,
+    bytes_max: usize,
+}
+
+impl TurnBudget {
+    pub fn new(bytes_max: usize) -> TurnBudget {
+        TurnBudget { spent_bytes: 0, bytes_max }
+    }
+
+    pub fn renew(&mut self) {
+        self.spent_bytes = 0;
+    }
+
+    pub fn spend(&mut self, bytes: usize) {
+        self.spent_bytes += bytes;
+    }
+
+    /// One step of a TLS handshake, which may compute signatures.
+    pub fn spend_handshake(&mut self) {
+        self.spend(self.bytes_max / TURN_HANDSHAKES_MAX);
+    }
+
+    pub fn is_spent(&self) -> bool {
+        self.spent_bytes >= self.bytes_max
+    }
+}

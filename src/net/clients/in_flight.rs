@@ -1,0 +1,195 @@
+//! Notices the slow requests of a loop's clients, and builds the timelines of traced ones. Each loop has its own.
+//!
+//! A request or a run is *in flight* between its delivery to consensus and its answer. It takes a place in a table, and uses the
+//! clock readings of the stages. Reads by lease are never in flight, and cost nothing here.
+//!
+//! An answer may also wait for a client that reads slowly. A connection remembers a read for this case, until the socket
+//! has taken the answer.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_api::access::Caller;
+use raftkv_api::{Reply, Request, Span, SpanKind, TRACE_TIMELINES_MAX, Timeline};
+use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
+use raftkv_base::{Moment, NodeId};
+use raftkv_metrics::Stages;
+use raftkv_metrics::slow::{RequestSummary, Sighting};
+use raftkv_shared::events::{FlightId, LoopId, Origin, reply_cost_bytes};
+
+use crate::connections::connection::{ConnectionRole, OpenConnection};
+
+/// Most requests in the table of one loop. The loop does not track further ones.
+const REQUESTS_MAX: usize = 8192;
+
+#[derive(Debug, Default)]
+pub struct InFlightRequests {
+    /// `None`: the node does not measure.
+    stages: Option<Arc<Stages>>,
+    /// The places of two loops differ, because consensus files a timeline under its place.
+    first_place: u32,
+    table: Vec<InFlightRequest>,
+    free: Vec<u32>,
+    /// The requests whose answers have arrived in this turn.
+    answered: Vec<u32>,
+}
+
+#[derive(Debug)]
+struct InFlightRequest {
+    sighting: Sighting,
+    /// Otherwise the request waits on purpose, and is here only for its trace.
+    may_be_slow: bool,
+}
+
+/// A request on its way to consensus.
+pub struct Handoff<'a> {
+    pub request: &'a Request,
+    pub origin: &'a Origin,
+    pub client: SocketAddr,
+    /// The start of this turn.
+    pub began: Moment,
+    pub handed_on: Moment,
+    pub is_traced: bool,
+}
+
+/// A read whose answer the socket has not taken yet.
+#[derive(Debug)]
+pub struct UnreadAnswer {
+    summary: RequestSummary,
+    caller: Caller,
+    /// When the socket was full, and the bytes that it must still take of the output of that moment.
+    blocked: Option<(Moment, usize)>,
+}
+
+impl UnreadAnswer {
+    pub fn of(request: &Request, caller: Caller) -> Option<UnreadAnswer> {
+        RequestSummary::of(request).map(|summary| UnreadAnswer { summary, caller, blocked: None })
+    }
+}
+
+/// Whether one such answer may fill a socket.
+pub fn is_large(reply: &Reply) -> bool {
+    reply_cost_bytes(reply) >= COUNTED_AT_ONCE_BYTES
+}
+
+impl InFlightRequests {
+    pub fn new(owner: LoopId, stages: Option<Arc<Stages>>) -> InFlightRequests {
+        InFlightRequests {
+            stages,
+            first_place: u32::from(owner.0) * REQUESTS_MAX as u32,
+            ..InFlightRequests::default()
+        }
+    }
+
+    #[inline]
+    pub fn add(&mut self, handoff: &Handoff<'_>) -> FlightId {
+        let &Handoff { request, origin, client, began, handed_on, is_traced } = handoff;
+        let summary = RequestSummary::of(request);
+        if self.stages.is_none() || (summary.is_none() && !is_traced) {
+            return FlightId::NONE;
+        }
+        let arrived = Sighting::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
+        let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
+        let entry =
+            InFlightRequest { sighting: Sighting { handed_on, requests, ..arrived }, may_be_slow: summary.is_some() };
+        if let Some(place) = self.free.pop() {
+            self.table[place as usize % REQUESTS_MAX] = entry;
+            return FlightId::new(place, is_traced);
+        }
+        if self.table.len() == REQUESTS_MAX {
+            return FlightId::NONE;
+        }
+        self.table.push(entry);
+        FlightId::new(self.first_place + self.table.len() as u32 - 1, is_traced)
+    }
+
+    /// The answer has arrived. Returns the read, if its answer is large.
+    #[inline]
+    pub fn on_reply(&mut self, id: FlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
+        let place = id.place()?;
+        let InFlightRequest { sighting, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
+        sighting.ready = ready.max(sighting.handed_on);
+        sighting.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
+        self.answered.push(place);
+        if sighting.summary.is_write || !*may_be_slow || !is_large(reply) {
+            return None;
+        }
+        Some(UnreadAnswer { summary: sighting.summary, caller: sighting.caller, blocked: None })
+    }
+
+    /// `written`: the loop's last reading of the clock.
+    #[inline]
+    pub fn end_turn(&mut self, written: Moment) {
+        while let Some(place) = self.answered.pop() {
+            let InFlightRequest { sighting, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
+            sighting.ended = written.max(sighting.ready);
+            if *may_be_slow && let Some(stages) = &self.stages {
+                stages.recorder.on_ended(sighting);
+            }
+            self.free.push(place);
+        }
+    }
+
+    // ---- clients that read slowly --------------------------------------------------------------------------
+
+    /// The socket of a connection with an unread answer has taken `written` bytes.
+    #[cold]
+    pub fn follow_output(&self, connection: &mut OpenConnection, written: usize) {
+        let left = match &mut connection.role {
+            ConnectionRole::Ordered(client) => client.conversation.requests().output().len(),
+            ConnectionRole::Multiplexed(client) => client.output.len(),
+            _ => 0,
+        };
+        let (Some(stages), Some(unread)) = (&self.stages, &mut connection.unread) else { return };
+        match &mut unread.blocked {
+            Some((_, bytes)) if *bytes > written && left > 0 => *bytes -= written,
+            None if left > 0 => unread.blocked = (!connection.writable).then(|| (stages.now(), left)),
+            _ => self.end_unread(connection),
+        }
+    }
+
+    /// The socket has taken the answer, or the connection has closed.
+    pub fn end_unread(&self, connection: &mut OpenConnection) {
+        if let Some(UnreadAnswer { summary, caller, blocked: Some((since, _)) }) = connection.unread.take()
+            && let Some(stages) = &self.stages
+        {
+            let blocked = Sighting::new(summary, connection.remote, caller, since);
+            stages.recorder.on_ended(&Sighting { ended: stages.now(), is_unread: true, ..blocked });
+        }
+    }
+
+    // ---- traces --------------------------------------------------------------------------------------------
+
+    /// The timeline of a traced request whose answer has just arrived. `node`: this node.
+    #[cold]
+    pub fn timeline(&self, id: FlightId, node: NodeId) -> Option<Timeline> {
+        let (stages, place) = (self.stages.as_ref()?, id.place()?);
+        let Sighting { began, handed_on, ready, .. } = self.table[place as usize % REQUESTS_MAX].sighting;
+        let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
+        let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(place).unwrap_or_default());
+        timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
+        if timeline.spans.is_empty() {
+            timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));
+        }
+        timeline.spans.insert(0, span(SpanKind::Decode, began, handed_on));
+        timeline.spans.push(span(SpanKind::ApplyToReply, ready, now));
+        timeline.took = now.since(began);
+        Some(timeline)
+    }
+}
+
+/// The timeline of a read that the loop of `node` has answered itself.
+pub fn lease_timeline(node: NodeId, took: Duration) -> Timeline {
+    let mut timeline = Timeline::default();
+    timeline.took = took;
+    timeline.spans.push(Span::new(node, SpanKind::ReadByLease, None, Duration::ZERO, took));
+    timeline
+}
+
+/// A long listing keeps the timelines of its first pages.
+pub fn add_timeline(trace: &mut Vec<Timeline>, timeline: Timeline) {
+    if trace.len() < TRACE_TIMELINES_MAX {
+        trace.push(timeline);
+    }
+}

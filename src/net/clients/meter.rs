@@ -1,0 +1,137 @@
+//! Measures the requests between the dispatcher and consensus: their stages, the slow ones and the traced ones.
+//!
+//! Latencies and traces are no part of the state. So the meter answers the requests for them itself, even if consensus hangs.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use raftkv_api::{Outcome, Reply, Request, TraceCommand};
+use raftkv_base::{Moment, NodeId};
+use raftkv_metrics::NetMeter;
+use raftkv_shared::events::{LoopId, Origin};
+use raftkv_shared::reads::Served;
+
+use crate::clients::in_flight::{Handoff, InFlightRequests, add_timeline};
+use crate::connections::ConnectionTable;
+use crate::connections::connection::OpenConnection;
+use crate::port::PortHandles;
+use crate::{Dispatcher, SharedRoster};
+
+pub struct RequestMeter {
+    node: NodeId,
+    roster: SharedRoster,
+    served: Arc<Served>,
+    stages: NetMeter,
+    in_flight: InFlightRequests,
+}
+
+impl RequestMeter {
+    pub fn new(loop_id: LoopId, port: &PortHandles) -> RequestMeter {
+        RequestMeter {
+            node: port.node,
+            roster: port.roster.clone(),
+            served: Arc::clone(&port.served),
+            stages: NetMeter::new(port.stages.clone()),
+            in_flight: InFlightRequests::new(loop_id, port.stages.clone()),
+        }
+    }
+
+    #[inline]
+    pub fn begin_turn(&mut self) {
+        self.stages.begin_turn();
+    }
+
+    /// The next requests share one reading of the clock.
+    #[inline]
+    pub fn begin_batch(&mut self) {
+        self.stages.begin_connection();
+    }
+
+    /// `None`: the request is for consensus.
+    #[inline]
+    pub fn try_answer(
+        &mut self,
+        origin: &Origin,
+        request: &Request,
+        connection: Option<&mut OpenConnection>,
+    ) -> Option<Reply> {
+        let is_own = matches!(request, Request::Latency | Request::Trace(_)) && origin.address.connection().is_some();
+        if !is_own || !self.served.allows(origin.requester.caller, request) {
+            return None;
+        }
+        let Request::Trace(command) = request else {
+            return Some(self.stages.answer(self.node, &self.roster.get().known.members));
+        };
+        let next = (*command == TraceCommand::Begin).then(Vec::new);
+        let timelines =
+            connection.and_then(OpenConnection::ordered).and_then(|client| std::mem::replace(&mut client.trace, next));
+        Some(Reply { result: Ok(Outcome::Trace(timelines.unwrap_or_default())), leader: None })
+    }
+
+    /// A request leaves for consensus in the turn that began at `now`. Returns the time, or zero in a node that does not measure.
+    #[inline]
+    pub fn on_request(
+        &mut self,
+        origin: &mut Origin,
+        request: &Request,
+        connection: Option<&mut OpenConnection>,
+        now: Instant,
+    ) -> Moment {
+        let handed_on = self.stages.hand_on(now, origin.requests);
+        if let Some(connection) = connection {
+            let is_traced = connection.ordered().is_some_and(|client| client.trace.is_some());
+            let began = self.stages.began();
+            origin.flight = self.in_flight.add(&Handoff {
+                request,
+                origin,
+                client: connection.remote,
+                began,
+                handed_on,
+                is_traced,
+            });
+        }
+        handed_on
+    }
+
+    #[inline]
+    pub fn on_reply(
+        &mut self,
+        table: &mut ConnectionTable,
+        dispatcher: &Dispatcher,
+        origin: &Origin,
+        reply: &Reply,
+        ready: Moment,
+    ) {
+        if let Some(unread) = self.in_flight.on_reply(origin.flight, reply, ready)
+            && let Some(connection) = dispatcher.client_of(origin.address).and_then(|id| table.get_mut(id))
+        {
+            connection.unread.get_or_insert(unread);
+        }
+        if origin.flight.is_traced()
+            && let Some(timeline) = self.in_flight.timeline(origin.flight, self.node)
+            && let Some(trace) = origin.address.connection().and_then(|id| table.get_mut(id)?.ordered()?.trace.as_mut())
+        {
+            add_timeline(trace, timeline);
+        }
+    }
+
+    #[inline]
+    pub fn on_written(&mut self, connection: &mut OpenConnection, bytes: usize) {
+        if connection.unread.is_some() {
+            self.in_flight.follow_output(connection, bytes);
+        }
+        if !connection.has_output() {
+            self.stages.on_written(&mut connection.unwritten);
+        }
+    }
+
+    pub fn on_close(&self, connection: &mut OpenConnection) {
+        self.in_flight.end_unread(connection);
+    }
+
+    #[inline]
+    pub fn end_turn(&mut self) {
+        self.stages.end_turn();
+        self.in_flight.end_turn(self.stages.looked());
+    }
+}

@@ -1,0 +1,181 @@
+//! The socket of a connection, and its options.
+//!
+//! A write to a closed socket returns an error and causes no signal: Rust's runtime ignores SIGPIPE, and raftkv does
+//! not change that.
+
+use std::io::{self, IoSlice, Read, Write};
+use std::net::{Shutdown, SocketAddr};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::time::Duration;
+
+use mio::net::TcpStream;
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+use rustix::net::RecvFlags;
+use socket2::{SockRef, TcpKeepalive};
+
+/// If the other side vanishes without closing the connection, the kernel ends the connection after two minutes. After
+/// one minute of silence, it sends a probe every 15 seconds. It gives up after four probes without an answer. With the
+/// system's default times, a vanished client would keep its connection for more than two hours.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
+/// The kernel sends no probes while sent data is not acknowledged. It repeats the data instead, by default for a
+/// quarter of an hour. With this option, it ends the connection after this time without an acknowledgement. Only Linux
+/// has the option.
+#[cfg(target_os = "linux")]
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
+/// Most unsent bytes in the kernel's buffer for one peer. A heartbeat can't overtake data in that buffer.
+const PEER_UNSENT_BYTES: u32 = 128 * 1024;
+/// The same for a connection with several streams. By default, a small answer would wait behind up to 4 MiB of a large one.
+#[cfg(target_os = "linux")]
+const MULTIPLEXED_UNSENT_BYTES: u32 = 256 * 1024;
+
+#[derive(Debug)]
+pub struct Socket(TcpStream);
+
+impl Socket {
+    /// Sets the options of an accepted connection.
+    pub fn accepted(stream: TcpStream) -> io::Result<Socket> {
+        // Delayed acknowledgements, or CUBIC in place of BBR, gain at most 5 % of the write rate on links between nodes.
+        stream.set_nodelay(true)?;
+        let socket = SockRef::from(&stream);
+        socket.set_tcp_keepalive(&KEEPALIVE)?;
+        #[cfg(target_os = "linux")]
+        socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+        Ok(Socket(stream))
+    }
+
+    /// Keeps the kernel's queue short, so that the protocol decides which stream sends next. A failure costs only latency.
+    pub fn prepare_multiplexing(&self) {
+        #[cfg(target_os = "linux")]
+        let _ = SockRef::from(&self.0).set_tcp_notsent_lowat(MULTIPLEXED_UNSENT_BYTES);
+    }
+
+    /// Begins to connect to a peer. The socket becomes writable when the attempt has ended. [`Socket::connected`]
+    /// then returns the result.
+    pub fn connect(address: SocketAddr) -> io::Result<Socket> {
+        Ok(Socket(TcpStream::connect(address)?))
+    }
+
+    /// Whether the attempt to connect has succeeded. Returns `Ok(false)` while it continues.
+    ///
+    /// The connection breaks when the peer does not acknowledge data within `silence`. Without that limit, TCP could
+    /// wait a minute before it repeats data after a partition, although a new connection would work at once.
+    pub fn connected(&self, silence: Duration) -> io::Result<bool> {
+        let Socket(stream) = self;
+        if let Some(error) = stream.take_error()? {
+            return Err(error);
+        }
+        match stream.peer_addr() {
+            Ok(peer) if stream.local_addr()? == peer => {
+                // If no process listens on a loopback port, TCP can connect a socket to itself. That connection would
+                // occupy the port, and the node that belongs there could not start.
+                let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
+                Err(io::Error::new(io::ErrorKind::ConnectionRefused, "no process listens there"))
+            }
+            Ok(_) => {
+                stream.set_nodelay(true)?;
+                let socket = SockRef::from(stream);
+                socket.set_tcp_keepalive(&KEEPALIVE)?;
+                #[cfg(target_os = "linux")]
+                {
+                    socket.set_tcp_user_timeout(Some(silence))?;
+                    socket.set_tcp_notsent_lowat(PEER_UNSENT_BYTES)?;
+                }
+                Ok(true)
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
+        registry.register(&mut SourceFd(&self.as_fd().as_raw_fd()), token, Interest::READABLE | Interest::WRITABLE)
+    }
+
+    pub fn deregister(&self, registry: &Registry) -> io::Result<()> {
+        registry.deregister(&mut SourceFd(&self.as_fd().as_raw_fd()))
+    }
+
+    /// The next byte, which stays in the socket. 0 at the end of the input.
+    pub fn peek(&self) -> io::Result<u8> {
+        let mut byte = [0];
+        rustix::net::recv(self, &mut byte, RecvFlags::PEEK)?;
+        Ok(byte[0])
+    }
+
+    pub fn end_output(&self) -> io::Result<()> {
+        SockRef::from(self).shutdown(Shutdown::Write)
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl Read for Socket {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        (&*SockRef::from(&*self)).read(into)
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    /// `send` is faster than `writev`, which passes through the kernel's layer for files.
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match slices {
+            [only] => self.0.write(only),
+            _ => self.0.write_vectored(slices),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(all(test, any(target_os = "linux", target_os = "macos")))]
+mod tests {
+    use std::net::TcpListener;
+
+    use mio::{Events, Poll};
+
+    use super::*;
+
+    /// How long the kernel waits for a silent side, according to the options of the socket.
+    fn patience(socket: &Socket) -> Duration {
+        let Socket(stream) = socket;
+        let socket = SockRef::from(stream);
+        assert!(socket.keepalive().unwrap(), "no probes are sent");
+        let probes = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
+        socket.tcp_keepalive_time().unwrap() + probes
+    }
+
+    #[test]
+    fn a_side_that_vanished_is_noticed_within_two_minutes_by_both_kinds_of_connections() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let dialed = Socket::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(8));
+        dialed.register(poll.registry(), Token(0)).unwrap();
+        let silence = Duration::from_secs(3);
+        while !dialed.connected(silence).unwrap() {
+            poll.poll(&mut events, None).unwrap();
+        }
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_nonblocking(true).unwrap();
+        let accepted = Socket::accepted(TcpStream::from_std(stream)).unwrap();
+        let two_minutes = Duration::from_secs(120);
+        assert!(patience(&accepted) <= two_minutes && patience(&dialed) <= two_minutes);
+        #[cfg(target_os = "linux")]
+        for (socket, longest) in [(&accepted, two_minutes), (&dialed, silence)] {
+            let Socket(stream) = socket;
+            let unacknowledged = SockRef::from(stream).tcp_user_timeout().unwrap();
+            assert!(unacknowledged.is_some_and(|time| time <= longest), "{unacknowledged:?}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Takes the requests off the input, and gives each a place in the queue. Pure.
+//!
+//! The form of a request decides who parses it: `Protocol::simple` borrows the words of a simple request, and `Protocol::next`
+//! reads all others. Each small write then joins a run, once the cluster knows runs. Every other request gets its own slot.
+
+use bytes::{Buf, Bytes};
+use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
+use raftkv_wire::Hello;
+use raftkv_wire::protocol::{Length, Next};
+
+use crate::{Admission, Conversation};
+
+impl Conversation {
+    /// Returns the hello if the other side is a peer.
+    pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
+        while self.ending.is_none() && self.may_decode() {
+            self.take_simple_requests(admission);
+            if !self.requests.has_room_for_request() {
+                break;
+            }
+            match self.protocol.next(&mut self.input, self.input_ended) {
+                Next::Incomplete => {
+                    if self.input_ended {
+                        self.end(CloseReason::Finished);
+                    }
+                    break;
+                }
+                Next::Request { request, if_not_leading, length } => {
+                    self.units += 1;
+                    self.take_request(request, if_not_leading, length, admission);
+                }
+                Next::Answer(answer) => {
+                    self.units += 1;
+                    self.push_written(answer);
+                }
+                Next::Speak(protocol) => {
+                    (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol);
+                    self.protocol.on_standing(self.requests.user.standing());
+                    if !self.admits_redis && self.closes_at_stop() {
+                        self.refuse_as_removed();
+                    }
+                }
+                Next::Hello(hello) => return Ok(Some(hello)),
+                Next::Last { answer, reason } => {
+                    self.push_written(answer);
+                    self.end(reason);
+                }
+                Next::Close(reason) => return Err(reason),
+            }
+        }
+        Ok(None)
+    }
+
+    #[inline]
+    fn take_request(
+        &mut self,
+        request: Request,
+        if_not_leading: IfNotLeading,
+        length: Length,
+        admission: &mut Admission,
+    ) {
+        match self
+            .requests
+            .user
+            .enter_home(request)
+            .map(|request| self.join_if_small(request, if_not_leading, admission))
+        {
+            Ok(Ok(())) => {}
+            Ok(Err(request)) => self.requests.push_request(request, if_not_leading, length, admission),
+            Err(refusal) => self.requests.push_refusal(refusal, length),
+        }
+    }
+
+    fn take_simple_requests(&mut self, admission: &mut Admission) {
+        if self.requests.user.home().is_none() {
+            self.take_simple_with(admission, |action, _| Ok(action));
+            return;
+        }
+        let home = self.requests.user.home().clone();
+        self.take_simple_with(admission, |action, whole_key| home.enter_simple(action, whole_key));
+    }
+
+    /// `enter` moves a request into the user's home, with the help of a buffer for its key.
+    #[inline(always)]
+    fn take_simple_with(
+        &mut self,
+        admission: &mut Admission,
+        enter: impl for<'a> Fn(SimpleAction<'a>, &'a mut Vec<u8>) -> Result<SimpleAction<'a>, Error>,
+    ) {
+        let mut rest = &self.input[..];
+        while self.requests.has_room_for_request()
+            && let Some(SimpleRequest { action, if_not_leading, id, input_bytes }) = self.protocol.simple(rest)
+        {
+            rest = &rest[input_bytes..];
+            self.protocol.open_simple(id);
+            self.units += 1;
+            match enter(action, &mut self.whole_key) {
+                Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_room() => {
+                    self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
+                }
+                Err(refusal) => self.requests.push_refusal(refusal, Length::Whole),
+                Ok(action) => {
+                    self.requests.fit_last_run();
+                    self.requests.push_request(action.to_request(), if_not_leading, Length::Whole, admission);
+                }
+            }
+        }
+        let taken_bytes = self.input.len() - rest.len();
+        if taken_bytes > 0 {
+            self.input.advance(taken_bytes);
+            self.requests.fit_last_run();
+        }
+    }
+
+    /// Returns the request if it needs a slot of its own.
+    #[inline]
+    fn join_if_small(
+        &mut self,
+        request: Request,
+        if_not_leading: IfNotLeading,
+        admission: &mut Admission,
+    ) -> Result<(), Request> {
+        if !self.joins_writes || !admission.has_room() {
+            return Err(request);
+        }
+        self.requests.join(request, if_not_leading, admission)
+    }
+
+    #[cold]
+    fn refuse_as_removed(&mut self) {
+        let answer = self.refuse(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node");
+        self.push_written(answer.freeze());
+        self.end(CloseReason::Dismissed);
+    }
+
+    fn push_written(&mut self, answer: Bytes) {
+        if !answer.is_empty() {
+            self.requests.push_written(answer);
+        }
+    }
+}

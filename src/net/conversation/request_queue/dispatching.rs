@@ -1,0 +1,125 @@
+//! Dispatches the waiting requests of a connection, as far as their order and the room for their answers allow. Pure.
+
+use raftkv_api::{IfNotLeading, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, STRICT_WRITING_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
+use raftkv_wire::protocol::{Length, Pacing};
+
+use super::{RequestState, Slot};
+use crate::{Admission, Memory, PendingRequest, RequestQueue};
+
+impl RequestQueue {
+    pub(super) fn maybe_ask_next_part(&mut self, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
+        if self.output.len() >= self.limits.encoded_bytes_target {
+            return;
+        }
+        let Some(Slot { state, .. }) = self.slots.front_mut() else { return };
+        let RequestState::NextPart { request, if_not_leading } = state else { return };
+        let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
+        limit_part(&mut request, admission.memory());
+        let cost_bytes = request.describe().memory_bytes();
+        *state = RequestState::Dispatched { is_write: false, cost_bytes, promised_bytes: 0, copied_bytes: 0 };
+        admission.take();
+        // This is the oldest slot, so no earlier read is open. Later reads may have seen an older state than this part.
+        // That is allowed, because a listing is not atomic.
+        pending.push(PendingRequest {
+            sequence: self.first_sequence,
+            request,
+            if_not_leading,
+            requests: 1,
+            admitted: 1,
+            may_read_locally: true,
+        });
+    }
+
+    /// Dispatches requests as far as the order rule allows.
+    pub(super) fn dispatch(&mut self, may_read_locally: bool, memory: Memory, pending: &mut Vec<PendingRequest>) {
+        while let Some(slot) = self.slots.get(self.cursor) {
+            if let RequestState::Waiting { request, if_not_leading } = &slot.state {
+                let (is_write, cost_bytes) = (request.is_write(), request.describe().memory_bytes());
+                if !self.may_dispatch(request, *if_not_leading, memory) {
+                    return;
+                }
+                let promised_bytes = request.describe().answer_bytes_max();
+                let copied_bytes = request.describe().demands().map_or(0, |demands| demands.copied_bytes);
+                self.promised_bytes += promised_bytes;
+                self.copying_bytes += copied_bytes;
+                if is_write {
+                    self.writing_bytes += cost_bytes;
+                } else {
+                    self.reads_are_here = *if_not_leading == IfNotLeading::Read;
+                }
+                let dispatched = RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes };
+                let slot = &mut self.slots[self.cursor];
+                if let RequestState::Waiting { mut request, if_not_leading } =
+                    std::mem::replace(&mut slot.state, dispatched)
+                {
+                    if slot.length == Length::Parts {
+                        slot.is_in_flight = true;
+                        limit_part(&mut request, memory);
+                    }
+                    let sequence = self.first_sequence + self.cursor as u64;
+                    let (requests, admitted) = (slot.joined.max(1), slot.admitted);
+                    pending.push(PendingRequest {
+                        sequence,
+                        request,
+                        if_not_leading,
+                        requests,
+                        admitted,
+                        may_read_locally,
+                    });
+                }
+                *(if is_write { &mut self.writes_in_flight } else { &mut self.reads_in_flight }) += 1;
+            }
+            self.cursor += 1;
+        }
+    }
+
+    pub(super) fn may_dispatch(&self, request: &Request, if_not_leading: IfNotLeading, memory: Memory) -> bool {
+        if !holds(Guard::PipelineOrdered) {
+            return true;
+        }
+        let largest_bytes = self.promised_bytes + request.describe().answer_bytes_max();
+        if request.is_write() {
+            // The answer to a write can't be refused later. So a transaction that reads needs room for the largest answer.
+            // A script runs on the applied state, so it must wait for the earlier writes too.
+            return self.reads_in_flight == 0
+                && (self.writes_in_flight == 0 || !matches!(request, Request::Script(_)))
+                && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
+                && (largest_bytes == self.promised_bytes || self.has_room_for(largest_bytes, memory))
+                && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX);
+        }
+        if let Request::Login(_) = request {
+            return self.cursor == 0;
+        }
+        let is_here = if_not_leading == IfNotLeading::Read;
+        // A scan can be much work with a small answer, so the room for answers does not limit scans.
+        if self.reads_in_flight > 0 && (self.reads_are_here != is_here || request.describe().scans()) {
+            return false;
+        }
+        let answers_bytes = match self.pacing {
+            Pacing::Eager => (self.reads_in_flight + 1).saturating_mul(self.answer_bytes),
+            Pacing::Strict => largest_bytes,
+        };
+        self.writes_in_flight == 0 && self.has_room_for(answers_bytes, memory)
+    }
+
+    /// Whether answers of this total size fit the connection's bound.
+    fn has_room_for(&self, answers_bytes: usize, memory: Memory) -> bool {
+        let bytes_max = match memory {
+            Memory::Free => self.limits.connection_buffered_bytes_max,
+            Memory::Scarce | Memory::Short => SMALL_CLIENT_BYTES,
+        };
+        let fits = self.output.len() + self.held_bytes + answers_bytes <= bytes_max;
+        // One answer may be larger than the bound. If no other answer is open, waiting would never make room for it.
+        let alone = self.cursor == 0 && self.output.is_empty();
+        fits || alone
+    }
+}
+
+/// Makes the next part of an answer small while memory is scarce, whatever the length of its keys.
+fn limit_part(request: &mut Request, memory: Memory) {
+    if let (Request::List { limit, .. }, Memory::Scarce | Memory::Short) = (request, memory) {
+        *limit = (*limit).min(SMALL_CLIENT_BYTES / KEY_BYTES_MAX);
+    }
+}

@@ -1,0 +1,117 @@
+//! Gives a run of consecutive writes one slot. Pure. The dispatcher's `runs` joins the writes, and splits the answer.
+//!
+//! A write joins the run in the last slot until that run is dispatched, so no write ever waits for a later one. Each write
+//! still counts against the limit of its connection.
+//!
+//! Each write also counts against the limit of the node, except under [`Pacing::Strict`]. Those clients retry nothing, so a
+//! bulk load must not get `busy`.
+
+use bytes::BytesMut;
+use raftkv_api::{IfNotLeading, Operation, Reply, Request, SimpleWrite, WriteRun};
+use raftkv_base::Step;
+use raftkv_base::limits::RESP_MERGED_SETS_MAX;
+use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
+
+use super::{RequestState, Slot};
+use crate::dispatcher::runs;
+use crate::dispatcher::runs::Joined;
+use crate::{Admission, RequestQueue};
+
+impl RequestQueue {
+    /// `admission` must have room. `writes_ahead` guesses how many such writes come next.
+    #[inline]
+    pub fn join_simple(
+        &mut self,
+        write: &SimpleWrite<'_>,
+        if_not_leading: IfNotLeading,
+        admission: &mut Admission,
+        writes_ahead: impl Fn() -> usize,
+    ) {
+        let joined = runs::join_simple(self.open_run(if_not_leading), write, writes_ahead);
+        self.count_joined(joined, if_not_leading, admission);
+    }
+
+    /// Like [`RequestQueue::join_simple`]. Returns the request if no run can hold it.
+    #[inline]
+    pub fn join(
+        &mut self,
+        write: Request,
+        if_not_leading: IfNotLeading,
+        admission: &mut Admission,
+    ) -> Result<(), Request> {
+        let joined = runs::join(self.open_run(if_not_leading), write)?;
+        self.count_joined(joined, if_not_leading, admission);
+        Ok(())
+    }
+
+    /// Whether `request` is a put that counts as one request with the put before it. So large puts, and all puts while the
+    /// cluster has an older member, count as they would in a run.
+    pub(super) fn take_covered_put(&mut self, request: &Request) -> bool {
+        let is_put = |request: &Request| matches!(request, Request::Write(Operation::Put { .. }));
+        if self.pacing == Pacing::Eager || !is_put(request) {
+            return false;
+        }
+        let last = self.slots.back().map(|slot| &slot.state);
+        let is_covered =
+            self.covered_puts > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
+        self.covered_puts = if is_covered { self.covered_puts } else { RESP_MERGED_SETS_MAX } - 1;
+        is_covered
+    }
+
+    /// Frees the memory that the last run has reserved in vain.
+    pub fn fit_last_run(&mut self) {
+        if let Some(Slot { state: RequestState::Waiting { request: Request::Run(run), .. }, .. }) =
+            self.slots.back_mut()
+        {
+            run.release_unused();
+        }
+    }
+
+    /// The run in the last slot, if a write with this mode may still join it.
+    #[inline(always)]
+    fn open_run(&mut self, mode: IfNotLeading) -> Option<&mut WriteRun> {
+        let Slot { state, joined: 1.., .. } = self.slots.back_mut()? else { return None };
+        let RequestState::Waiting { request: Request::Run(run), if_not_leading } = state else { return None };
+        (*if_not_leading == mode).then_some(run)
+    }
+
+    #[inline(always)]
+    fn count_joined(&mut self, run: Joined, if_not_leading: IfNotLeading, admission: &mut Admission) {
+        match run {
+            Joined::Open { added_bytes } => self.held_bytes += added_bytes,
+            Joined::New(run) => return self.push_run(run, if_not_leading, admission),
+        }
+        let Slot { joined, admitted, .. } = self.slots.back_mut().expect("the open run has the last slot");
+        self.requests += 1;
+        if self.pacing == Pacing::Eager || (*joined as usize).is_multiple_of(RESP_MERGED_SETS_MAX) {
+            admission.take();
+            *admitted += 1;
+        }
+        *joined += 1;
+    }
+
+    fn push_run(&mut self, run: Box<WriteRun>, if_not_leading: IfNotLeading, admission: &mut Admission) {
+        admission.take();
+        Step::Decoded.pass(format_args!("a run that begins with {} bytes", run.cost_bytes()));
+        self.fit_last_run();
+        let request = Request::Run(run);
+        self.held_bytes += request.describe().memory_bytes();
+        let state = RequestState::Waiting { request, if_not_leading };
+        self.slots.push_back(Slot { state, length: Length::Whole, is_in_flight: false, joined: 1, admitted: 1 });
+        self.requests += 1;
+    }
+}
+
+/// Gives the protocol one answer for each of the `writes` of a run. Takes the results out of `reply`.
+pub(super) fn answer_each(writes: u32, reply: &mut Reply, protocol: &mut dyn Protocol, out: &mut BytesMut) -> Rest {
+    let mut results = runs::split(&mut reply.result, writes as usize).unwrap_or_default().into_iter();
+    for _ in 0..writes {
+        if let Some(result) = results.next() {
+            reply.result = result;
+        }
+        if let rest @ (Rest::Close | Rest::Part { .. }) = protocol.answer(reply, out) {
+            return rest;
+        }
+    }
+    Rest::Nothing
+}

@@ -1,0 +1,102 @@
+//! The dispatcher, as the protocol of one multiplexed connection sees it. Pure.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use raftkv_api::access::Caller;
+use raftkv_api::access::Identity;
+use raftkv_api::{Answer, Request};
+use raftkv_base::Moment;
+use raftkv_shared::events::{ConnectionId, Requester};
+use raftkv_shared::reads::{Served, UnmatchedCertificate};
+
+use crate::clients::in_flight::is_large;
+use crate::{CallTag, Dispatcher, UnreadAnswer};
+
+/// The facts about the port that the protocol of a connection may use.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PortState {
+    /// The start of this turn.
+    pub now: Moment,
+    /// The client lacks the required certificate.
+    pub lacks_certificate: bool,
+    /// The memory of all connections of the port.
+    pub buffered_bytes: usize,
+    /// The number of connections that are [`crate::ConnectionPhase::LongLived`]. It is 0 for one of them, which has its place already.
+    pub long_lived_connections: usize,
+    /// The node is about to stop. Clients should send their next requests elsewhere.
+    pub is_draining: bool,
+}
+
+/// The other side of a connection.
+#[derive(Clone, Copy)]
+pub struct Remote<'a> {
+    pub address: IpAddr,
+    /// Gives the common name of its verified certificate.
+    pub certificate_name: &'a dyn Fn() -> Option<String>,
+}
+
+impl Remote<'_> {
+    /// A client on loopback without a certificate.
+    pub const LOCAL: Remote<'static> = Remote { address: IpAddr::V4(Ipv4Addr::LOCALHOST), certificate_name: &|| None };
+}
+
+/// Takes the requests of one multiplexed connection during one step of its protocol.
+pub struct RequestContext<'a> {
+    pub port: PortState,
+    /// A token has arrived. The loop then warns if the connection lacks TLS.
+    pub has_seen_secret: bool,
+    /// A read by lease with a large answer.
+    pub(crate) unread: Option<Box<UnreadAnswer>>,
+    dispatcher: &'a mut Dispatcher,
+    connection: ConnectionId,
+    clock: &'a dyn Fn() -> Moment,
+    remote: Remote<'a>,
+}
+
+impl<'a> RequestContext<'a> {
+    /// `clock` must sample the node's clock anew at each call.
+    pub fn new(
+        dispatcher: &'a mut Dispatcher,
+        connection: ConnectionId,
+        port: PortState,
+        clock: &'a dyn Fn() -> Moment,
+        remote: Remote<'a>,
+    ) -> RequestContext<'a> {
+        RequestContext { port, has_seen_secret: false, unread: None, dispatcher, connection, clock, remote }
+    }
+
+    #[inline]
+    pub fn served(&self) -> &Served {
+        self.dispatcher.served()
+    }
+
+    /// The user of the connection's certificate, if it has one.
+    pub fn certified_user(&mut self) -> Option<Identity> {
+        let name = (self.remote.certificate_name)()?;
+        let identity = self.served().access().identify_certificate(&name)?;
+        self.dispatcher.on_certified(self.connection, Requester::new(identity.caller, self.remote.address));
+        Some(identity)
+    }
+
+    /// The connection's certificate, for a request without a user.
+    pub fn unmatched_certificate(&self) -> Option<UnmatchedCertificate> {
+        Some(UnmatchedCertificate::new((self.remote.certificate_name)()?, &self.dispatcher.served))
+    }
+
+    /// `request` has passed [`Request::check`]. Returns the answer if it is there at once. Otherwise
+    /// [`crate::MultiplexedProtocol::on_answer`] gets it.
+    pub fn ask(&mut self, tag: CallTag, caller: Caller, request: Request) -> Option<Answer> {
+        if let Some(reply) = self.dispatcher.read_by_lease(caller, &request, self.clock) {
+            if is_large(&reply) {
+                self.unread = UnreadAnswer::of(&request, caller).map(Box::new);
+            }
+            return Some(reply.result);
+        }
+        self.dispatcher.submit_call((self.connection, tag), caller, self.remote.address, request).err().map(Err)
+    }
+
+    /// Makes the node answer the waiting poll of this call now.
+    pub fn end_wait(&mut self, call: u32) {
+        self.dispatcher.end_wait_of_call(self.connection, call);
+    }
+}

@@ -1,0 +1,201 @@
+//! The dispatcher, without a loop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use raftkv_api::{Answer, ErrorCode, IfNotLeading, KeyRange, Operation, Outcome, Reply, Request, WatchPoll};
+use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
+use raftkv_base::{Moment, NodeId, Revision};
+use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
+use raftkv_shared::reads::Served;
+
+use crate::clients::resp_host::resp_host;
+use crate::{
+    BudgetShare, CallTag, Conversation, Dispatcher, OrderedClient, PortState, Recipients, Remote, RequestContext,
+};
+
+fn dispatcher(level: u32, requests_max: usize) -> (Dispatcher, Arc<Served>) {
+    let served = Arc::<Served>::default();
+    served.publish_level(level);
+    (Dispatcher::new(LoopId::FIRST, Arc::clone(&served), Arc::default(), requests_max), served)
+}
+
+fn connection(slot: u32) -> ConnectionId {
+    ConnectionId { slot, generation: 0 }
+}
+
+/// The node's clock shows 100.
+fn ask(dispatcher: &mut Dispatcher, slot: u32, call: u32, request: Request) -> Option<Answer> {
+    RequestContext::new(dispatcher, connection(slot), PortState::default(), &|| Moment(100), crate::Remote::LOCAL).ask(
+        CallTag { call, part: 0 },
+        Default::default(),
+        request,
+    )
+}
+
+fn get() -> Request {
+    Request::Get { key: "k".into(), revision: None }
+}
+
+fn put() -> Request {
+    Request::Write(Operation::Put { key: "k".into(), value: "v".into() })
+}
+
+fn poll() -> Request {
+    Request::Changes(Box::new(WatchPoll::signal(KeyRange::default(), Revision(1), Duration::from_secs(1))))
+}
+
+fn requests(dispatcher: &mut Dispatcher) -> Vec<(Origin, Request)> {
+    let request = |event| match event {
+        FromNet::Request { origin, request, .. } => (origin, request),
+        other => panic!("{other:?}"),
+    };
+    take_events(dispatcher).map(request).collect()
+}
+
+fn take_events(dispatcher: &mut Dispatcher) -> impl Iterator<Item = FromNet> {
+    dispatcher.end_batch();
+    dispatcher.take_outgoing().map(|outgoing| outgoing.event)
+}
+
+#[derive(Default)]
+struct Connections {
+    ordered: Option<OrderedClient>,
+    /// The slot of each multiplexed connection, with its answer.
+    answers: Vec<(u32, Answer)>,
+}
+
+impl Recipients for Connections {
+    fn ordered(&mut self, _: ConnectionId) -> Option<&mut OrderedClient> {
+        self.ordered.as_mut()
+    }
+
+    fn on_answer(&mut self, id: ConnectionId, _: CallTag, answer: Answer) {
+        self.answers.push((id.slot, answer));
+    }
+}
+
+fn answer(dispatcher: &mut Dispatcher, origin: Origin, outcome: Outcome) -> Vec<(u32, Answer)> {
+    let mut connections = Connections::default();
+    dispatcher.on_reply(&origin, Reply { result: Ok(outcome), leader: None }, &mut connections);
+    connections.answers
+}
+
+/// An ordered connection that has sent `input`.
+fn ordered(dispatcher: &mut Dispatcher, input: &[u8]) -> OrderedClient {
+    let conversation =
+        Conversation::new(NodeId::new(1).unwrap(), Arc::default(), resp_host(Default::default(), || 0), 0);
+    let mut client = OrderedClient::new(LoopId::FIRST, connection(0), Remote::LOCAL.address, conversation);
+    let mut pending = Vec::new();
+    client.conversation.on_bytes(input);
+    dispatcher.advance(&mut client, &mut pending).unwrap();
+    dispatcher.submit(&mut client, &mut pending);
+    client
+}
+
+fn value_at(revision: u64) -> Outcome {
+    Outcome::Value { revision: Revision(revision), found: None }
+}
+
+#[test]
+fn a_get_shares_only_a_request_that_consensus_has_not_got_yet() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, get())), [None, None]);
+    let [(first, _)] = requests(&mut dispatcher)[..] else { panic!("two gets are one request") };
+    ask(&mut dispatcher, 3, 1, get());
+    let [(second, _)] = requests(&mut dispatcher)[..] else { panic!("a later get needs a later answer") };
+    assert_eq!(answer(&mut dispatcher, first, value_at(1)), [(1, Ok(value_at(1))), (2, Ok(value_at(1)))]);
+    assert_eq!(answer(&mut dispatcher, second, value_at(2)), [(3, Ok(value_at(2)))]);
+}
+
+#[test]
+fn a_get_is_answered_at_once_only_before_the_end_of_the_lease() {
+    let (mut dispatcher, served) = dispatcher(ETCD_LEVEL, 10);
+    served.publish(Some(Moment(101)));
+    assert_eq!(ask(&mut dispatcher, 1, 1, get()), Some(Ok(value_at(0))));
+    served.publish(Some(Moment(100)));
+    assert_eq!(ask(&mut dispatcher, 1, 2, get()), None);
+}
+
+#[test]
+fn the_writes_of_several_connections_are_one_run_once_all_members_can_read_it() {
+    for (level, count) in [(RUNS_LEVEL, 2), (ETCD_LEVEL, 1)] {
+        let (mut dispatcher, _) = dispatcher(level, 10);
+        assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, put())), [None, None]);
+        let sent = requests(&mut dispatcher);
+        assert_eq!(sent.len(), count);
+        if let [(origin, Request::Run(_))] = sent[..] {
+            let [first, second] = [1, 2].map(|revision| Ok(Outcome::Put { revision: Revision(revision) }));
+            let results = Outcome::Run(vec![first.clone(), second.clone()]);
+            assert_eq!(answer(&mut dispatcher, origin, results), [(1, first), (2, second)]);
+        }
+    }
+}
+
+#[test]
+fn requests_beyond_the_limit_get_busy_and_waiting_polls_do_not_count() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 1);
+    assert!((1..=5).all(|call| ask(&mut dispatcher, 1, call, poll()).is_none()));
+    assert_eq!(ask(&mut dispatcher, 1, 6, get()), None);
+    assert_eq!(ask(&mut dispatcher, 2, 1, put()).unwrap().unwrap_err().code, ErrorCode::Busy);
+    let (origin, _) = requests(&mut dispatcher).pop().unwrap();
+    answer(&mut dispatcher, origin, value_at(1));
+    assert_eq!(ask(&mut dispatcher, 2, 1, put()), None);
+}
+
+#[test]
+fn a_close_ends_the_waits_of_its_own_connection() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    for (slot, call) in [(1, 1), (2, 1), (1, 3)] {
+        ask(&mut dispatcher, slot, call, poll());
+    }
+    let sent = requests(&mut dispatcher);
+    dispatcher.close_multiplexed(connection(1));
+    let ended = |event| if let FromNet::EndWait { address } = event { address } else { panic!("{event:?}") };
+    assert_eq!(take_events(&mut dispatcher).map(ended).collect::<Vec<_>>(), [sent[0].0.address, sent[2].0.address]);
+}
+
+#[test]
+fn at_the_stop_an_open_write_is_unknown_and_a_later_one_is_refused() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    ask(&mut dispatcher, 1, 1, get());
+    ask(&mut dispatcher, 2, 1, put());
+    let mut connections = Connections::default();
+    dispatcher.stop(&mut connections);
+    let codes: Vec<_> =
+        connections.answers.into_iter().map(|(slot, answer)| (slot, answer.unwrap_err().code)).collect();
+    assert_eq!(codes, [(1, ErrorCode::ShuttingDown), (2, ErrorCode::OutcomeUnknown)]);
+    assert_eq!(ask(&mut dispatcher, 2, 2, put()).unwrap().unwrap_err().code, ErrorCode::ShuttingDown);
+}
+
+#[test]
+fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
+    let (mut dispatcher, served) = dispatcher(ETCD_LEVEL, 2);
+    served.publish_soundness(true);
+    dispatcher.join_group(BudgetShare::new(2, 1));
+    let mut frame = BytesMut::new();
+    raftkv_wire::encode_request(1, &get(), IfNotLeading::Read, &mut frame);
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, &frame)), answers: Vec::new() };
+    assert_eq!(ask(&mut dispatcher, 1, 1, get()), None);
+    assert_eq!(ask(&mut dispatcher, 1, 2, get()).unwrap().unwrap_err().code, ErrorCode::Busy);
+    let [(origin, _)] = requests(&mut dispatcher)[..] else { panic!("both reads wait for one request") };
+    assert_eq!(origin.address, ReplyAddress::Confirmation(LoopId::FIRST));
+    dispatcher.on_reply(&origin, Reply { result: Ok(value_at(0)), leader: None }, &mut connections);
+    assert_eq!(connections.answers, [(1, Ok(value_at(0)))]);
+    assert_eq!(dispatcher.admission().requests(), 0);
+}
+
+#[test]
+fn a_closed_connection_gives_back_each_request_once() {
+    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    let mut client = ordered(&mut dispatcher, b"GET k\nPUT k 1\nPUT k 2\n");
+    assert_eq!(dispatcher.admission().requests(), 3);
+    for _ in 0..2 {
+        dispatcher.close_ordered(&mut client, &mut Vec::new());
+        assert_eq!(dispatcher.admission().requests(), 1, "consensus still has the get");
+    }
+    let [(origin, _)] = requests(&mut dispatcher)[..] else { panic!("the writes have waited for the get") };
+    answer(&mut dispatcher, origin, value_at(1));
+    assert_eq!(dispatcher.admission().requests(), 0);
+}

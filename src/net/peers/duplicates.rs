@@ -1,0 +1,281 @@
+//! Two processes that run as one node: how a peer notices, and which of the two it listens to. Pure.
+//!
+//! A node may restart or move while its old connection still looks open to the peer. So a new link replaces the older
+//! link of the same node. One replacement does not prove that there are two processes, because the old process may have
+//! ended. But only a living process takes its link *back*. After [`RIVAL_RETURNS_MIN`] returns within
+//! [`RIVAL_RETURNS_TIME`], the peer knows that two processes run under one id. Their directories may be copies of each
+//! other, and no peer can tell which directory the cluster needs. So no message asks for a directory to be removed.
+//!
+//! From then on, the peer listens to one process. It refuses the handshake of the other process, and gives the reason.
+//! To choose, it compares both with the process that it reaches itself at the node's address:
+//!
+//! | comparison | the peer listens to |
+//! |---|---|
+//! | one process matches better | this process, since only this one gets the peer's messages |
+//! | both match equally well | the process that has the link, until it is silent for [`RIVAL_SILENCE_MAX`] |
+//!
+//! If the process with the link closes its connection, the next process that asks gets the link.
+
+use std::cmp::Ordering;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftkv_base::limits::{RIVAL_MEMORY, RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
+use raftkv_base::{InstanceId, NodeId};
+
+/// The beginning of every message about two processes. A refused node recognizes the reason by it.
+const OPENING: &str = "two processes run as node ";
+
+/// The properties by which peers distinguish processes: the data directory, the address that the process gives for
+/// itself, and the host at the other end of its connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProcessIdentity {
+    pub instance: InstanceId,
+    pub address: Arc<str>,
+    pub host: IpAddr,
+}
+
+/// How well a process matches the process that a peer reaches at the node's address. Later variants match better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    None,
+    Host,
+    Address,
+    Both,
+}
+
+impl ProcessIdentity {
+    fn fit(&self, reached: Option<&ProcessIdentity>) -> Fit {
+        let Some(reached) = reached else { return Fit::None };
+        let is_address = (self.instance, &self.address) == (reached.instance, &reached.address);
+        match (is_address, self.host == reached.host) {
+            (true, true) => Fit::Both,
+            (true, false) => Fit::Address,
+            (false, true) => Fit::Host,
+            (false, false) => Fit::None,
+        }
+    }
+}
+
+/// The process that has the link of a node.
+#[derive(Debug)]
+pub struct Holder {
+    pub process: ProcessIdentity,
+    /// Time since its last message.
+    pub silence: Duration,
+}
+
+/// The process that has the link after a handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkOwner {
+    /// The process that asked for the link. It replaces the holder.
+    Newcomer,
+    /// The process that had the link before. The newcomer is refused.
+    Holder,
+}
+
+/// A peer's record of the processes that have asked for the link of one node.
+#[derive(Debug, Default)]
+pub struct DuplicateDetector {
+    /// The process that lost the link last, or did not get it.
+    displaced: Option<ProcessIdentity>,
+    /// How often a process has taken the link back since `counted_since`.
+    returns: u32,
+    counted_since: Option<Instant>,
+    /// The time of the last request for the link.
+    asked_at: Option<Instant>,
+}
+
+impl DuplicateDetector {
+    /// `newcomer` asks for the link that `holder` has. `reached`: the process that answers at the node's address.
+    pub fn judge(
+        &mut self,
+        now: Instant,
+        holder: &Holder,
+        newcomer: &ProcessIdentity,
+        reached: Option<&ProcessIdentity>,
+    ) -> LinkOwner {
+        if self.asked_at.is_none_or(|at| now >= at + RIVAL_MEMORY) {
+            *self = DuplicateDetector::default();
+        }
+        self.asked_at = Some(now);
+        let is_displaced = self.displaced.as_ref() == Some(newcomer);
+        if self.has_duplicate() && *newcomer == holder.process && !is_displaced {
+            return LinkOwner::Newcomer; // the same process: its old connection has broken, and only looks open
+        }
+        if !self.has_duplicate() {
+            self.count(now, is_displaced);
+        }
+        let may_replace = match newcomer.fit(reached).cmp(&holder.process.fit(reached)) {
+            _ if !self.has_duplicate() => true,
+            Ordering::Greater => true,
+            Ordering::Equal => holder.silence >= RIVAL_SILENCE_MAX,
+            Ordering::Less => false,
+        };
+        let loser = if may_replace { &holder.process } else { newcomer };
+        self.displaced = Some(loser.clone());
+        if may_replace { LinkOwner::Newcomer } else { LinkOwner::Holder }
+    }
+
+    /// Whether two processes are known to be alive.
+    pub fn has_duplicate(&self) -> bool {
+        self.returns >= RIVAL_RETURNS_MIN
+    }
+
+    fn count(&mut self, now: Instant, is_return: bool) {
+        let is_in_time = self.counted_since.is_some_and(|since| now < since + RIVAL_RETURNS_TIME);
+        if is_return && is_in_time {
+            self.returns += 1;
+        } else {
+            (self.returns, self.counted_since) = (0, Some(now));
+        }
+    }
+}
+
+/// Describes both processes, for the logs of all nodes that are involved. The text is the same whichever process asks.
+pub fn describe(id: NodeId, one: &ProcessIdentity, other: &ProcessIdentity) -> String {
+    let mut processes = [one, other];
+    processes.sort_by_key(|process| (&process.address, process.host));
+    let [first, second] = processes;
+    let directories = if first.instance == second.instance {
+        format!("on copies of data directory {}", first.instance)
+    } else {
+        format!("on data directories {} and {}", first.instance, second.instance)
+    };
+    let process = |process: &ProcessIdentity| {
+        let address: String = process.address.chars().take(64).collect();
+        format!("{address:?} (host {})", process.host)
+    };
+    format!(
+        "{OPENING}{id}, {directories}: one at {}, one at {}. Stop the process that was started by mistake. Keep both \
+         directories: the cluster may need either",
+        process(first),
+        process(second)
+    )
+}
+
+/// If a peer's reason is that another process runs as this node: the first sentence, without the advice.
+pub fn fact(reason: &str) -> Option<&str> {
+    reason.starts_with(OPENING).then(|| reason.split(". ").next().unwrap_or(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Directory `instance`, at `address`, from host 10.0.0.`host`.
+    fn process(instance: u128, address: &str, host: u8) -> ProcessIdentity {
+        ProcessIdentity { instance: InstanceId(instance), address: address.into(), host: [10, 0, 0, host].into() }
+    }
+
+    /// A peer to which processes connect.
+    struct Peer {
+        detector: DuplicateDetector,
+        now: Instant,
+        holder: ProcessIdentity,
+        reached: Option<ProcessIdentity>,
+    }
+
+    impl Peer {
+        fn new(holder: &ProcessIdentity, reached: Option<&ProcessIdentity>) -> Peer {
+            let detector = DuplicateDetector::default();
+            Peer { detector, now: Instant::now(), holder: holder.clone(), reached: reached.cloned() }
+        }
+
+        /// After `pause_ms`, `newcomer` connects. The holder has been silent for `silence`.
+        fn ask(&mut self, pause_ms: u64, newcomer: &ProcessIdentity, silence: Duration) -> LinkOwner {
+            self.now += Duration::from_millis(pause_ms);
+            let holder = Holder { process: self.holder.clone(), silence };
+            let owner = self.detector.judge(self.now, &holder, newcomer, self.reached.as_ref());
+            if owner == LinkOwner::Newcomer {
+                self.holder = newcomer.clone();
+            }
+            owner
+        }
+
+        /// Both processes connect in turn, until the peer knows that there are two.
+        fn contest(&mut self, one: &ProcessIdentity, other: &ProcessIdentity) {
+            for (dials, newcomer) in [one, other].into_iter().cycle().enumerate() {
+                if self.detector.has_duplicate() {
+                    return;
+                }
+                assert!(dials < 10, "two processes are not noticed");
+                self.ask(60, newcomer, Duration::ZERO);
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_that_moves_or_restarts_gets_its_link_at_once_and_is_one_process() {
+        let (old, moved, readdressed) = (process(2, "h:2", 2), process(2, "h:2", 9), process(2, "h:9", 9));
+        let mut peer = Peer::new(&old, Some(&old));
+        for newcomer in [&old, &moved, &readdressed, &moved] {
+            assert_eq!(peer.ask(100, newcomer, Duration::ZERO), LinkOwner::Newcomer);
+            assert!(!peer.detector.has_duplicate());
+        }
+    }
+
+    /// If no packet reports the end of a connection, it takes seconds to notice.
+    #[test]
+    fn a_node_whose_connections_break_unseen_again_and_again_is_one_process() {
+        let node = process(2, "h:2", 2);
+        let mut peer = Peer::new(&node, None);
+        for _ in 0..20 {
+            assert_eq!(peer.ask(3000, &node, Duration::from_secs(3)), LinkOwner::Newcomer);
+            assert!(!peer.detector.has_duplicate());
+        }
+    }
+
+    #[test]
+    fn of_two_processes_the_one_that_the_peer_reaches_keeps_the_link() {
+        let real = process(2, "h:2", 2);
+        for copy in [process(2, "h:9", 2), process(2, "h:2", 9), process(2, "h:9", 9), process(7, "h:2", 2)] {
+            let mut peer = Peer::new(&real, Some(&real));
+            peer.contest(&copy, &real);
+            peer.ask(60, &real, Duration::ZERO);
+            assert_eq!(peer.holder, real);
+            for _ in 0..10 {
+                assert_eq!(peer.ask(1000, &copy, Duration::ZERO), LinkOwner::Holder);
+            }
+            assert_eq!(peer.ask(10, &real, Duration::ZERO), LinkOwner::Newcomer, "its old connection has broken");
+            assert_eq!(peer.ask(10, &copy, RIVAL_SILENCE_MAX), LinkOwner::Holder, "followers are often silent");
+            peer.reached = None;
+            assert_eq!(peer.ask(10, &copy, RIVAL_SILENCE_MAX), LinkOwner::Newcomer, "the real process is gone");
+        }
+    }
+
+    #[test]
+    fn two_processes_that_nothing_tells_apart_don_t_take_the_link_from_each_other_for_ever() {
+        let (one, other) = (process(2, "h:2", 2), process(2, "h:2", 2));
+        let mut peer = Peer::new(&one, None);
+        peer.contest(&other, &one);
+        assert_eq!(peer.ask(60, &other, Duration::ZERO), LinkOwner::Holder);
+        assert_eq!(peer.ask(60, &other, RIVAL_SILENCE_MAX), LinkOwner::Newcomer);
+    }
+
+    #[test]
+    fn once_one_of_two_processes_stays_away_a_move_is_a_move_again() {
+        let (real, copy) = (process(2, "h:2", 2), process(2, "h:9", 9));
+        let mut peer = Peer::new(&real, Some(&real));
+        peer.contest(&copy, &real);
+        peer.ask(60, &real, Duration::ZERO);
+        let pause_ms = RIVAL_MEMORY.as_millis() as u64;
+        assert_eq!(peer.ask(pause_ms, &copy, Duration::ZERO), LinkOwner::Newcomer);
+        assert!(!peer.detector.has_duplicate());
+    }
+
+    #[test]
+    fn both_processes_are_named_in_one_order_and_nothing_is_to_be_removed() {
+        let (one, other) = (process(2, "h:2", 2), process(2, "h:9", 9));
+        let text = describe(NodeId::new(2).unwrap(), &one, &other);
+        assert_eq!(text, describe(NodeId::new(2).unwrap(), &other, &one));
+        let parts = ["two processes run as node 2, on copies", "\"h:2\" (host 10.0.0.2)", "\"h:9\" (host 10.0.0.9)"];
+        assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+        assert!(fact(&text).is_some_and(|fact| fact.ends_with("\"h:9\" (host 10.0.0.9)")), "{text}");
+        assert_eq!(fact("node 1 has no peer 9. It has none"), None);
+        assert!(!text.contains("remove") && !text.contains("delete"), "{text}");
+        let text = describe(NodeId::new(2).unwrap(), &one, &process(7, "h:2", 2));
+        assert!(text.contains("on data directories") && text.contains(&InstanceId(7).to_string()), "{text}");
+    }
+}

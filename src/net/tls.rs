@@ -1,0 +1,225 @@
+//! The TLS rules of one port: which connections it takes, when it checks the open ones again, and what the status says about the
+//! own certificate. Consensus knows nothing about TLS.
+//!
+//! An *unauthenticated* connection must show a certificate, and has not done so yet.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use mio::net::TcpStream;
+use parking_lot::Mutex;
+use raftkv_api::access::AccessMode;
+use raftkv_api::{Outcome, Reply};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
+    STRANGER_SHARES, TLS_RECHECK_INTERVAL, TLS_RELOAD_INTERVAL, TURN_HANDSHAKES_MAX, WARNING_PAUSE,
+};
+use raftkv_clock::unix_ms;
+use raftkv_shared::events::ConnectionId;
+use raftkv_shared::reads::Served;
+use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
+
+use crate::SharedRoster;
+use crate::connections::connection::OpenConnection;
+use crate::connections::socket::Socket;
+use crate::connections::transport::Transport;
+use crate::port::PortKind;
+use crate::warning_limit::WarningLimit;
+
+const LOGIN_WITHOUT_USERS: &str =
+    "clients need no certificate, and authentication is not on, which keeps nobody out: run raftkv auth enable";
+
+/// The TLS settings that all ports of a node share.
+#[derive(Clone, Debug)]
+pub struct NodeTls {
+    pub certificates: Certificates,
+    pub mode: TlsMode,
+}
+
+/// The loops of a port have clones of one policy, so together they warn as seldom as one loop does.
+#[derive(Clone, Default)]
+pub struct TlsPolicy {
+    tls: Option<NodeTls>,
+    unauthenticated: UnauthenticatedCounts,
+    warnings: Arc<Mutex<WarningLimit>>,
+    secret_warnings: Arc<Mutex<WarningLimit>>,
+}
+
+impl TlsPolicy {
+    pub fn new(tls: Option<NodeTls>) -> TlsPolicy {
+        TlsPolicy { tls, ..TlsPolicy::default() }
+    }
+
+    /// `None`: the node has no certificates.
+    #[inline]
+    pub fn settings(&self) -> Option<&NodeTls> {
+        self.tls.as_ref()
+    }
+
+    /// Fails with `QuotaExceeded` if the address has used up its share.
+    pub fn admit(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+        kind: PortKind,
+        connections_max: usize,
+    ) -> io::Result<Transport> {
+        let socket = Socket::accepted(stream)?;
+        let Some(tls) = self.tls.clone() else { return Ok(Transport::plain(socket)) };
+        let slot = (tls.mode != TlsMode::Optional).then(|| self.take_slot(remote.ip(), connections_max)).transpose();
+        let slot = slot.inspect_err(|error| self.report(remote, error))?;
+        let anonymous = if tls.mode == TlsMode::Login || kind == PortKind::Multiplexed {
+            Anonymous::Admitted
+        } else {
+            Anonymous::Refused
+        };
+        Ok(Transport::undecided(socket, tls, anonymous, slot))
+    }
+
+    fn take_slot(&self, address: IpAddr, connections_max: usize) -> io::Result<UnauthenticatedSlot> {
+        let source = match address.to_canonical() {
+            // One machine can use all addresses of its network.
+            IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
+            address => address,
+        };
+        let mut counts = self.unauthenticated.lock();
+        let count = counts.get(&source).copied().unwrap_or(0);
+        // A pool or a proxy opens many connections at once, which does no harm while the port has room.
+        let is_crowded = || counts.values().sum::<usize>() >= connections_max / 2;
+        if count >= connections_max.div_ceil(STRANGER_SHARES) && is_crowded() && holds(Guard::StrangerShare) {
+            return Err(io::Error::new(
+                io::ErrorKind::QuotaExceeded,
+                format!("its address has {count} connections that have shown no certificate"),
+            ));
+        }
+        counts.insert(source, count + 1);
+        Ok(UnauthenticatedSlot { source, counts: self.unauthenticated.clone() })
+    }
+
+    pub fn report(&self, remote: SocketAddr, why: &io::Error) {
+        if self.warnings.lock().allows(Instant::now()) {
+            log::warn!("net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
+        }
+    }
+
+    /// A password or a token has arrived from `remote`. Warns if others on the network could read it.
+    #[cold]
+    pub fn note_secret(&self, remote: SocketAddr, transport: &Transport) {
+        let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
+        if !is_protected && self.secret_warnings.lock().allows(Instant::now()) {
+            log::warn!(
+                "net: {remote} has sent a password or a token without TLS; see raftkv manual tls (logged at most every {} s)",
+                WARNING_PAUSE.as_secs()
+            );
+        }
+    }
+
+    #[inline]
+    pub fn add_certificate_facts(&self, reply: &mut Reply, roster: &SharedRoster, served: &Served) {
+        let Some(tls) = &self.tls else { return };
+        match &mut reply.result {
+            Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
+                status.problems.extend(tls.certificates.problems());
+                status.problems.extend((tls.mode == TlsMode::Optional).then(|| about_optional_mode(roster)));
+                let is_open = tls.mode == TlsMode::Login && served.access_mode() != AccessMode::On;
+                status.problems.extend(is_open.then(|| LOGIN_WITHOUT_USERS.to_string()));
+            }
+            Ok(Outcome::Storage(stored)) => stored.certificate_expires_ms = Some(unix_ms(tls.certificates.expires())),
+            _ => {}
+        }
+    }
+}
+
+/// A link falls back to plain TCP after any failure of TLS. Required TLS would then split the cluster.
+fn about_optional_mode(roster: &SharedRoster) -> String {
+    let plain = roster.get().plain_links.first().copied();
+    let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |peer| {
+        format!("its link to node {peer} has no TLS yet, so check the certificates of both")
+    });
+    format!("TLS is optional, which keeps nobody out: {next}")
+}
+
+/// A peer names the callers of its requests. So while authentication is on, a peer on another machine needs its certificate.
+pub fn why_unproved(served: &Served, peer: &OpenConnection) -> Option<String> {
+    is_unproved(served.access_mode(), peer.remote.ip(), peer.transport.is_encrypted()).then(|| {
+        "authentication is on, so a node on another machine must connect by TLS; start all nodes with --certs"
+            .to_string()
+    })
+}
+
+fn is_unproved(mode: AccessMode, peer: IpAddr, is_encrypted: bool) -> bool {
+    mode == AccessMode::On && !is_encrypted && !peer.to_canonical().is_loopback()
+}
+
+/// Only the loops of the port take this lock.
+type UnauthenticatedCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
+
+/// A place in the share of one address. A drop frees it.
+#[derive(Debug)]
+pub struct UnauthenticatedSlot {
+    source: IpAddr,
+    counts: UnauthenticatedCounts,
+}
+
+impl Drop for UnauthenticatedSlot {
+    fn drop(&mut self) {
+        let mut counts = self.counts.lock();
+        if let Some(count @ 2..) = counts.remove(&self.source) {
+            counts.insert(self.source, count - 1);
+        }
+    }
+}
+
+/// Schedules the checks of one loop's open connections against reloaded certificates.
+#[derive(Default)]
+pub struct CertificateChecks {
+    /// The files and the time of the last check of all connections.
+    checked: Option<(Arc<Trust>, Instant)>,
+    unchecked: Vec<ConnectionId>,
+}
+
+impl CertificateChecks {
+    pub fn check_soon(&mut self, id: ConnectionId) {
+        self.unchecked.push(id);
+    }
+
+    /// The connections for [`Transport::recheck`] in this turn. `open` lists all connections.
+    pub fn due_for_check(
+        &mut self,
+        tls: &NodeTls,
+        now: Instant,
+        open: impl FnOnce() -> Vec<ConnectionId>,
+    ) -> Vec<ConnectionId> {
+        let trust = tls.certificates.trust();
+        let is_current = self
+            .checked
+            .as_ref()
+            .is_some_and(|(with, at)| Arc::ptr_eq(with, &trust) && now < *at + TLS_RECHECK_INTERVAL);
+        if !is_current && self.unchecked.is_empty() && holds(Guard::OpenConnectionsRechecked) {
+            self.checked = Some((trust, now));
+            self.unchecked = open();
+        }
+        self.unchecked.drain(self.unchecked.len().saturating_sub(TURN_HANDSHAKES_MAX)..).collect()
+    }
+
+    /// The latest time for the next turn of a loop with TLS.
+    pub fn deadline(&self, now: Instant) -> Instant {
+        if self.unchecked.is_empty() { now + TLS_RELOAD_INTERVAL } else { now }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_authentication_a_peer_on_another_machine_needs_tls() {
+        let [remote, local] = ["192.0.2.1", "::ffff:127.0.0.1"].map(|text| text.parse().unwrap());
+        assert!(is_unproved(AccessMode::On, remote, false));
+        assert!(!is_unproved(AccessMode::On, remote, true) && !is_unproved(AccessMode::On, local, false));
+        assert!(!is_unproved(AccessMode::Trial, remote, false));
+    }
+}
