@@ -42,7 +42,7 @@ pub struct HttpConnection {
     until: Moment,
     /// The next step needs no further event.
     may_step: bool,
-    /// Counts the requests, so that a late answer finds no successor. 0 before the first request.
+    /// Numbers the requests, so that a late answer never reaches the next request. 0 before the first request.
     call: u32,
     is_last: bool,
     wants_body: bool,

@@ -28,12 +28,12 @@ const POLL_WAIT: Duration = Duration::from_secs(10);
 const EVENT_STREAM: &str = "text/event-stream";
 
 /// A watch before its first page. The head waits for that page, so that an error at the start can get its own status.
-struct Opening {
+struct StartingWatch {
     is_event_source: bool,
     last_id: Option<u64>,
 }
 
-impl Opening {
+impl StartingWatch {
     fn refuse(&self, error: HttpError) -> Handled {
         if !self.is_event_source || !error.is_transient() {
             return Err(error);
@@ -78,14 +78,14 @@ pub fn watch(request: &HttpRequest, port: &PortState, site: &Site) -> Handled {
     let cursor = WatchCursor::new(Watch::new(range, from, query.flag("previous")?));
     let is_event_source =
         request.header("accept").is_some_and(|types| types.to_ascii_lowercase().contains(EVENT_STREAM));
-    let opening = Opening { is_event_source, last_id: last };
+    let opening = StartingWatch { is_event_source, last_id: last };
     match check_room(Shape::Watch, port, site) {
         Ok(()) => poll(cursor, Some(opening)),
         Err(error) => opening.refuse(error.into()),
     }
 }
 
-fn poll(mut cursor: WatchCursor, opening: Option<Opening>) -> Handled {
+fn poll(mut cursor: WatchCursor, opening: Option<StartingWatch>) -> Handled {
     ask(cursor.request(POLL_WAIT), move |outcome, _| match outcome {
         Ok(Outcome::Changes { revision, page }) => {
             let mut out = BytesMut::new();

@@ -44,7 +44,7 @@ pub struct HttpExchange {
     state: ExchangeState,
     /// The deadline of the state.
     until: Moment,
-    /// Counts the questions to the node, so that a late answer finds no successor.
+    /// Numbers the requests to the node, so that a late answer is never taken for that of the next request.
     question: u16,
     is_streaming: bool,
     /// A watch takes its slot from its request on, so that a burst of watches can't pass their limit.

@@ -61,7 +61,7 @@ pub fn one(request: HttpRequest) -> Handled {
     };
     let (wanted, unwanted) = (EntityTag::read(&request, "if-match")?, EntityTag::read(&request, "if-none-match")?);
     let action = match request.method.as_str() {
-        // A part would replace the whole value.
+        // A partial upload would replace the whole value.
         "PUT" if request.header("content-range").is_some() => {
             return Err(HttpError::bad("send the whole value, without Content-Range"));
         }

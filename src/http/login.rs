@@ -118,7 +118,7 @@ impl HttpUser {
     }
 }
 
-/// Puts a login before the first question of `handled`. A request that asks the node nothing needs no user, and etcd's gateway
+/// Puts a login before the first request to the node in `handled`. A request that asks the node nothing needs no user, and etcd's gateway
 /// has its own tokens.
 pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
     let Ok(HttpStep::Ask(first, _)) = &handled else { return handled };

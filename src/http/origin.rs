@@ -8,7 +8,7 @@
 //!
 //! etcd's clients send no such header. Under `/v3/`, `Origin` stops a form; browsers have sent it with each `POST` since 2019.
 //!
-//! A load balancer may send the name of its pool as `Host`. So the probes take any `Host`, and tell a foreign one no details.
+//! A load balancer may send the name of its pool as `Host`. So the probes take any `Host`, and give no details to a request with a foreign `Host`.
 
 use std::net::IpAddr;
 

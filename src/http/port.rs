@@ -37,7 +37,7 @@ pub struct Site {
     pub certificates: Option<Certificates>,
     /// `None`: the port has no limit.
     pub connections_max: Option<usize>,
-    /// Those of the first loop of the node's own port, and of this port.
+    /// The counters of the first loop of the node's own port, and of this port.
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
     pub roster: SharedRoster,

@@ -75,7 +75,7 @@ impl Query {
     }
 }
 
-/// Frames carry only the lower half of the range.
+/// Frames carry only the lower half of the range of `u64`.
 pub fn number(name: &str, digits: &str) -> Result<u64, HttpError> {
     let number = digits.parse().ok().filter(|number| *number < u64::MAX / 2);
     number.ok_or_else(|| HttpError::bad(format!("{name} needs one whole number, not '{digits:.40}'")))

@@ -28,7 +28,7 @@ pub struct HttpResponse {
 /// The result of one step towards an answer.
 pub enum HttpProgress {
     Works,
-    /// For an answer of the node, or until this time.
+    /// The exchange waits for an answer of the node, or until this time.
     Waits(Moment),
     Responds(HttpResponse),
     /// The whole answer is in the [`ResponseSink`].

@@ -25,7 +25,7 @@ pub fn own(request: &HttpRequest) -> Handled {
 fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, served: &Served) -> Value {
     home.enter_range(&mut asked);
     let access = served.access();
-    // On trial, a user sees the rights that it will have.
+    // While authentication is on trial, a user sees the rights that will apply afterwards.
     let is_open = access.mode() == AccessMode::Off || (access.mode() == AccessMode::Trial && caller.is_anonymous());
     let has = |right| is_open || access.grants(*caller, Need { operation: "use", right });
     let rights = access.grants_of(*caller).into_iter().map(|grant| {

@@ -10,7 +10,7 @@
 //! | `histogram` | the counts behind each stage |
 //! | `net`, `consensus` | the measurements of these two threads; the wal thread writes to `stages` directly |
 //! | `counters` | the net thread's counters |
-//! | `slow` | the evidence about slow requests, and their causes. It has a lock, which only slow things take |
+//! | `slow` | the evidence about slow requests, and their causes. Only slow requests and incidents take its lock |
 
 mod consensus;
 mod counters;

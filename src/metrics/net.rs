@@ -14,7 +14,7 @@ use super::stages::{LoopHistograms, is_current};
 
 /// Number of connections that share one reading of the clock. So the measured time of the later ones is some
 /// microseconds too short.
-const CONNECTIONS_A_LOOK: usize = 8;
+const CONNECTIONS_PER_READING: usize = 8;
 
 #[derive(Debug, Default)]
 pub struct NetMeter {
@@ -22,7 +22,7 @@ pub struct NetMeter {
     /// The start of this turn.
     began: Moment,
     /// The last reading of the clock.
-    looked: Moment,
+    last_reading: Moment,
     /// Number of connections that have delivered requests in this turn.
     connections: usize,
     /// The present connection has not delivered a request yet.
@@ -30,7 +30,7 @@ pub struct NetMeter {
     /// The answers that this turn has written: the time at which they were ready, and their number.
     written: Vec<(Moment, u32)>,
     /// The latencies as this turn reports them. All clients that ask in one turn get the same answer.
-    told: Option<Latency>,
+    reported: Option<Latency>,
 }
 
 /// The answers of one connection that may not be written to its socket yet: the time at which the first one was ready,
@@ -59,7 +59,7 @@ impl NetMeter {
     }
 
     pub fn begin_turn(&mut self) {
-        (self.connections, self.told) = (0, None);
+        (self.connections, self.reported) = (0, None);
     }
 
     pub fn begin_connection(&mut self) {
@@ -71,16 +71,16 @@ impl NetMeter {
     pub fn hand_on(&mut self, turn: Instant, requests: u32) -> Moment {
         let Some((stages, [decode, _])) = &self.stages else { return Moment::ZERO };
         if std::mem::take(&mut self.is_new) {
-            if self.connections.is_multiple_of(CONNECTIONS_A_LOOK) {
-                self.looked = stages.now();
+            if self.connections.is_multiple_of(CONNECTIONS_PER_READING) {
+                self.last_reading = stages.now();
                 if self.connections == 0 {
-                    self.began = self.looked - turn.elapsed();
+                    self.began = self.last_reading - turn.elapsed();
                 }
             }
             self.connections += 1;
         }
-        decode.record(self.looked, self.looked.since(self.began), requests.into());
-        self.looked
+        decode.record(self.last_reading, self.last_reading.since(self.began), requests.into());
+        self.last_reading
     }
 
     /// The start of the last turn that has delivered a request.
@@ -89,8 +89,8 @@ impl NetMeter {
     }
 
     /// The last reading of the clock.
-    pub fn looked(&self) -> Moment {
-        self.looked
+    pub fn last_reading(&self) -> Moment {
+        self.last_reading
     }
 
     /// All answers of a connection are written.
@@ -103,7 +103,7 @@ impl NetMeter {
             return;
         };
         let now = stages.now();
-        self.looked = now;
+        self.last_reading = now;
         for (ready, count) in self.written.drain(..) {
             apply_to_reply.record(now, now.since(ready), count.into());
         }
@@ -111,8 +111,9 @@ impl NetMeter {
 
     /// The answer to a client that asks for the latencies. `id`: this node.
     pub fn answer(&mut self, id: NodeId, members: &Members) -> Reply {
-        let look = || self.stages.as_ref().map_or(Latency { id, stages: Vec::new() }, |(stages, _)| stages.latency(id));
-        let mut latency = self.told.get_or_insert_with(look).clone();
+        let collect =
+            || self.stages.as_ref().map_or(Latency { id, stages: Vec::new() }, |(stages, _)| stages.latency(id));
+        let mut latency = self.reported.get_or_insert_with(collect).clone();
         latency.stages.retain(|stage| is_current(stage.peer, members));
         Reply { result: Ok(Outcome::Latency(Box::new(latency))), leader: None }
     }

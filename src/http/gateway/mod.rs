@@ -172,7 +172,7 @@ impl GatewayCall {
         }
     }
 
-    /// Reserves the memory for the whole text of a large answer, or waits for it as long as for the node.
+    /// Reserves the memory for the whole text of a large answer, or waits for that memory until the node's timeout.
     fn must_await_memory(&mut self, node: &dyn CallHost) -> bool {
         let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
         if self.shape.has_output_stream() || !(ENCODED_BYTES_TARGET..=GATHERED_BYTES_MAX).contains(&text_bytes) {

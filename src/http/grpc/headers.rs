@@ -18,10 +18,10 @@ const CAUSE: &str = "raftkv-cause";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// Clients limit the size of all trailers together to 8 KiB.
 const SENTENCE_CHARACTERS_MAX: usize = 600;
-/// The names and values of all headers of a call. Reached: the call fails.
+/// The names and values of all headers of a call. A call with more fails.
 const METADATA_BYTES_MAX: usize = 256 * 1024;
 
-/// What matters in the headers of a request. Other metadata is ignored.
+/// The headers of a request that affect its call. Other metadata is ignored.
 #[derive(Default)]
 pub struct GrpcHead {
     bytes: usize,

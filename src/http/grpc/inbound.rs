@@ -22,7 +22,7 @@ pub enum Compression {
     Gzip,
 }
 
-/// Why input is left that the call has not got.
+/// The reason why the call has not got the remaining input.
 pub enum InputState {
     /// Only the client can bring the next message.
     Empty,

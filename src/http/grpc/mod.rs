@@ -106,7 +106,7 @@ impl GrpcStream {
         }
         self.pass_input(turn);
         let before = self.call.output().len();
-        let must_wait = turn.is_jammed && before == 0 && !self.call.has_ended();
+        let must_wait = turn.has_backpressure && before == 0 && !self.call.has_ended();
         let progress = if must_wait { Progress::Pauses } else { self.call.run(&mut turn.node) };
         match progress {
             Progress::Waits => {}

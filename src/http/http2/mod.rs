@@ -47,8 +47,8 @@ const QUEUED_FRAMES_MAX: usize = 4096;
 /// An estimate of the memory of a frame that waits. The library's session, about 32 KiB, does not count as a buffer: the limit on
 /// connections bounds that memory.
 const FRAME_BYTES: usize = 256;
-/// A stream that has been stuck for this many sweeps is reset.
-const STUCK_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
+/// A stream that has stalled for this many sweeps is reset.
+const STALLED_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
 
 pub struct Http2Connection {
     site: Arc<Site>,
@@ -131,7 +131,7 @@ impl Http2Connection {
     }
 
     fn sweep(&mut self, context: &mut RequestContext<'_>) {
-        let jams = self.streams.jams();
+        let backpressure = self.streams.backpressure();
         self.streams.change_all(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode {
                 site: &self.site,
@@ -139,7 +139,7 @@ impl Http2Connection {
                 call: id.cast_unsigned(),
                 known_users: &mut self.known_users,
             });
-            if stream.count_stuck(jams[stream.class as usize]) == STUCK_SWEEPS_MAX {
+            if stream.count_stalled(backpressure[stream.class as usize]) == STALLED_SWEEPS_MAX {
                 self.http2.reset(id);
             }
         });
@@ -148,12 +148,12 @@ impl Http2Connection {
     /// Runs a stream. Returns [`StreamTurn::work_bytes`].
     fn run(&mut self, id: StreamId, context: &mut RequestContext<'_>) -> usize {
         let Http2Connection { site, http2, streams, pausing, known_users, last_user, .. } = self;
-        let jams = streams.jams();
+        let backpressure = streams.backpressure();
         let mut turn = StreamTurn {
             id,
             http2,
             last_user,
-            is_jammed: false,
+            has_backpressure: false,
             has_room: streams.has_room_for_message() && has_memory(&context.port),
             node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
             must_pause: false,
@@ -161,14 +161,14 @@ impl Http2Connection {
             work_bytes: 0,
         };
         streams.change(id, |stream: &mut Stream| {
-            turn.is_jammed = jams[stream.class as usize];
+            turn.has_backpressure = backpressure[stream.class as usize];
             stream.responder.run(&mut turn);
             if turn.must_pause && !std::mem::replace(&mut stream.is_pausing, true) {
                 pausing.push(id);
             }
         });
         if turn.is_long_lived {
-            streams.mark_endless(id);
+            streams.mark_long_lived(id);
         }
         turn.work_bytes
     }
@@ -279,12 +279,12 @@ impl MultiplexedProtocol for Http2Connection {
         match self.end {
             Some(end) => end,
             None if self.streams.is_empty() => ConnectionPhase::Idle { since: self.active_at },
-            None if self.streams.has_endless() => ConnectionPhase::LongLived,
+            None if self.streams.has_long_lived() => ConnectionPhase::LongLived,
             None => ConnectionPhase::Working,
         }
     }
 
     fn delays_drain(&self) -> bool {
-        self.end.is_none() && (!self.streams.has_gone_away() || self.streams.has_finite())
+        self.end.is_none() && (!self.streams.has_gone_away() || self.streams.has_short_lived())
     }
 }

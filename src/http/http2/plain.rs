@@ -91,7 +91,7 @@ impl Upload {
     }
 
     /// Lets the client send the rest of the body. A large body gets its window only when the port has memory.
-    fn invite_body(&mut self, turn: &mut StreamTurn<'_, '_>) {
+    fn open_body_window(&mut self, turn: &mut StreamTurn<'_, '_>) {
         let Ok(request) = &mut self.request else { return };
         if take(&mut self.owes_continue) {
             turn.http2.send_continue(turn.id);
@@ -217,14 +217,16 @@ impl PlainStream {
     pub fn run(&mut self, turn: &mut StreamTurn<'_, '_>) {
         let held_bytes = self.held_bytes();
         match &mut self.phase {
-            PlainPhase::Receiving(upload) if upload.request.is_ok() && !self.input_ended => upload.invite_body(turn),
+            PlainPhase::Receiving(upload) if upload.request.is_ok() && !self.input_ended => {
+                upload.open_body_window(turn)
+            }
             PlainPhase::Lingering if self.input_ended || self.wakes_at.is_none() => {
                 self.phase = PlainPhase::Answered;
                 turn.http2.resume(turn.id);
             }
             PlainPhase::Lingering | PlainPhase::Answered | PlainPhase::Aborted => {}
             _ if !self.output.body.is_empty() => {}
-            _ if turn.is_jammed => turn.must_pause = true,
+            _ if turn.has_backpressure => turn.must_pause = true,
             _ => {
                 let progress = self.step(turn);
                 self.on_progress(progress, turn);

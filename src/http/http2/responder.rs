@@ -22,7 +22,7 @@ pub enum TrafficClass {
     Interactive,
 }
 
-/// The surroundings of one run of a stream. The stream sets the last three fields.
+/// The inputs and results of one run of a stream. The stream sets the last three fields.
 pub struct StreamTurn<'a, 'v> {
     pub id: StreamId,
     pub http2: &'a mut Connection,
@@ -30,7 +30,7 @@ pub struct StreamTurn<'a, 'v> {
     /// The user of the last plain request. A request with the same credentials needs no new login.
     pub last_user: &'a mut HttpUser,
     /// The client reads too little for further answers of this stream's class.
-    pub is_jammed: bool,
+    pub has_backpressure: bool,
     /// A large request may take its memory.
     pub has_room: bool,
     /// The stream must run again after a pause.

@@ -25,8 +25,8 @@ pub struct OpenStreams {
     /// The calls whose streams have closed before their end.
     pub canceled: Vec<(StreamId, Responder)>,
     /// The sum of [`Stream::counted`] in each [`TrafficClass`].
-    totals: [Held; 2],
-    endless: usize,
+    totals: [StreamMemory; 2],
+    long_lived: usize,
     round: Round,
     has_gone_away: bool,
 }
@@ -39,18 +39,18 @@ pub struct Stream {
     is_ready: bool,
     stuck_sweeps: u32,
     quantum: Quantum,
-    counted: Held,
+    counted: StreamMemory,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Held {
+struct StreamMemory {
     bytes: usize,
     unsent_bytes: usize,
     reserved_bytes: usize,
 }
 
-impl Held {
-    fn replace(&mut self, old: Held, new: Held) {
+impl StreamMemory {
+    fn replace(&mut self, old: StreamMemory, new: StreamMemory) {
         self.bytes = self.bytes + new.bytes - old.bytes;
         self.unsent_bytes = self.unsent_bytes + new.unsent_bytes - old.unsent_bytes;
         self.reserved_bytes = self.reserved_bytes + new.reserved_bytes - old.reserved_bytes;
@@ -58,22 +58,23 @@ impl Held {
 }
 
 impl Stream {
-    /// Returns the number of sweeps for which the client has neither sent what it owes, nor read what waits for it.
-    pub fn count_stuck(&mut self, is_jammed: bool) -> u32 {
+    /// Returns the number of sweeps for which the client has neither continued its request, nor read its pending output.
+    pub fn count_stalled(&mut self, has_backpressure: bool) -> u32 {
         let owes_input = self.responder.owes_input();
-        let owes_reading = !self.responder.output().is_empty() && (is_jammed || !self.responder.has_output_stream());
+        let owes_reading =
+            !self.responder.output().is_empty() && (has_backpressure || !self.responder.has_output_stream());
         self.stuck_sweeps = if owes_input || owes_reading { self.stuck_sweeps + 1 } else { 0 };
         self.stuck_sweeps
     }
 
-    fn recount(&mut self, totals: &mut [Held; 2]) {
+    fn recount(&mut self, totals: &mut [StreamMemory; 2]) {
         let held = match &mut self.responder {
-            Responder::Grpc(stream) => Held {
+            Responder::Grpc(stream) => StreamMemory {
                 bytes: STREAM_OVERHEAD_BYTES + stream.call.held_bytes() + stream.inbound.held_bytes(),
                 unsent_bytes: stream.output().len(),
                 reserved_bytes: stream.inbound.reserved_bytes(),
             },
-            Responder::Plain(stream) => Held {
+            Responder::Plain(stream) => StreamMemory {
                 bytes: STREAM_OVERHEAD_BYTES + stream.held_bytes(),
                 unsent_bytes: stream.output().len().min(PLAIN_UNSENT_BYTES_MAX),
                 reserved_bytes: stream.reserved_bytes(),
@@ -83,7 +84,7 @@ impl Stream {
     }
 
     /// Counts the memory after a change, and returns whether the stream must join the ready ones.
-    fn after_change(&mut self, totals: &mut [Held; 2]) -> bool {
+    fn after_change(&mut self, totals: &mut [StreamMemory; 2]) -> bool {
         self.recount(totals);
         let becomes_ready = !self.is_ready && !self.is_pausing && self.responder.is_ready();
         self.is_ready |= becomes_ready;
@@ -96,12 +97,12 @@ impl OpenStreams {
         self.all.is_empty()
     }
 
-    pub fn has_endless(&self) -> bool {
-        self.endless > 0
+    pub fn has_long_lived(&self) -> bool {
+        self.long_lived > 0
     }
 
-    pub fn has_finite(&self) -> bool {
-        self.all.len() > self.endless
+    pub fn has_short_lived(&self) -> bool {
+        self.all.len() > self.long_lived
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -109,14 +110,14 @@ impl OpenStreams {
     }
 
     /// For each [`TrafficClass`], whether the client reads too little for further answers.
-    pub fn jams(&self) -> [bool; 2] {
+    pub fn backpressure(&self) -> [bool; 2] {
         self.totals.map(|total| total.unsent_bytes >= GRPC_CONNECTION_BYTES_MAX)
     }
 
     /// A plain request turns out to be a watch only when it is routed.
-    pub fn mark_endless(&mut self, id: StreamId) {
+    pub fn mark_long_lived(&mut self, id: StreamId) {
         if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_long_lived, true)) {
-            self.endless += 1;
+            self.long_lived += 1;
         }
     }
 
@@ -216,9 +217,9 @@ impl Streams for OpenStreams {
             is_ready: true,
             stuck_sweeps: 0,
             quantum: Quantum::default(),
-            counted: Held::default(),
+            counted: StreamMemory::default(),
         });
-        self.endless += usize::from(stream.is_long_lived);
+        self.long_lived += usize::from(stream.is_long_lived);
         self.round.on_open(id);
         self.all.insert(id, stream);
         self.ready.push_back(id);
@@ -234,8 +235,8 @@ impl Streams for OpenStreams {
 
     fn on_close(&mut self, id: StreamId) {
         let Some(mut stream) = self.all.remove(id) else { return };
-        self.totals[stream.class as usize].replace(stream.counted, Held::default());
-        self.endless -= usize::from(stream.is_long_lived);
+        self.totals[stream.class as usize].replace(stream.counted, StreamMemory::default());
+        self.long_lived -= usize::from(stream.is_long_lived);
         if stream.responder.is_running() {
             *stream.responder.output() = BytesMut::new();
             self.canceled.push((id, stream.responder));

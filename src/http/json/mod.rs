@@ -69,7 +69,7 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         }
         OutcomeView::Lease { revision, result } => lease_json(*result, *revision),
         OutcomeView::TimeLeft { revision, left } => time_left_json(*left, *revision),
-        // No line asks for these.
+        // No command of the line protocol has these outcomes.
         OutcomeView::Changes { .. }
         | OutcomeView::WatchSet { .. }
         | OutcomeView::ImageChunk(_)

@@ -1,8 +1,8 @@
 //! Finds the main cause of a slow request. Pure.
 //!
-//! Each moment of the request goes to the first suspect that covers it:
+//! Each moment of the request goes to the first candidate that covers it:
 //!
-//! | order | suspect | counts |
+//! | order | candidate | counts |
 //! |---|---|---|
 //! | 1 | large entries | if their size can explain the time, and no single pause, election or snapshot does |
 //! | 2 | a pause of this node | always, because it also stretches each fsync and each wait |
@@ -11,10 +11,10 @@
 //! | 5 | a pause of the node that completed the majority, or a snapshot that it installed | while the leader waited for it |
 //! | 6 | a long command on the leader | always |
 //! | 7 | an fsync of the node that completed the majority | while the leader waited for it |
-//! | 8 | a backlog of any of these nodes | for a large entry, if there is one. Otherwise as unknown: it only clears the links |
+//! | 8 | a backlog of any of these nodes | for a large entry, if there is one. Otherwise as unknown: it only rules out the links |
 //! | 9 | the link to that node, then the link to the leader | if the far node reports incidents, and has reported none |
 //!
-//! A suspect is the main cause only with half of the request's time. A processor quota or a snapshot on the suspect's node
+//! A candidate is the main cause only with half of the request's time. A processor quota or a snapshot on the candidate's node
 //! then takes its place, because both cause pauses and long fsyncs.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use raftkv_api::{Cause, Span, SpanKind, Timeline};
 use raftkv_base::{Moment, NodeId};
 
 use super::sentences::sentence;
-use super::{LARGE_BYTES, Sighting};
+use super::{LARGE_BYTES, RequestTiming};
 
 /// The evidence of all nodes has arrived this long after a request.
 pub const SETTLING_TIME: Duration = Duration::from_secs(1);
@@ -38,14 +38,14 @@ const LARGE_BYTE_NS_MAX: u64 = 100;
 #[derive(Clone, Debug)]
 pub struct Evidence {
     pub id: NodeId,
-    /// Each with its node. All times are on this node's clock.
+    /// Each incident with its node. All times are on this node's clock.
     pub incidents: Vec<(NodeId, Incident)>,
-    /// Each with the first report of its present process. The silence of another peer proves nothing.
+    /// The peers that report incidents, each with the first report of its present process. The silence of another peer proves nothing.
     pub reporting_peers: BTreeMap<NodeId, Moment>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct Attribution {
     pub cause: Cause,
     pub node: Option<NodeId>,
     pub sentence: String,
@@ -54,7 +54,7 @@ pub struct Verdict {
 
 /// A cause in enough detail for its sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Suspect {
+pub(super) enum Candidate {
     Pause,
     Quota,
     Client,
@@ -69,10 +69,10 @@ pub(super) enum Suspect {
     Link { from: NodeId },
 }
 
-/// The time that one suspect on one node explains.
+/// The time that one candidate on one node explains.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Share {
-    pub suspect: Suspect,
+pub(super) struct ExplainedTime {
+    pub candidate: Candidate,
     pub node: NodeId,
     pub time: Duration,
 }
@@ -84,39 +84,39 @@ fn overlap((from, to): Interval, (other_from, other_to): Interval) -> Option<Int
 }
 
 /// `now` decides whether the silence of a peer counts already.
-pub fn attribute(sighting: &Sighting, evidence: &Evidence, now: Moment) -> Verdict {
-    let mut case = Case::new(sighting, evidence);
-    case.blame_nodes();
+pub fn attribute(sighting: &RequestTiming, evidence: &Evidence, now: Moment) -> Attribution {
+    let mut analysis = Analysis::new(sighting, evidence);
+    analysis.assign_to_nodes();
     if now.since(sighting.ended) >= SETTLING_TIME {
-        case.blame_links();
+        analysis.assign_to_links();
     }
-    let main = case.main_share();
-    let cause = main.map_or(Cause::Unknown, |share| cause_of(share.suspect));
+    let main = analysis.main_share();
+    let cause = main.map_or(Cause::Unknown, |share| cause_of(share.candidate));
     let has_node = !matches!(cause, Cause::Unknown | Cause::Election | Cause::SlowClient);
-    Verdict {
+    Attribution {
         cause,
         node: main.filter(|_| has_node).map(|share| share.node),
         sentence: sentence(main),
-        timeline: case.timeline(),
+        timeline: analysis.timeline(),
     }
 }
 
-fn cause_of(suspect: Suspect) -> Cause {
-    match suspect {
-        Suspect::Pause => Cause::Pause,
-        Suspect::Quota => Cause::ProcessorQuota,
-        Suspect::Client => Cause::SlowClient,
-        Suspect::Election => Cause::Election,
-        Suspect::InstalledSnapshot | Suspect::WrittenSnapshot => Cause::Snapshot,
-        Suspect::LargeAhead { .. } | Suspect::LargeItself { .. } | Suspect::LongCommand => Cause::LargeRequest,
-        Suspect::Fsync => Cause::Fsync,
-        Suspect::Backlog => Cause::Unknown,
-        Suspect::Link { .. } => Cause::Link,
+fn cause_of(candidate: Candidate) -> Cause {
+    match candidate {
+        Candidate::Pause => Cause::Pause,
+        Candidate::Quota => Cause::ProcessorQuota,
+        Candidate::Client => Cause::SlowClient,
+        Candidate::Election => Cause::Election,
+        Candidate::InstalledSnapshot | Candidate::WrittenSnapshot => Cause::Snapshot,
+        Candidate::LargeAhead { .. } | Candidate::LargeItself { .. } | Candidate::LongCommand => Cause::LargeRequest,
+        Candidate::Fsync => Cause::Fsync,
+        Candidate::Backlog => Cause::Unknown,
+        Candidate::Link { .. } => Cause::Link,
     }
 }
 
-struct Case<'a> {
-    sighting: &'a Sighting,
+struct Analysis<'a> {
+    sighting: &'a RequestTiming,
     evidence: &'a Evidence,
     whole: Interval,
     leader: NodeId,
@@ -125,11 +125,11 @@ struct Case<'a> {
     /// The leader's waits for a majority, each with the node that completed it.
     commits: Vec<(NodeId, Interval)>,
     unexplained: Vec<Interval>,
-    shares: Vec<Share>,
+    shares: Vec<ExplainedTime>,
 }
 
-impl<'a> Case<'a> {
-    fn new(sighting: &'a Sighting, evidence: &'a Evidence) -> Case<'a> {
+impl<'a> Analysis<'a> {
+    fn new(sighting: &'a RequestTiming, evidence: &'a Evidence) -> Analysis<'a> {
         let (whole, leader) = ((sighting.began, sighting.ended), sighting.leader.unwrap_or(evidence.id));
         let overlaps = |(_, incident): &&(NodeId, Incident)| overlap(whole, (incident.from, incident.to)).is_some();
         let incidents: Vec<_> = evidence.incidents.iter().filter(overlaps).copied().collect();
@@ -140,30 +140,30 @@ impl<'a> Case<'a> {
             Some((incident.majority_by()?, waited))
         };
         let commits = of_leader.filter_map(commit).collect();
-        Case { sighting, evidence, whole, leader, incidents, commits, unexplained: vec![whole], shares: Vec::new() }
+        Analysis { sighting, evidence, whole, leader, incidents, commits, unexplained: vec![whole], shares: Vec::new() }
     }
 
-    fn blame_nodes(&mut self) {
+    fn assign_to_nodes(&mut self) {
         let (id, leader, whole) = (self.evidence.id, self.leader, self.whole);
         let (large, is_large_enough) = self.large_entries();
         if is_large_enough && !self.sighting.is_unread && !self.has_long_stall() {
-            self.blame(large, leader, IncidentKind::LargeEntry, whole);
+            self.assign(large, leader, IncidentKind::LargeEntry, whole);
         }
-        self.blame(Suspect::Pause, id, IncidentKind::Pause, whole);
+        self.assign(Candidate::Pause, id, IncidentKind::Pause, whole);
         if self.sighting.is_unread {
-            return self.explain(Suspect::Client, id, whole);
+            return self.explain(Candidate::Client, id, whole);
         }
-        self.blame(Suspect::Election, id, IncidentKind::Election, whole);
-        self.blame(Suspect::Pause, leader, IncidentKind::Pause, whole);
-        self.blame_majority(Suspect::Pause, IncidentKind::Pause);
-        self.blame_majority(Suspect::InstalledSnapshot, IncidentKind::InstallingSnapshot);
-        self.blame(Suspect::LongCommand, leader, IncidentKind::LongCommand, whole);
-        self.blame_majority(Suspect::Fsync, IncidentKind::Fsync);
-        self.blame_work_on(large);
-        self.blame_majority(Suspect::Backlog, IncidentKind::Backlog);
-        // A follower's backlog may be its own disk, which no forwarded request waits for. It still clears the links.
-        self.blame(Suspect::Backlog, leader, IncidentKind::Backlog, whole);
-        self.blame(Suspect::Backlog, id, IncidentKind::Backlog, whole);
+        self.assign(Candidate::Election, id, IncidentKind::Election, whole);
+        self.assign(Candidate::Pause, leader, IncidentKind::Pause, whole);
+        self.assign_to_majority(Candidate::Pause, IncidentKind::Pause);
+        self.assign_to_majority(Candidate::InstalledSnapshot, IncidentKind::InstallingSnapshot);
+        self.assign(Candidate::LongCommand, leader, IncidentKind::LongCommand, whole);
+        self.assign_to_majority(Candidate::Fsync, IncidentKind::Fsync);
+        self.assign_to_work_on(large);
+        self.assign_to_majority(Candidate::Backlog, IncidentKind::Backlog);
+        // A follower's backlog may be its own disk, which no forwarded request waits for. It still rules out the links.
+        self.assign(Candidate::Backlog, leader, IncidentKind::Backlog, whole);
+        self.assign(Candidate::Backlog, id, IncidentKind::Backlog, whole);
     }
 
     /// Whether one incident alone has stopped the request for half of its time. Many short pauses are no such stall: large
@@ -181,38 +181,38 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// The leader's large entries as a suspect, and whether their size can explain the time that they took.
-    fn large_entries(&self) -> (Suspect, bool) {
+    /// The leader's large entries as a candidate, and whether their size can explain the time that they took.
+    fn large_entries(&self) -> (Candidate, bool) {
         let large: Vec<&Incident> = self.of(self.leader, IncidentKind::LargeEntry).collect();
         let bytes = large.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.figure));
         let own_bytes = u64::from(self.sighting.summary.bytes);
-        let suspect = if own_bytes >= LARGE_BYTES as u64 && large.len() == 1 {
-            Suspect::LargeItself { bytes: own_bytes }
+        let candidate = if own_bytes >= LARGE_BYTES as u64 && large.len() == 1 {
+            Candidate::LargeItself { bytes: own_bytes }
         } else {
-            Suspect::LargeAhead { bytes }
+            Candidate::LargeAhead { bytes }
         };
         let time_max = Duration::from_nanos(bytes.saturating_mul(LARGE_BYTE_NS_MAX));
-        (suspect, self.covered(self.leader, IncidentKind::LargeEntry) <= time_max)
+        (candidate, self.covered(self.leader, IncidentKind::LargeEntry) <= time_max)
     }
 
     /// A node that works beside a large entry works on it, however slow its processor is.
-    fn blame_work_on(&mut self, large: Suspect) {
+    fn assign_to_work_on(&mut self, large: Candidate) {
         let nodes = self.commits.iter().map(|(node, _)| *node).chain([self.leader]);
         let work: Vec<Interval> =
             nodes.flat_map(|node| self.of(node, IncidentKind::Backlog)).map(|work| (work.from, work.to)).collect();
         for interval in work {
-            self.blame(large, self.leader, IncidentKind::LargeEntry, interval);
+            self.assign(large, self.leader, IncidentKind::LargeEntry, interval);
         }
     }
 
-    fn blame_links(&mut self) {
+    fn assign_to_links(&mut self) {
         let (id, leader) = (self.evidence.id, self.leader);
         // A node that has just started reports neither the time before its start, nor that it catches up.
         let is_early = |since: &Moment| *since + SETTLING_TIME <= self.sighting.began;
         let reports = |node: NodeId| node == id || self.evidence.reporting_peers.get(&node).is_some_and(is_early);
         for (node, waited) in self.commits.clone() {
             if node != leader && reports(node) {
-                self.explain(Suspect::Link { from: leader }, node, waited);
+                self.explain(Candidate::Link { from: leader }, node, waited);
             } else {
                 take(&mut self.unexplained, waited);
             }
@@ -220,30 +220,30 @@ impl<'a> Case<'a> {
         // A leader that hands over holds the forwarded requests, and reports no incident.
         let has_changed_leader = self.of(id, IncidentKind::Election).next().is_some();
         if leader != id && reports(leader) && !has_changed_leader {
-            self.explain(Suspect::Link { from: id }, leader, (self.sighting.handed_on, self.sighting.ready));
+            self.explain(Candidate::Link { from: id }, leader, (self.sighting.handed_on, self.sighting.ready));
         }
-        self.shares.retain(|share| !matches!(share.suspect, Suspect::Link { .. }) || share.time >= LINK_DELAY_MIN);
+        self.shares.retain(|share| !matches!(share.candidate, Candidate::Link { .. }) || share.time >= LINK_DELAY_MIN);
     }
 
-    fn blame_majority(&mut self, suspect: Suspect, kind: IncidentKind) {
+    fn assign_to_majority(&mut self, candidate: Candidate, kind: IncidentKind) {
         for (node, waited) in self.commits.clone() {
-            self.blame(suspect, node, kind, waited);
+            self.assign(candidate, node, kind, waited);
         }
     }
 
-    /// Gives `suspect` the unexplained time that the incidents of `node` cover `within` an interval.
-    fn blame(&mut self, suspect: Suspect, node: NodeId, kind: IncidentKind, within: Interval) {
+    /// Gives `candidate` the unexplained time that the incidents of `node` cover `within` an interval.
+    fn assign(&mut self, candidate: Candidate, node: NodeId, kind: IncidentKind, within: Interval) {
         let covered = self.of(node, kind).filter_map(|incident| overlap(within, (incident.from, incident.to)));
         for interval in covered.collect::<Vec<_>>() {
-            self.explain(suspect, node, interval);
+            self.explain(candidate, node, interval);
         }
     }
 
-    fn explain(&mut self, suspect: Suspect, node: NodeId, interval: Interval) {
+    fn explain(&mut self, candidate: Candidate, node: NodeId, interval: Interval) {
         let time = take(&mut self.unexplained, interval);
-        match self.shares.iter_mut().find(|share| (share.suspect, share.node) == (suspect, node)) {
+        match self.shares.iter_mut().find(|share| (share.candidate, share.node) == (candidate, node)) {
             Some(share) => share.time += time,
-            None => self.shares.push(Share { suspect, node, time }),
+            None => self.shares.push(ExplainedTime { candidate, node, time }),
         }
     }
 
@@ -263,30 +263,30 @@ impl<'a> Case<'a> {
         Duration::from_nanos(nanos)
     }
 
-    fn main_share(&self) -> Option<Share> {
+    fn main_share(&self) -> Option<ExplainedTime> {
         let took = self.sighting.took();
         let largest = self.shares.iter().max_by_key(|share| share.time);
         let Some(&share) = largest.filter(|share| share.time * 2 >= took && !took.is_zero()) else {
             // A quota stops each thread by itself, so the consensus thread may have seen no pause.
             let node = [self.evidence.id, self.leader].into_iter().find(|node| self.throttled(*node) * 2 > took)?;
-            return Some(Share { suspect: Suspect::Quota, node, time: self.throttled(node).min(took) });
+            return Some(ExplainedTime { candidate: Candidate::Quota, node, time: self.throttled(node).min(took) });
         };
-        let nodes = match share.suspect {
-            Suspect::Pause | Suspect::Fsync | Suspect::Backlog => [share.node; 2],
-            Suspect::Link { from } => [from, share.node],
+        let nodes = match share.candidate {
+            Candidate::Pause | Candidate::Fsync | Candidate::Backlog => [share.node; 2],
+            Candidate::Link { from } => [from, share.node],
             _ => return Some(share),
         };
         if let Some(node) = nodes.into_iter().find(|node| self.throttled(*node) * 2 >= share.time) {
-            return Some(Share { suspect: Suspect::Quota, node, time: self.throttled(node).min(took) });
+            return Some(ExplainedTime { candidate: Candidate::Quota, node, time: self.throttled(node).min(took) });
         }
-        if share.suspect == Suspect::Fsync && self.covered(share.node, IncidentKind::WritingSnapshot) * 2 >= took {
-            return Some(Share { suspect: Suspect::WrittenSnapshot, ..share });
+        if share.candidate == Candidate::Fsync && self.covered(share.node, IncidentKind::WritingSnapshot) * 2 >= took {
+            return Some(ExplainedTime { candidate: Candidate::WrittenSnapshot, ..share });
         }
         Some(share)
     }
 
     fn timeline(&self) -> Timeline {
-        let Sighting { began, handed_on, ready, ended, is_unread, .. } = *self.sighting;
+        let RequestTiming { began, handed_on, ready, ended, is_unread, .. } = *self.sighting;
         let (id, mut timeline) = (self.evidence.id, Timeline::default());
         let span = |node, kind, (from, to): Interval| Span::new(node, kind, None, from.since(began), to.since(from));
         timeline.took = self.sighting.took();

@@ -13,24 +13,24 @@
 //! | file | content |
 //! |---|---|
 //! | `recorder` | the memory that the threads share |
-//! | `sighting` | the facts about one slow request |
-//! | `attribution`, `sentences` | find the main cause, and say it |
+//! | `request_timing` | the facts about one slow request |
+//! | `attribution`, `sentences` | find the main cause, and describe it |
 //! | `threshold` | the default for "slow" |
 //!
-//! `net/flights.rs` makes the sightings, `node/consensus/witness.rs` notes most incidents, and
-//! `node/background/slow_log.rs` keeps the list.
+//! `net/clients/in_flight.rs` makes the sightings, `node/consensus/incidents.rs` notes most incidents, and
+//! `node/background/slow_log` keeps the list.
 
 mod attribution;
 mod recorder;
+mod request_timing;
 mod sentences;
-mod sighting;
 #[cfg(test)]
 mod tests;
 mod threshold;
 
-pub use attribution::{Evidence, SETTLING_TIME, Verdict, attribute};
+pub use attribution::{Attribution, Evidence, SETTLING_TIME, attribute};
 pub use recorder::{Recorder, Unsettled};
-pub use sighting::{RequestSummary, Sighting};
+pub use request_timing::{RequestSummary, RequestTiming};
 pub use threshold::AdaptiveThreshold;
 
 /// A log entry or a request from this size on counts as large. No batch of small writes reaches it.

@@ -13,13 +13,13 @@ use raftkv_api::{Cause, Timeline};
 use raftkv_base::{Moment, NodeId};
 
 use super::threshold::THRESHOLD_MIN;
-use super::{Evidence, Sighting};
+use super::{Evidence, RequestTiming};
 
 /// The incidents of all nodes together. A new one displaces the oldest.
 const INCIDENTS_MAX: usize = 4096;
 /// A lasting incident grows in place, if it is among this many last ones.
 const MERGED_INCIDENTS_MAX: usize = 16;
-/// Most sightings without a final cause. Further ones only count.
+/// Most sightings without a final cause. Further slow requests only raise the counters.
 const UNSETTLED_MAX: usize = 256;
 /// An incident of less than half of the threshold is no main cause by itself, so nobody notes it. The upper bound lets
 /// nodes with different thresholds explain each other's requests.
@@ -40,10 +40,10 @@ pub struct Recorder {
 
 #[derive(Debug, Default)]
 struct Recorded {
-    /// Each with its peer, or `None` for this node. All times are on this node's clock.
+    /// Each incident with its peer, or with `None` for this node. All times are on this node's clock.
     incidents: VecDeque<(Option<NodeId>, Incident)>,
     /// The incidents of this node that its peers don't know yet.
-    untold: Vec<Incident>,
+    unreported: Vec<Incident>,
     reporting_peers: BTreeMap<NodeId, Moment>,
     unsettled: Vec<Unsettled>,
     sightings: u64,
@@ -54,7 +54,7 @@ struct Recorded {
 #[derive(Clone, Copy, Debug)]
 pub struct Unsettled {
     pub number: u64,
-    pub sighting: Sighting,
+    pub sighting: RequestTiming,
     /// The number of slow requests that get this sighting's cause in the counters.
     pub weight: u64,
 }
@@ -111,10 +111,10 @@ impl Recorder {
         recorded.add(None, incident);
         // Each node judges an election by its own knowledge of the leader.
         if incident.kind != IncidentKind::Election
-            && !recorded.untold.iter_mut().any(|earlier| extend(earlier, &incident))
-            && recorded.untold.len() < NOTE_INCIDENTS_MAX
+            && !recorded.unreported.iter_mut().any(|earlier| extend(earlier, &incident))
+            && recorded.unreported.len() < NOTE_INCIDENTS_MAX
         {
-            recorded.untold.push(incident);
+            recorded.unreported.push(incident);
         }
     }
 
@@ -138,7 +138,7 @@ impl Recorder {
     }
 
     pub fn take_untold(&self) -> Vec<Incident> {
-        std::mem::take(&mut self.recorded.lock().untold)
+        std::mem::take(&mut self.recorded.lock().unreported)
     }
 
     /// Takes the incidents that `peer` sent at `sent` on its clock. They move by the time that the note was on its way.
@@ -171,18 +171,18 @@ impl Recorder {
 
     /// A request has got its answer.
     #[inline]
-    pub fn on_ended(&self, sighting: &Sighting) {
+    pub fn on_ended(&self, sighting: &RequestTiming) {
         let took_ns = sighting.ended.0.saturating_sub(sighting.began.0);
         if sighting.summary.is_write && sighting.leader.is_some() {
             self.last_write_ns.store(took_ns, Relaxed);
         }
         if took_ns >= self.threshold_ns.load(Relaxed) {
-            self.add_sighting(sighting);
+            self.add_timing(sighting);
         }
     }
 
     #[cold]
-    fn add_sighting(&self, sighting: &Sighting) {
+    fn add_timing(&self, sighting: &RequestTiming) {
         let mut recorded = self.recorded.lock();
         recorded.sightings += 1;
         let new = Unsettled { number: recorded.sightings, sighting: *sighting, weight: sighting.requests.into() };

@@ -2,29 +2,31 @@
 
 use raftkv_base::{brief, mebibytes};
 
-use super::attribution::{Share, Suspect};
+use super::attribution::{Candidate, ExplainedTime};
 
-pub(super) fn sentence(main: Option<Share>) -> String {
-    let Some(Share { suspect, node, time }) = main else {
+pub(super) fn sentence(main: Option<ExplainedTime>) -> String {
+    let Some(ExplainedTime { candidate, node, time }) = main else {
         return "The cause is unknown: no evidence explains half of the time.".to_string();
     };
     let time = brief(time);
-    match suspect {
-        Suspect::Pause => format!("The process of node {node} paused for {time}."),
-        Suspect::Quota => format!("A processor quota stopped node {node} for {time}."),
-        Suspect::Client => format!("The client read slowly, so the answer waited {time} for room in its socket."),
-        Suspect::Election => format!("The request waited {time} for the election of a leader."),
-        Suspect::InstalledSnapshot => format!("The majority waited {time} for node {node} to install a snapshot."),
-        Suspect::WrittenSnapshot => {
+    match candidate {
+        Candidate::Pause => format!("The process of node {node} paused for {time}."),
+        Candidate::Quota => format!("A processor quota stopped node {node} for {time}."),
+        Candidate::Client => format!("The client read slowly, so the answer waited {time} for room in its socket."),
+        Candidate::Election => format!("The request waited {time} for the election of a leader."),
+        Candidate::InstalledSnapshot => format!("The majority waited {time} for node {node} to install a snapshot."),
+        Candidate::WrittenSnapshot => {
             format!("Node {node} wrote a snapshot, and the request waited {time} for an fsync on the same disk.")
         }
-        Suspect::LargeAhead { bytes } => {
+        Candidate::LargeAhead { bytes } => {
             format!("The request waited {time} after large writes with {}.", mebibytes(bytes))
         }
-        Suspect::LargeItself { bytes } => format!("The request itself is large: its {} took {time}.", mebibytes(bytes)),
-        Suspect::LongCommand => format!("A script or a command with very many keys occupied node {node} for {time}."),
-        Suspect::Fsync => format!("The request waited {time} for an fsync on node {node}."),
-        Suspect::Backlog => format!("The cause is unknown: node {node} was busy for {time}."),
-        Suspect::Link { from } => format!("The link from node {from} to node {node} delayed the request by {time}."),
+        Candidate::LargeItself { bytes } => {
+            format!("The request itself is large: its {} took {time}.", mebibytes(bytes))
+        }
+        Candidate::LongCommand => format!("A script or a command with very many keys occupied node {node} for {time}."),
+        Candidate::Fsync => format!("The request waited {time} for an fsync on node {node}."),
+        Candidate::Backlog => format!("The cause is unknown: node {node} was busy for {time}."),
+        Candidate::Link { from } => format!("The link from node {from} to node {node} delayed the request by {time}."),
     }
 }

@@ -23,10 +23,10 @@ fn put(key: &str) -> Request {
     Request::Write(Operation::Put { key: key.to_string().into(), value: "secret".into() })
 }
 
-fn write() -> Sighting {
+fn write() -> RequestTiming {
     let summary = RequestSummary::of(&put("k")).unwrap();
-    let arrived = Sighting::new(summary, "127.0.0.1:9".parse().unwrap(), Caller::ANONYMOUS, Moment(1000 * MS));
-    Sighting { ready: Moment(1099 * MS), ended: Moment(1100 * MS), leader: Some(node(1)), ..arrived }
+    let arrived = RequestTiming::new(summary, "127.0.0.1:9".parse().unwrap(), Caller::ANONYMOUS, Moment(1000 * MS));
+    RequestTiming { ready: Moment(1099 * MS), ended: Moment(1100 * MS), leader: Some(node(1)), ..arrived }
 }
 
 fn evidence(noted: &[Noted]) -> Evidence {
@@ -40,7 +40,7 @@ fn evidence(noted: &[Noted]) -> Evidence {
     }
 }
 
-fn blamed(sighting: &Sighting, noted: &[Noted]) -> (Cause, Option<u32>) {
+fn blamed(sighting: &RequestTiming, noted: &[Noted]) -> (Cause, Option<u32>) {
     let verdict = attribute(sighting, &evidence(noted), SETTLED);
     (verdict.cause, verdict.node.map(|node| node.get()))
 }
@@ -65,7 +65,7 @@ fn only_the_disk_that_the_majority_waited_for_is_blamed() {
     let fsync = verdict.timeline.spans.iter().find(|span| span.kind == SpanKind::Fsync).unwrap();
     assert_eq!((fsync.node, fsync.start), (node(2), Duration::from_millis(2)));
     assert_eq!(blamed(&write(), &fsyncs[1..]), UNKNOWN, "no commit was late");
-    let read = Sighting { summary: RequestSummary::NOTHING, ..write() };
+    let read = RequestTiming { summary: RequestSummary::NOTHING, ..write() };
     assert_eq!(blamed(&read, &fsyncs), UNKNOWN, "a read waits for no disk");
 }
 
@@ -80,13 +80,13 @@ fn a_link_is_blamed_only_if_the_far_node_would_have_reported_its_own_delay() {
     assert_eq!(attribute(&write(), &started, SETTLED).cause, Cause::Unknown);
     assert_eq!(attribute(&write(), &older, SETTLED).cause, Cause::Unknown);
     assert_eq!(attribute(&write(), &evidence(&[WAITS_FOR_2]), write().ended).cause, Cause::Unknown, "too early");
-    let short = Sighting { ready: Moment(1020 * MS), ended: Moment(1020 * MS), ..write() };
+    let short = RequestTiming { ready: Moment(1020 * MS), ended: Moment(1020 * MS), ..write() };
     assert_eq!(blamed(&short, &[WAITS_FOR_2]), UNKNOWN, "a thread may have waited for a processor");
 }
 
 #[test]
 fn a_forwarded_request_gets_the_cause_that_the_leader_has_seen() {
-    let forwarded = Sighting { leader: Some(node(3)), ..write() };
+    let forwarded = RequestTiming { leader: Some(node(3)), ..write() };
     let waits = (3, Commit, 1002, 1097, 2);
     assert_eq!(blamed(&forwarded, &[waits, (2, Fsync, 1003, 1096, 0)]), (Cause::Fsync, Some(2)));
     assert_eq!(blamed(&forwarded, &[waits]), (Cause::Link, Some(2)));
@@ -100,7 +100,7 @@ fn a_pause_comes_before_the_waits_that_it_stretches() {
     let stretched = [WAITS_FOR_2, (2, Fsync, 1002, 1097, 0), (1, Election, 1000, 1100, 0), (1, Pause, 1010, 1095, 0)];
     assert_eq!(blamed(&write(), &stretched), (Cause::Pause, Some(1)));
     assert_eq!(blamed(&write(), &stretched[..3]), (Cause::Election, None));
-    let unread = Sighting { is_unread: true, ..write() };
+    let unread = RequestTiming { is_unread: true, ..write() };
     assert_eq!(blamed(&unread, &stretched), (Cause::Pause, Some(1)));
     assert_eq!(blamed(&unread, &stretched[..3]), (Cause::SlowClient, None));
 }
@@ -169,9 +169,9 @@ fn the_incidents_of_a_peer_move_to_the_own_clock_and_lasting_ones_merge() {
 fn a_flood_of_slow_requests_is_counted_and_keeps_the_slowest() {
     let recorder = Recorder::default();
     for late_ms in (0..1000).chain([5000, 0]) {
-        recorder.on_ended(&Sighting { ended: Moment((1100 + late_ms) * MS), ..write() });
+        recorder.on_ended(&RequestTiming { ended: Moment((1100 + late_ms) * MS), ..write() });
     }
-    recorder.on_ended(&Sighting { ended: Moment(1009 * MS), ..write() });
+    recorder.on_ended(&RequestTiming { ended: Moment(1009 * MS), ..write() });
     let kept = recorder.take_unsettled(SETTLED);
     assert!(kept.len() < 1000);
     assert_eq!(kept.iter().map(|open| open.weight).sum::<u64>(), 1002);
@@ -182,7 +182,11 @@ fn a_flood_of_slow_requests_is_counted_and_keeps_the_slowest() {
 fn in_a_flood_a_request_lends_its_cause_to_no_request_of_another_time() {
     let recorder = Recorder::default();
     for began_ms in (0..1000).map(|number| 100 * number) {
-        recorder.on_ended(&Sighting { began: Moment(began_ms * MS), ended: Moment((began_ms + 50) * MS), ..write() });
+        recorder.on_ended(&RequestTiming {
+            began: Moment(began_ms * MS),
+            ended: Moment((began_ms + 50) * MS),
+            ..write()
+        });
     }
     let kept = recorder.unsettled();
     assert!(kept.len() < 1000 && kept.iter().all(|open| open.weight == 1));

@@ -15,7 +15,7 @@ use raftkv_api::{Reply, Request, Span, SpanKind, TRACE_TIMELINES_MAX, Timeline};
 use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::Stages;
-use raftkv_metrics::slow::{RequestSummary, Sighting};
+use raftkv_metrics::slow::{RequestSummary, RequestTiming};
 use raftkv_shared::events::{FlightId, LoopId, Origin, reply_cost_bytes};
 
 use crate::connections::connection::{ConnectionRole, OpenConnection};
@@ -37,7 +37,7 @@ pub struct InFlightRequests {
 
 #[derive(Debug)]
 struct InFlightRequest {
-    sighting: Sighting,
+    timing: RequestTiming,
     /// Otherwise the request waits on purpose, and is here only for its trace.
     may_be_slow: bool,
 }
@@ -89,10 +89,13 @@ impl InFlightRequests {
         if self.stages.is_none() || (summary.is_none() && !is_traced) {
             return FlightId::NONE;
         }
-        let arrived = Sighting::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
+        let arrived =
+            RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
         let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
-        let entry =
-            InFlightRequest { sighting: Sighting { handed_on, requests, ..arrived }, may_be_slow: summary.is_some() };
+        let entry = InFlightRequest {
+            timing: RequestTiming { handed_on, requests, ..arrived },
+            may_be_slow: summary.is_some(),
+        };
         if let Some(place) = self.free.pop() {
             self.table[place as usize % REQUESTS_MAX] = entry;
             return FlightId::new(place, is_traced);
@@ -108,24 +111,24 @@ impl InFlightRequests {
     #[inline]
     pub fn on_reply(&mut self, id: FlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
         let place = id.place()?;
-        let InFlightRequest { sighting, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
-        sighting.ready = ready.max(sighting.handed_on);
-        sighting.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
+        let InFlightRequest { timing, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
+        timing.ready = ready.max(timing.handed_on);
+        timing.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
         self.answered.push(place);
-        if sighting.summary.is_write || !*may_be_slow || !is_large(reply) {
+        if timing.summary.is_write || !*may_be_slow || !is_large(reply) {
             return None;
         }
-        Some(UnreadAnswer { summary: sighting.summary, caller: sighting.caller, blocked: None })
+        Some(UnreadAnswer { summary: timing.summary, caller: timing.caller, blocked: None })
     }
 
     /// `written`: the loop's last reading of the clock.
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {
         while let Some(place) = self.answered.pop() {
-            let InFlightRequest { sighting, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
-            sighting.ended = written.max(sighting.ready);
+            let InFlightRequest { timing, may_be_slow } = &mut self.table[place as usize % REQUESTS_MAX];
+            timing.ended = written.max(timing.ready);
             if *may_be_slow && let Some(stages) = &self.stages {
-                stages.recorder.on_ended(sighting);
+                stages.recorder.on_ended(timing);
             }
             self.free.push(place);
         }
@@ -154,8 +157,8 @@ impl InFlightRequests {
         if let Some(UnreadAnswer { summary, caller, blocked: Some((since, _)) }) = connection.unread.take()
             && let Some(stages) = &self.stages
         {
-            let blocked = Sighting::new(summary, connection.remote, caller, since);
-            stages.recorder.on_ended(&Sighting { ended: stages.now(), is_unread: true, ..blocked });
+            let blocked = RequestTiming::new(summary, connection.remote, caller, since);
+            stages.recorder.on_ended(&RequestTiming { ended: stages.now(), is_unread: true, ..blocked });
         }
     }
 
@@ -165,7 +168,7 @@ impl InFlightRequests {
     #[cold]
     pub fn timeline(&self, id: FlightId, node: NodeId) -> Option<Timeline> {
         let (stages, place) = (self.stages.as_ref()?, id.place()?);
-        let Sighting { began, handed_on, ready, .. } = self.table[place as usize % REQUESTS_MAX].sighting;
+        let RequestTiming { began, handed_on, ready, .. } = self.table[place as usize % REQUESTS_MAX].timing;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
         let (now, mut timeline) = (stages.now(), stages.recorder.take_timeline(place).unwrap_or_default());
         timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));

@@ -132,6 +132,6 @@ impl RequestMeter {
     #[inline]
     pub fn end_turn(&mut self) {
         self.stages.end_turn();
-        self.in_flight.end_turn(self.stages.looked());
+        self.in_flight.end_turn(self.stages.last_reading());
     }
 }

@@ -18,7 +18,7 @@ use crate::peers::duplicates::ProcessIdentity;
 use crate::{NetLimits, OrderedClient, UnreadAnswer};
 
 /// How long a connection that begins with `SET` may take to show that it is `redis-cli --pipe`.
-const HESITATION: Duration = Duration::from_millis(200);
+const DETECTION_WAIT: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub struct OpenConnection {
@@ -299,7 +299,7 @@ impl OpenConnection {
     pub fn deadline(&self, limits: &NetLimits) -> Option<(Instant, CloseReason)> {
         let unit_time = match &self.role {
             ConnectionRole::Ordered(client) if client.conversation.may_be_hello() => limits.hello_deadline,
-            ConnectionRole::Ordered(client) if client.conversation.hesitates() => HESITATION,
+            ConnectionRole::Ordered(client) if client.conversation.hesitates() => DETECTION_WAIT,
             _ => limits.frame_deadline,
         };
         let lingering = match &self.role {

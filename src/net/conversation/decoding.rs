@@ -35,7 +35,7 @@ impl Conversation {
                 }
                 Next::Speak(protocol) => {
                     (self.requests.pacing, self.protocol) = (protocol.pacing(), protocol);
-                    self.protocol.on_standing(self.requests.user.standing());
+                    self.protocol.on_standing(self.requests.user.state());
                     if !self.admits_redis && self.closes_at_stop() {
                         self.refuse_as_removed();
                     }

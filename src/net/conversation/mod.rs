@@ -125,14 +125,14 @@ impl Conversation {
         }
         let (before, has_requests) = (self.caller(), !self.requests.is_idle());
         self.requests.user.follow(served, certificate_name().as_deref(), has_requests);
-        self.tell_news();
+        self.update_protocol_user();
         Some(self.caller()).filter(|caller| *caller != before && !caller.is_anonymous())
     }
 
     #[inline]
-    fn tell_news(&mut self) {
-        if let Some(standing) = self.requests.user.take_news() {
-            self.protocol.on_standing(standing);
+    fn update_protocol_user(&mut self) {
+        if let Some(state) = self.requests.user.take_change() {
+            self.protocol.on_standing(state);
         }
     }
 
@@ -207,7 +207,7 @@ impl Conversation {
             // Answers may free slots, and more input may wait for them.
             let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
-            self.tell_news();
+            self.update_protocol_user();
             if self.requests.is_cut() {
                 self.end(CloseReason::Stopping);
                 break;
@@ -237,7 +237,7 @@ impl Conversation {
     /// The number of the request whose first bytes have come, if the client owes the rest.
     pub fn unit_begun(&self) -> Option<u64> {
         (self.wants_input() && self.may_decode() && !self.input.is_empty()).then(|| {
-            // Each further byte begins the wait of a hesitating protocol anew.
+            // Each further byte begins the wait for the detection of the protocol anew.
             self.units + if self.hesitates() { self.input.len() as u64 } else { 0 }
         })
     }

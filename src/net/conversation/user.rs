@@ -29,9 +29,9 @@ pub fn has_secret(request: &Request) -> bool {
 
 #[derive(Debug, Default)]
 pub struct ConnectionUser {
-    standing: UserStanding,
-    /// The protocol does not know `standing` yet.
-    is_news: bool,
+    state: UserStanding,
+    /// The protocol does not know `state` yet.
+    has_changed: bool,
     certified: Arc<Identity>,
     /// The value of [`Served::access_changes`] for which `certified` holds.
     certified_at: u64,
@@ -41,22 +41,22 @@ pub struct ConnectionUser {
 impl ConnectionUser {
     #[inline]
     pub fn caller(&self) -> Caller {
-        self.standing.identity.caller
+        self.state.identity.caller
     }
 
     #[inline]
     pub fn home(&self) -> &Home {
-        &self.standing.identity.home
+        &self.state.identity.home
     }
 
-    pub fn standing(&self) -> &UserStanding {
-        &self.standing
+    pub fn state(&self) -> &UserStanding {
+        &self.state
     }
 
-    /// The standing, if it has changed since the last call.
+    /// The state, if it has changed since the last call.
     #[inline]
-    pub fn take_news(&mut self) -> Option<&UserStanding> {
-        std::mem::take(&mut self.is_news).then_some(&self.standing)
+    pub fn take_change(&mut self) -> Option<&UserStanding> {
+        std::mem::take(&mut self.has_changed).then_some(&self.state)
     }
 
     /// Each request of the protocol passes this before it gets a slot.
@@ -80,11 +80,11 @@ impl ConnectionUser {
     /// Follows a change of the cluster's users. A new user waits for a later call while the connection `has_requests`.
     pub fn follow(&mut self, served: &Served, certificate_name: Option<&str>, has_requests: bool) {
         let changes = served.access_changes();
-        self.standing.has_users = changes > 0;
-        self.standing.is_enforced = served.access_mode() == AccessMode::On;
-        self.standing.redis_prefix = served.access().redis_prefix().clone();
-        self.standing.has_certificate = certificate_name.is_some();
-        self.is_news = true;
+        self.state.has_users = changes > 0;
+        self.state.is_enforced = served.access_mode() == AccessMode::On;
+        self.state.redis_prefix = served.access().redis_prefix().clone();
+        self.state.has_certificate = certificate_name.is_some();
+        self.has_changed = true;
         let certified =
             certificate_name.and_then(|name| served.access().identify_certificate(name)).unwrap_or_default();
         if certified != *self.certified {
@@ -95,7 +95,7 @@ impl ConnectionUser {
         }
         self.certified_at = changes;
         if !self.has_login {
-            self.standing.identity = Arc::clone(&self.certified);
+            self.state.identity = Arc::clone(&self.certified);
         }
     }
 
@@ -104,13 +104,13 @@ impl ConnectionUser {
             Ok(Outcome::LoggedIn(identity)) => {
                 Some(identity).filter(|identity| !identity.caller.is_anonymous()).cloned()
             }
-            _ if self.standing.has_users && self.caller().is_anonymous() => {
+            _ if self.state.has_users && self.caller().is_anonymous() => {
                 Some(Arc::new(Identity { caller: Caller::FAILED, ..Identity::default() }))
             }
             _ => return,
         };
         self.has_login = identity.is_some();
-        self.standing.identity = identity.unwrap_or_else(|| Arc::clone(&self.certified));
-        self.is_news = true;
+        self.state.identity = identity.unwrap_or_else(|| Arc::clone(&self.certified));
+        self.has_changed = true;
     }
 }

@@ -286,7 +286,7 @@ impl Me {
 }
 
 /// The reason for which the peer refuses the link. This node's log shows it, so it is shortened and control characters
-/// are replaced. A stranger may have written it.
+/// are replaced. Any program may have written it.
 pub fn reason(reply: &HelloReply) -> Option<String> {
     let why = reply.refusal.as_ref()?;
     Some(why.chars().take(REASON_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect())

@@ -1,4 +1,4 @@
-//! Links between two nodes, and strangers that pretend to be a peer.
+//! Links between two nodes, and programs that pretend to be a peer.
 
 use bytes::BytesMut;
 use raftkv_api::{ActionResult, CloseReason, IfNotLeading, RecordMaker, Transaction, TransactionResult};
@@ -208,12 +208,12 @@ fn a_hello_that_is_not_from_a_peer_to_this_node_is_refused_and_nothing_behind_it
     for (part, change) in changes {
         let mut hello = node.hello_from(2);
         change(&mut hello);
-        let (mut stranger, reply) = node.greet(&hello);
+        let (mut other, reply) = node.greet(&hello);
         let why = reply.refusal.expect("it was accepted");
         assert!(why.contains(part), "{why}");
-        stranger.says(&PeerFrame::Raft(heartbeat(2, 1, 1)));
-        stranger.end();
-        assert_eq!(stranger.rest(), b"");
+        other.says(&PeerFrame::Raft(heartbeat(2, 1, 1)));
+        other.end();
+        assert_eq!(other.rest(), b"");
     }
     let mut probe = node.connect();
     node.await_count(&mut probe, "six refusals", |counters| counters.closed(CloseReason::HelloRefused) == 6);
@@ -234,10 +234,10 @@ fn what_comes_right_behind_a_hello_is_heard_if_the_hello_is_welcome() {
         client.write(&bytes);
         (raftkv_wire::decode_hello_reply(client.frame()).unwrap().refusal, client, rest)
     };
-    let (refusal, mut stranger, _) = hello_and_more(9);
+    let (refusal, mut other, _) = hello_and_more(9);
     assert!(refusal.is_some());
-    stranger.end();
-    assert_eq!(stranger.rest(), b"");
+    other.end();
+    assert_eq!(other.rest(), b"");
     let (refusal, mut peer, rest) = hello_and_more(2);
     assert_eq!(refusal, None);
     assert_eq!(node.message(), heartbeat(2, 1, 1));
@@ -618,14 +618,14 @@ fn a_peer_of_an_older_level_is_not_sent_what_it_does_not_know() {
 
 #[test]
 fn whoever_answers_a_hello_with_something_else_is_no_peer() {
-    let stranger = listener();
-    let node = Node::start(config(1, listener(), &[(2, stranger.local_addr().unwrap())], quick()));
+    let other = listener();
+    let node = Node::start(config(1, listener(), &[(2, other.local_addr().unwrap())], quick()));
     for answer in [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"\0\0\0\x03abc", b"\0\0\0\0", &[0xff; 100]] {
-        let (mut socket, _) = stranger.accept().unwrap();
+        let (mut socket, _) = other.accept().unwrap();
         socket.write_all(answer).unwrap();
         node.link_down("its answer to the handshake is not valid");
     }
-    let (socket, _) = stranger.accept().unwrap();
+    let (socket, _) = other.accept().unwrap();
     drop(socket);
     node.link_down("");
 }

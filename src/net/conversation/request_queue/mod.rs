@@ -13,13 +13,13 @@
 //! ```
 //!
 //! Consecutive writes share one slot: see `run_slots`. All open requests belong to one user: see `user`.
-//! `dispatching` decides when a request may go.
+//! `ordering` decides when a request may go.
 //!
 //! Answers wait as values. The protocol encodes them only while the output holds little. Reads are dispatched only
 //! while their answers fit the connection's bound, if the next answers are as large as the last ones. While memory is
 //! scarce, this bound is small. A wrong guess can end the connection, so [`Pacing::Strict`] guesses nothing.
 
-mod dispatching;
+mod ordering;
 mod run_slots;
 
 use std::collections::VecDeque;

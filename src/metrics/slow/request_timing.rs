@@ -64,7 +64,7 @@ impl RequestSummary {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Sighting {
+pub struct RequestTiming {
     pub summary: RequestSummary,
     pub client: SocketAddr,
     pub caller: Caller,
@@ -84,11 +84,11 @@ pub struct Sighting {
     pub is_unread: bool,
 }
 
-impl Sighting {
+impl RequestTiming {
     /// A request that arrives now.
     #[inline]
-    pub fn new(summary: RequestSummary, client: SocketAddr, caller: Caller, now: Moment) -> Sighting {
-        Sighting {
+    pub fn new(summary: RequestSummary, client: SocketAddr, caller: Caller, now: Moment) -> RequestTiming {
+        RequestTiming {
             summary,
             client,
             caller,

@@ -1,4 +1,4 @@
-//! Dispatches the waiting requests of a connection, as far as their order and the room for their answers allow. Pure.
+//! Releases the waiting requests of a connection to the dispatcher, as far as their order and the room for their answers allow. Pure.
 
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
