@@ -115,6 +115,7 @@ pub use sector::BLOCK_BYTES;
 pub use snapshot::{
     ChunkContent, ChunkMaker, ChunkSink, ExaminedSnapshot, Incoming, IncomingStep, LoadedState, Loading, LoadingStep,
     SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST,
+    about_chunk,
 };
 pub use usage::log_bytes;
 pub use wal::{OpenedLog, SyncTimer, Wal, WalSettings};

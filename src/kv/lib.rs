@@ -27,6 +27,7 @@
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
 //! | `frozen`, `builder`, `annex` | the way into a snapshot, and back |
+//! | `snapshot` | the place of a state in the log |
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `defragmentation` | moves the records, so that the allocator can return memory |
 //! | `tree`, `keys`, `lists` | the ordered map |
@@ -58,6 +59,7 @@ mod script;
 mod sessions;
 mod single_key;
 mod size;
+mod snapshot;
 mod store;
 mod stored;
 mod survey;
@@ -79,6 +81,7 @@ pub use result::{Barred, CommandResult, TransactionError};
 pub use routine::RoutineError;
 pub use script::{PendingEffects, ScriptDraft, ScriptEffects};
 pub use size::record_bytes;
+pub use snapshot::{LoadedState, SnapshotAbout};
 pub use store::Store;
 pub use stored::{StoredRecord, Version};
 pub use view::{Page, RevisionError, View, Walk};

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::{Error, Outcome, SlowCommand, StoredData};
 use raftkv_base::LogIndex;
-use raftkv_disk::SnapshotAbout;
-use raftkv_kv::Frozen;
+use raftkv_kv::{Frozen, SnapshotAbout};
 
 use super::log_pages::LogRead;
 

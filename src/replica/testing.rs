@@ -10,9 +10,7 @@ use raftkv_base::{
     ClusterId, Entry, EntryKind, HardState, InstanceId, LogIndex, Member, Members, Moment, NodeId, PersistSeq, Role,
     Term, limits,
 };
-use raftkv_disk::{MemoryDisk, OpenedLog, SnapshotAbout, SnapshotStep, Snapshots, Wal, WalSettings};
-use raftkv_kv::Store;
-use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Persist, Recovered};
+use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Recovered, StateDigest};
 use raftkv_shared::events::{ConnectionId, FromNet, Origin};
 use raftkv_shared::reads::Served;
 
@@ -210,6 +208,22 @@ impl Rig {
         voters.map(vote).into()
     }
 
+    /// Node 2 leads term 2, and entries 2 to 4 are applied.
+    pub fn following_to_entry_4() -> Rig {
+        let mut rig = Rig::start(0);
+        rig.follow();
+        rig.append(2, 2, (1, 1), (2..=4).map(|index| noop(index, 2)).collect(), 4);
+        assert_eq!(rig.replica.applied(), LogIndex(4));
+        rig
+    }
+
+    /// The majority says that it has the same state as this node after entry 4.
+    pub fn confirm_entry_4(&mut self) -> Effects {
+        let agreed = Some(StateDigest { index: LogIndex(4), digest: self.replica.store().view().digest() });
+        let check = Check { asked: LogIndex::ZERO, agreed };
+        self.receive(2, 2, Body::Heartbeat { commit: LogIndex(4), round: 1, check, promise_ms: 0 })
+    }
+
     /// Node 2 leads term 2. This node has links to it and to node 3.
     pub fn follow(&mut self) {
         for peer in [2, 3] {
@@ -222,28 +236,6 @@ impl Rig {
         );
         assert_eq!(self.replica.view().leader, Some(node(2)));
     }
-}
-
-/// Snapshots after entries 4 and 6 of term 2.
-pub fn two_snapshots() -> Snapshots {
-    let opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
-    let OpenedLog { mut wal, mut snapshots, .. } = opened;
-    let hard_state = Some(HardState { term: Term(2), vote: None });
-    let entries = (1..=6).map(|index| noop(index, 2)).collect();
-    wal.persist(&[Persist { hard_state, entries, ..Persist::default() }]).unwrap();
-    for index in [4, 6] {
-        let records = Store::new().freeze();
-        let members = (LogIndex(1), members().into());
-        let about = SnapshotAbout::of(&records, noop(index, 2).id(), SNAPSHOTS_LEVEL, 0, members);
-        let mut job = snapshots.begin(about, records);
-        let snapshot = loop {
-            if let SnapshotStep::Done(snapshot) = job.step().unwrap() {
-                break snapshot;
-            }
-        };
-        snapshots.add(snapshot).unwrap();
-    }
-    snapshots
 }
 
 /// The default settings of node 1.

@@ -119,7 +119,7 @@ fn convert<W: Workspace>(
     access.items().try_for_each(|item| state.add_item(item))?;
 
     let level = feature_level(state.longest_value_bytes, &access);
-    let beginning = [head.encode(), state.about(level).chunk()].concat();
+    let beginning = [head.encode(), raftkv_disk::about_chunk(&state.about(level))].concat();
     let mut chunks = state.chunks.finish()?;
     let bytes = beginning.len() as u64 + chunks.stream_position()?;
     chunks.rewind()?;

@@ -86,7 +86,7 @@ impl<R: Read> Restoring<R> {
         let revision = floor.first_revision(image.about().revision, image.head().taken_ms);
         let about = in_new_cluster(image.about(), revision, &data_dir, address)?;
         let log = data_dir.open_log(settings, &mut |_| {})?;
-        let first = part_of(&about, 0, about.chunk().into());
+        let first = part_of(&about, 0, raftkv_disk::about_chunk(&about).into());
         let mut incoming = log.snapshots.receive(&first)?;
         incoming.put(&first)?;
         Ok(Restoring { image, data_dir, log, about, incoming, is_written: false })

@@ -5,7 +5,8 @@ use raftkv_base::limits::SNAPSHOT_CHUNK_BYTES;
 use raftkv_kv::{AnnexCursor, Frozen};
 
 use super::format::{
-    CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, put_item, put_record, record_bytes, seal_chunk,
+    CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, about_chunk, put_item, put_record, record_bytes,
+    seal_chunk,
 };
 use crate::sector::BLOCK_BYTES;
 
@@ -40,7 +41,7 @@ impl ChunkMaker {
         let number = self.chunks;
         self.chunks += 1;
         if number == 0 {
-            return about.chunk();
+            return about_chunk(about);
         }
         let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES + BLOCK_BYTES as usize);
         chunk.resize(CHUNK_HEADER_BYTES, 0);

@@ -43,7 +43,8 @@ use raftkv_api::RecordParts;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, VALUE_BYTES_MAX};
 use raftkv_base::{EntryId, LogIndex, Members, Revision, Term};
-use raftkv_kv::{BadRecord, Frozen};
+use raftkv_kv::BadRecord;
+pub use raftkv_kv::SnapshotAbout;
 
 use crate::map::LogOrigin;
 use crate::record::BatchSummary;
@@ -243,7 +244,7 @@ pub(in super::super) fn read_chunk(
     }
     let mut payload = &chunk[CHUNK_HEADER_BYTES..CHUNK_HEADER_BYTES + length];
     match check_chunk(chunk, length, number)? {
-        ChunkKind::About => SnapshotAbout::decode(payload).map(ChunkContent::About),
+        ChunkKind::About => decode_about(payload).map(ChunkContent::About),
         ChunkKind::Records => {
             while !payload.is_empty() {
                 on_record(take_record(&mut payload)?).or_else(damaged)?;
@@ -294,81 +295,41 @@ pub(super) fn check_count(found: u64, said: u64) -> Result<(), Unreadable> {
 
 // ---- what a snapshot holds ---------------------------------------------------------------------------------
 
-/// The state as a whole, without its records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SnapshotAbout {
-    /// The last entry that the state includes.
-    pub last: EntryId,
-    /// The feature level of the cluster.
-    pub level: u32,
-    pub cluster_time_ms: u64,
-    pub revision: Revision,
-    /// See [`View::readable_from`](raftkv_kv::View::readable_from).
-    pub readable_from: Revision,
-    /// See `kv`: the digest of the state after `last`.
-    pub digest: u64,
-    pub records: u64,
-    /// The last Members entry that the state includes, and its index.
-    pub members: (LogIndex, Arc<Members>),
+/// The first chunk of a snapshot.
+pub fn about_chunk(about: &SnapshotAbout) -> Vec<u8> {
+    let mut chunk = vec![0; CHUNK_HEADER_BYTES];
+    put_about(about, &mut chunk);
+    seal_chunk(&mut chunk, ChunkKind::About, 0);
+    chunk
 }
 
-impl SnapshotAbout {
-    /// Describes a state that includes the log up to `last`.
-    pub fn of(
-        state: &Frozen,
-        last: EntryId,
-        level: u32,
-        cluster_time_ms: u64,
-        members: (LogIndex, Arc<Members>),
-    ) -> SnapshotAbout {
-        SnapshotAbout {
-            last,
-            level,
-            cluster_time_ms,
-            revision: state.revision(),
-            readable_from: state.readable_from(),
-            digest: state.digest(),
-            records: state.len() as u64,
-            members,
-        }
+fn put_about(about: &SnapshotAbout, out: &mut Vec<u8>) {
+    let SnapshotAbout { last, level, cluster_time_ms, revision, readable_from, digest, records, members } = about;
+    out.extend_from_slice(&last.index.0.to_be_bytes());
+    out.extend_from_slice(&last.term.0.to_be_bytes());
+    out.extend_from_slice(&level.to_be_bytes());
+    for number in [*cluster_time_ms, revision.0, readable_from.0, *digest, *records, members.0.0] {
+        out.extend_from_slice(&number.to_be_bytes());
     }
+    out.extend_from_slice(&members.1.encode());
+}
 
-    /// The first chunk of a snapshot.
-    pub fn chunk(&self) -> Vec<u8> {
-        let mut chunk = vec![0; CHUNK_HEADER_BYTES];
-        self.put(&mut chunk);
-        seal_chunk(&mut chunk, ChunkKind::About, 0);
-        chunk
+fn decode_about(payload: &[u8]) -> Result<SnapshotAbout, Unreadable> {
+    if payload.len() < ABOUT_BYTES {
+        return damaged("its first chunk is too short");
     }
-
-    fn put(&self, out: &mut Vec<u8>) {
-        let SnapshotAbout { last, level, cluster_time_ms, revision, readable_from, digest, records, members } = self;
-        out.extend_from_slice(&last.index.0.to_be_bytes());
-        out.extend_from_slice(&last.term.0.to_be_bytes());
-        out.extend_from_slice(&level.to_be_bytes());
-        for number in [*cluster_time_ms, revision.0, readable_from.0, *digest, *records, members.0.0] {
-            out.extend_from_slice(&number.to_be_bytes());
-        }
-        out.extend_from_slice(&members.1.encode());
-    }
-
-    pub(super) fn decode(payload: &[u8]) -> Result<SnapshotAbout, Unreadable> {
-        if payload.len() < ABOUT_BYTES {
-            return damaged("its first chunk is too short");
-        }
-        let (numbers, members) = payload.split_at(ABOUT_BYTES);
-        let number = |at| be_u64(numbers, at);
-        Ok(SnapshotAbout {
-            last: EntryId { index: LogIndex(number(0)), term: Term(number(8)) },
-            level: be_u32(numbers, 16),
-            cluster_time_ms: number(20),
-            revision: Revision(number(28)),
-            readable_from: Revision(number(36)),
-            digest: number(44),
-            records: number(52),
-            members: (LogIndex(number(60)), Arc::new(Members::decode(members).or_else(damaged)?)),
-        })
-    }
+    let (numbers, members) = payload.split_at(ABOUT_BYTES);
+    let number = |at| be_u64(numbers, at);
+    Ok(SnapshotAbout {
+        last: EntryId { index: LogIndex(number(0)), term: Term(number(8)) },
+        level: be_u32(numbers, 16),
+        cluster_time_ms: number(20),
+        revision: Revision(number(28)),
+        readable_from: Revision(number(36)),
+        digest: number(44),
+        records: number(52),
+        members: (LogIndex(number(60)), Arc::new(Members::decode(members).or_else(damaged)?)),
+    })
 }
 
 pub(super) fn record_bytes(record: RecordParts<'_>) -> usize {

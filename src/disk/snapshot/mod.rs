@@ -43,7 +43,7 @@ pub use chunks::ChunkMaker;
 pub use examine::ExaminedSnapshot;
 use format::HEAD_BYTES;
 pub(super) use format::{CHUNK_HEADER_BYTES, ChunkSequence, Head, Unreadable, chunk_extent, payload_bytes, read_chunk};
-pub use format::{ChunkContent, SnapshotAbout};
+pub use format::{ChunkContent, SnapshotAbout, about_chunk};
 pub(super) use found::FoundSnapshots;
 pub use load::{Loading, LoadingStep};
 use names::snapshot_name;
@@ -51,7 +51,8 @@ use parking_lot::Mutex;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{SNAPSHOT_OVERDUE_PERCENT, SNAPSHOT_PART_BYTES, SNAPSHOTS_MAX};
 use raftkv_base::{EntryId, LogIndex, NodeId};
-use raftkv_kv::{Frozen, Store};
+use raftkv_kv::Frozen;
+pub use raftkv_kv::LoadedState;
 use raftkv_raft::{SnapshotPart, SnapshotRead};
 pub use read::WRONG_DIGEST;
 use read::{ChunkReader, read_about};
@@ -92,13 +93,6 @@ fn sync_names(disk: &dyn Disk) -> io::Result<()> {
 fn write_head(file: &dyn DiskFile, head: &Head) -> io::Result<()> {
     file.write_blocks(0, &[head.encode(), head.encode()].concat())?;
     file.sync_data()
-}
-
-/// The state that was loaded from a snapshot.
-#[derive(Debug)]
-pub struct LoadedState {
-    pub about: SnapshotAbout,
-    pub store: Store,
 }
 
 /// The snapshots of a node, and the log that they need. It belongs to the background thread.

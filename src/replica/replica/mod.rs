@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use raftkv_api::{OperationProgress, Outcome, StoredData};
 use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, Role, Space, Term};
-use raftkv_disk::LoadedState;
-use raftkv_kv::Store;
+use raftkv_kv::{LoadedState, Store};
 use raftkv_raft::{Fetch, Health, Outputs, Recovered, StateDigest};
 use raftkv_shared::reads::Served;
 

@@ -8,9 +8,8 @@ use raftkv_auth::logins::JobResult;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use raftkv_base::{Entry, EntryId, Moment, NodeId, Revision, Shortage, Space};
-use raftkv_disk::{LoadedState, SnapshotAbout};
-use raftkv_kv::Store;
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
+use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 use raftkv_raft::{DiskEvent, Input, StateDigest};
 use raftkv_shared::events::{FromNet, ToNet};
 

@@ -2,8 +2,7 @@
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ETCD_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
-use raftkv_disk::SnapshotAbout;
-use raftkv_kv::{Frozen, Store};
+use raftkv_kv::{Frozen, SnapshotAbout, Store};
 use raftkv_raft::EntryId;
 
 use crate::cluster::ClusterState;

@@ -11,9 +11,8 @@ use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryId, LogIndex, Revision, Role};
-use raftkv_disk::SnapshotAbout;
 use raftkv_kv::apply::AppliedEntry;
-use raftkv_kv::{Frozen, Store, View};
+use raftkv_kv::{Frozen, SnapshotAbout, Store, View};
 use raftkv_raft::StateDigest;
 use raftkv_shared::reads::{Served, UsersState};
 

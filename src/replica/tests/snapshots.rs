@@ -7,8 +7,7 @@ use bytes::Bytes;
 use raftkv_api::{Command, ErrorCode, Operation, Outcome, Reply};
 use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL};
 use raftkv_base::{EntryKind, HardState, LogIndex, Members, NodeId, Role, Space, Term};
-use raftkv_disk::{LoadedState, SnapshotAbout};
-use raftkv_kv::Store;
+use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 use raftkv_raft::{
     Absence, Body, Check, DiskEvent, EntryId, LogDamage, LogTail, Message, MissingEntry, Recovered, SnapshotPart,
     StateDigest,
@@ -17,7 +16,7 @@ use raftkv_shared::events::ToNet;
 
 use super::{read_here, read_index_token, replies};
 use crate::Effects;
-use crate::testing::{Rig, entry, get, members, node, noop, put, two_snapshots};
+use crate::testing::{Rig, entry, get, members, node, noop, put};
 
 fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: LogIndex(index), term: Term(term) }
@@ -34,22 +33,6 @@ fn log_after(start: EntryId, last: u64) -> LogTail {
     }
 }
 
-/// Node 2 leads term 2, and entries 2 to 4 are applied.
-fn following() -> Rig {
-    let mut rig = Rig::start(0);
-    rig.follow();
-    rig.append(2, 2, (1, 1), (2..=4).map(|index| noop(index, 2)).collect(), 4);
-    assert_eq!(rig.replica.applied(), LogIndex(4));
-    rig
-}
-
-/// The majority says that it has the same state as this node after entry 4.
-fn confirm(rig: &mut Rig) -> Effects {
-    let agreed = Some(StateDigest { index: LogIndex(4), digest: rig.replica.store().view().digest() });
-    let check = Check { asked: LogIndex::ZERO, agreed };
-    rig.receive(2, 2, Body::Heartbeat { commit: LogIndex(4), round: 1, check, promise_ms: 0 })
-}
-
 /// A wrong state must not spread. But if too few nodes have a state, nobody can confirm it.
 #[test]
 fn a_snapshot_without_confirmation_is_sent_only_after_several_questions() {
@@ -61,19 +44,19 @@ fn a_snapshot_without_confirmation_is_sent_only_after_several_questions() {
             .iter()
             .any(|event| matches!(event, ToNet::Send { message } if matches!(message.body, Body::SnapshotPart(_))))
     };
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     assert_eq!([(); 4].map(|()| sent(&mut rig)), [false, false, false, true]);
-    confirm(&mut rig);
+    rig.confirm_entry_4();
     assert!(sent(&mut rig));
 }
 
 #[test]
 fn the_log_stays_until_a_majority_has_confirmed_the_state_of_the_snapshot() {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     rig.on_disk(DiskEvent::SnapshotTaken { last: id(2, 2), before: None });
     let taken = rig.on_disk(DiskEvent::SnapshotTaken { last: id(4, 2), before: Some(id(2, 2)) });
     assert_eq!(taken.raft.log_begins_after, None);
-    let confirmed = confirm(&mut rig);
+    let confirmed = rig.confirm_entry_4();
     assert_eq!(confirmed.raft.log_begins_after, Some(id(2, 2)));
     assert_eq!(rig.replica.log_start(), id(2, 2));
 }
@@ -198,7 +181,7 @@ fn stored(effects: &Effects) -> Vec<EntryId> {
 
 /// The leader has dropped the log up to entry 9, and this node has only entries up to 4.
 fn lagging() -> Rig {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     fall_behind(&mut rig);
     rig
 }
@@ -255,7 +238,7 @@ fn adopt(rig: &mut Rig) {
 /// The leader has confirmed a read up to an entry that the old state had applied. Meanwhile, a snapshot replaces the state.
 #[test]
 fn a_read_waits_while_a_snapshot_replaces_the_state() {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     let token = read_index_token(&read_here(&mut rig, 1)).expect("it asks node 2");
     fall_behind(&mut rig);
     adopt(&mut rig);
@@ -271,7 +254,7 @@ fn a_read_waits_while_a_snapshot_replaces_the_state() {
 /// Otherwise a client's later read could see an older state than its earlier one.
 #[test]
 fn a_later_read_takes_the_waiting_ones_along_to_the_leader() {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     read_index_token(&read_here(&mut rig, 1)).expect("it asks node 2");
     fall_behind(&mut rig);
     let forwards =
@@ -484,7 +467,7 @@ fn a_snapshot_is_acknowledged_once_it_is_installed_and_leaves_the_end_of_a_damag
 /// While clients write, a snapshot is never newer than the last entry. So the node must stop there.
 #[test]
 fn a_node_whose_state_is_wrong_stops_applying_if_every_snapshot_comes_too_late() {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
     rig.tick();
     rig.now = rig.now + Duration::from_secs(2);
@@ -504,7 +487,7 @@ fn a_node_whose_state_is_wrong_stops_applying_if_every_snapshot_comes_too_late()
 
 #[test]
 fn a_node_whose_state_is_wrong_sends_no_snapshot() {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     let wanted = Body::SnapshotWanted { at_least: LogIndex(3), last: EntryId::default(), offset: 0 };
     assert_eq!(rig.receive(3, 2, wanted.clone()).raft.snapshot_reads.len(), 1);
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
@@ -513,40 +496,14 @@ fn a_node_whose_state_is_wrong_sends_no_snapshot() {
 
 #[test]
 fn a_node_that_learns_that_its_state_is_wrong_gives_up_its_snapshots_of_it() {
-    let mut rig = following();
-    confirm(&mut rig);
+    let mut rig = Rig::following_to_entry_4();
+    rig.confirm_entry_4();
     rig.append(2, 2, (4, 2), vec![noop(5, 2)], 5);
     let agreed = Some(StateDigest { index: LogIndex(5), digest: !rig.replica.store().view().digest() });
     let check = Check { asked: LogIndex::ZERO, agreed };
     let wrong = Body::Heartbeat { commit: LogIndex(5), round: 2, check, promise_ms: 0 };
     assert_eq!(rig.receive(2, 2, wrong.clone()).raft.right_until, Some(LogIndex(4)));
     assert_eq!(rig.receive(2, 2, wrong).raft.right_until, None, "once is enough");
-}
-
-/// A majority has confirmed the state after entry 4, but not yet that after entry 6. Node 3 can use either, and could make a
-/// wrong state the majority's.
-#[test]
-fn a_confirmed_snapshot_is_sent_rather_than_a_newer_one() {
-    let (mut rig, mut snapshots) = (following(), two_snapshots());
-    confirm(&mut rig);
-    rig.append(2, 2, (4, 2), vec![noop(5, 2), noop(6, 2)], 6);
-    let wanted = Body::SnapshotWanted { at_least: LogIndex(3), last: EntryId::default(), offset: 0 };
-    let sent_in = |event: &ToNet| match event {
-        ToNet::Send { message } => match &message.body {
-            Body::SnapshotPart(part) => Some(part.last),
-            _ => None,
-        },
-        _ => None,
-    };
-    let mut sent = Vec::new();
-    for _ in 0..6 {
-        for read in rig.receive(3, 2, wanted.clone()).raft.snapshot_reads {
-            let part = snapshots.read(&read).unwrap().expect("both are new enough");
-            let answer = rig.on_disk(DiskEvent::SnapshotRead { to: read.to, part });
-            sent.extend(answer.net.iter().filter_map(sent_in));
-        }
-    }
-    assert!(!sent.is_empty() && sent.iter().all(|last| *last == id(4, 2)), "{sent:?}");
 }
 
 /// Entry 4 is lost, and the snapshot that this node has loaded ends with entry 6.
@@ -611,7 +568,7 @@ fn a_lost_entry_that_its_own_snapshot_includes_keeps_no_node_from_voting() {
 /// The others may lack entry 4, and can't win an election against this node. Nobody must read the wrong state.
 #[test]
 fn a_node_whose_state_is_wrong_leads_if_nobody_else_can() {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
     asked(&mut rig, 6);
     rig.elect(3, [(2, false), (3, false)]);
@@ -641,7 +598,7 @@ fn a_leader_without_a_state_waits_for_all_nodes_that_answer() {
 /// The state after entry 4 is wrong, so the background thread has removed its snapshot.
 #[test]
 fn a_removed_snapshot_replaces_no_lost_entry() {
-    let mut rig = following();
+    let mut rig = Rig::following_to_entry_4();
     rig.on_disk(DiskEvent::SnapshotTaken { last: id(4, 2), before: None });
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
     let missing = vec![MissingEntry { index: LogIndex(3), term: Term(2), checksum: None }];

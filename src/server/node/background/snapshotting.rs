@@ -374,10 +374,10 @@ fn unremoved(error: io::Error) -> End {
 mod tests {
     use raftkv_base::limits::SNAPSHOTS_LEVEL;
     use raftkv_base::{EntryKind, HardState, PersistSeq, Term};
-    use raftkv_disk::{MemoryDisk, Wal, WalSettings};
+    use raftkv_disk::{MemoryDisk, OpenedLog, Wal, WalSettings};
     use raftkv_kv::Store;
-    use raftkv_raft::Persist;
-    use raftkv_replica::testing::{entry, members, two_snapshots};
+    use raftkv_raft::{Body, Persist};
+    use raftkv_replica::testing::{Rig, entry, members, noop};
     use raftkv_shared::events::ToNet;
 
     use super::*;
@@ -478,5 +478,53 @@ mod tests {
             now = now + Duration::from_secs(5);
             assert!(!ask(now, &mut answers), "the check is too old");
         }
+    }
+
+    /// Snapshots after entries 4 and 6 of term 2.
+    fn two_snapshots() -> Snapshots {
+        let opened = Wal::open(MemoryDisk::new().attach(), WalSettings::default(), None).unwrap();
+        let OpenedLog { mut wal, mut snapshots, .. } = opened;
+        let hard_state = Some(HardState { term: Term(2), vote: None });
+        let entries = (1..=6).map(|index| noop(index, 2)).collect();
+        wal.persist(&[Persist { hard_state, entries, ..Persist::default() }]).unwrap();
+        for index in [4, 6] {
+            let records = Store::new().freeze();
+            let members = (LogIndex(1), members().into());
+            let about = SnapshotAbout::of(&records, noop(index, 2).id(), SNAPSHOTS_LEVEL, 0, members);
+            let mut job = snapshots.begin(about, records);
+            let snapshot = loop {
+                if let SnapshotStep::Done(snapshot) = job.step().unwrap() {
+                    break snapshot;
+                }
+            };
+            snapshots.add(snapshot).unwrap();
+        }
+        snapshots
+    }
+
+    /// A majority has confirmed the state after entry 4, but not yet that after entry 6. Node 3 can use either, and could make a
+    /// wrong state the majority's.
+    #[test]
+    fn a_confirmed_snapshot_is_sent_rather_than_a_newer_one() {
+        let (mut rig, mut snapshots) = (Rig::following_to_entry_4(), two_snapshots());
+        rig.confirm_entry_4();
+        rig.append(2, 2, (4, 2), vec![noop(5, 2), noop(6, 2)], 6);
+        let wanted = Body::SnapshotWanted { at_least: LogIndex(3), last: EntryId::default(), offset: 0 };
+        let sent_in = |event: &ToNet| match event {
+            ToNet::Send { message } => match &message.body {
+                Body::SnapshotPart(part) => Some(part.last),
+                _ => None,
+            },
+            _ => None,
+        };
+        let mut sent = Vec::new();
+        for _ in 0..6 {
+            for read in rig.receive(3, 2, wanted.clone()).raft.snapshot_reads {
+                let part = snapshots.read(&read).unwrap().expect("both are new enough");
+                let answer = rig.on_disk(DiskEvent::SnapshotRead { to: read.to, part });
+                sent.extend(answer.net.iter().filter_map(sent_in));
+            }
+        }
+        assert!(!sent.is_empty() && sent.iter().all(|last| *last == noop(4, 2).id()), "{sent:?}");
     }
 }
