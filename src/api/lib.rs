@@ -37,8 +37,6 @@ pub mod protobuf;
 #[doc(hidden)]
 pub mod range;
 #[doc(hidden)]
-pub mod range_index;
-#[doc(hidden)]
 pub mod record;
 #[doc(hidden)]
 pub mod redis;

@@ -72,7 +72,8 @@ impl KeyRange {
     }
 
     /// Whether the range equals [`KeyRange::prefix`] of its start. This allocates nothing.
-    pub(crate) fn is_prefix(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_prefix(&self) -> bool {
         match (self.start.iter().rposition(|byte| *byte < u8::MAX), &self.end) {
             (Some(last), Some(end)) => end.split_last() == Some((&(self.start[last] + 1), &self.start[..last])),
             (last, end) => last.is_none() && end.is_none(),

@@ -21,6 +21,7 @@ use raftkv_api::{CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::View;
+use raftkv_shared::watch_index::WatchIndex;
 
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
@@ -34,14 +35,6 @@ pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
 const REPEATING_MAX: Duration = Duration::from_secs(5);
 /// Most steps of a call in one run.
 const RUN_STEPS_MAX: usize = 8;
-
-/// The ranges of one stream's watches, as the node knows them. So a change of other keys does not wake the stream.
-pub trait WatchedRanges: Send {
-    fn id(&self) -> raftkv_api::SetId;
-    fn add(&mut self, range: &raftkv_api::KeyRange);
-    /// Undoes one `add`. The stream removes all its ranges before its end.
-    fn remove(&mut self, range: &raftkv_api::KeyRange);
-}
 
 /// The node, as one call sees it.
 pub trait CallHost {
@@ -79,7 +72,7 @@ pub trait CallHost {
     fn ask(&mut self, part: u16, caller: Caller, request: Request) -> Option<Answer>;
     /// Makes the node answer the waiting poll of this call now.
     fn end_wait(&mut self);
-    fn watched_ranges(&self) -> Box<dyn WatchedRanges>;
+    fn watch_index(&self) -> WatchIndex;
 
     /// The number of changes of users and roles that this node has applied. The methods below use the same rules, which may lag.
     fn access_changes(&self) -> u64;

@@ -50,7 +50,7 @@ mod watch;
 
 pub use access::ReadNeeds;
 pub use answer::PREFIX_BYTES;
-pub use call::{Call, CallHost, CallOptions, Dialect, Progress, WatchedRanges};
+pub use call::{Call, CallHost, CallOptions, Dialect, Progress};
 pub use maintenance::ETCD_VERSION;
 pub use methods::{Method, Shape};
 pub use status::{CallError, Code};

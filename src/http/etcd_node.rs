@@ -5,13 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
-use raftkv_api::{CapacityLimit, Error, KeyRange, Request, SetId};
+use raftkv_api::{CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{Answer, CallHost, ReadNeeds, WatchedRanges};
+use raftkv_etcd::{Answer, CallHost, ReadNeeds};
 use raftkv_kv::View;
 use raftkv_net::{CallTag, RequestContext};
-use raftkv_shared::reads::{NodeCondition, RegisteredSet};
+use raftkv_shared::reads::NodeCondition;
+use raftkv_shared::watch_index::WatchIndex;
 
 use super::port::{Site, has_memory};
 
@@ -58,22 +59,6 @@ impl EtcdNode<'_, '_> {
 fn is_same_token(one: &Secret, other: &Secret) -> bool {
     let (one, other) = (one.expose(), other.expose());
     one.len() == other.len() && one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other)) == 0
-}
-
-struct StreamRanges(RegisteredSet);
-
-impl WatchedRanges for StreamRanges {
-    fn id(&self) -> SetId {
-        self.0.id()
-    }
-
-    fn add(&mut self, range: &KeyRange) {
-        self.0.add(range);
-    }
-
-    fn remove(&mut self, range: &KeyRange) {
-        self.0.remove(range);
-    }
 }
 
 impl CallHost for EtcdNode<'_, '_> {
@@ -163,8 +148,8 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.end_wait(self.call);
     }
 
-    fn watched_ranges(&self) -> Box<dyn WatchedRanges> {
-        Box::new(StreamRanges(self.context.served().watched_sets.register()))
+    fn watch_index(&self) -> WatchIndex {
+        self.context.served().watch_index.clone()
     }
 
     fn access_changes(&self) -> u64 {

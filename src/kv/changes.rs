@@ -10,10 +10,10 @@ use super::history::KeyChange;
 use super::view::{RevisionError, View};
 
 impl<'a> View<'a> {
-    /// The keys that the revisions after `revision` have changed. `None`: the history does not reach back that far.
-    pub fn keys_changed_after(self, revision: Revision) -> Option<impl Iterator<Item = &'a [u8]>> {
+    /// The changes after `revision`. `None`: the history does not reach back that far.
+    pub fn changes_after(self, revision: Revision) -> Option<impl Iterator<Item = KeyChange<'a>>> {
         let history = self.history().filter(|history| history.oldest() <= revision)?;
-        Some(history.changes_from(revision.next(), &[]).map(|change| change.key))
+        Some(history.changes_from(revision.next(), &[]))
     }
 
     /// All changes from `key` of revision `from` on, ordered by revision and key. `from` must not be before
@@ -32,7 +32,7 @@ impl<'a> View<'a> {
 
     /// Whether `range` is one existing key without a change from the revision `from` on. Its watch misses nothing if it skips
     /// the trimmed history. A client's compaction and a restore still end such a watch, because clients rely on that.
-    pub(crate) fn is_unchanged_key(self, range: &KeyRange, from: Revision) -> bool {
+    pub fn is_unchanged_key(self, range: &KeyRange, from: Revision) -> bool {
         let record = range.only_key().and_then(|key| self.get(key));
         record.is_some_and(|record| record.mod_revision() < from)
             && from > self.readable_from()
@@ -46,12 +46,22 @@ impl<'a> View<'a> {
 
     /// The next page of a watch. Adds its work to `visits`.
     pub fn changes(self, poll: &WatchPoll, visits: &mut usize) -> Result<ChangePage, RevisionError> {
+        self.changes_up_to(poll, self.revision(), visits)
+    }
+
+    /// Like [`View::changes`], for a caller that knows that the watch has no change after the revision `quiet_after`.
+    pub fn changes_up_to(
+        self,
+        poll: &WatchPoll,
+        quiet_after: Revision,
+        visits: &mut usize,
+    ) -> Result<ChangePage, RevisionError> {
         let WatchPoll { watch, from_key, .. } = poll;
         let from = watch.from.unwrap_or(self.revision().next()).max(Revision(1));
         if from > self.revision() {
             return Ok(ChangePage::new(Vec::new(), from, from_key.clone()));
         }
-        if from <= self.oldest_revision() && self.is_unchanged_key(&watch.range, from) {
+        if from > quiet_after || (from <= self.oldest_revision() && self.is_unchanged_key(&watch.range, from)) {
             return Ok(ChangePage::new(Vec::new(), self.revision().next(), Bytes::new()));
         }
         // Only etcd's calls ask for signals, or in older nodes for leases. They may lack the previous values of their first revision.
@@ -68,6 +78,9 @@ impl<'a> View<'a> {
         for KeyChange { revision, key, previous, .. } in
             of_oldest.into_iter().flatten().chain(history.changes_from(from, from_key))
         {
+            if revision > quiet_after {
+                break;
+            }
             if revision > last && (bytes >= SCAN_PAGE_BYTES_MAX || *visits >= visits_max) {
                 return Ok(ChangePage::new(changes, revision, Bytes::new()));
             }

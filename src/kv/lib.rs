@@ -21,7 +21,6 @@
 //! | `key_lists` | deletes a list of keys that comes in several entries |
 //! | `view`, `ranges`, `stored`, `cursors` | read keys and ranges |
 //! | `history`, `changes`, `retention` | the past versions of keys; the pages of watches; compactions and holds |
-//! | `watch_groups` | one search of the history for many watches |
 //! | `recall` | the versions of a key, the revision of a date, and the differences between two revisions |
 //! | `survey` | the largest and the busiest prefixes |
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
@@ -69,7 +68,6 @@ mod transaction;
 mod tree;
 mod until;
 mod view;
-pub mod watch_groups;
 
 pub use annex::{AnnexCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
 pub use builder::{BadRecord, RecordBatch, StoreBuilder};

@@ -17,7 +17,6 @@
 //! | `clients` | reads from clients and writes to them, on the node's own port and on the HTTP port |
 //! | `conversation` | the decoding, order and encoding of one ordered connection. Pure |
 //! | `dispatcher` | admission, local reads, runs, and the way to consensus and back, for all protocols. Pure |
-//! | `shared_polls` | one poll for all watchers of the same keys |
 //! | `port`, `tls`, `shared_budget` | what the loops of a port share: settings and counts, TLS rules, budgets |
 //! | `mailbox` | the inbox of a loop |
 //! | `local`, `roster` | the handles for other threads; the members for them |
@@ -53,7 +52,6 @@ mod peers;
 mod port;
 mod roster;
 mod shared_budget;
-mod shared_polls;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -92,7 +90,6 @@ use raftkv_shared::reads::Served;
 use raftkv_threads::Spin;
 pub use roster::SharedRoster;
 pub use shared_budget::BudgetShare;
-pub use shared_polls::{PollAnswer, SharedPolls};
 pub use tls::NodeTls;
 
 /// The settings of a [`Net`].

@@ -20,7 +20,7 @@
 //! | `reads` | a read's confirmation, and its answer |
 //! | `forwarding` | requests for the leader, also across a change of the leader |
 //! | `node_requests`, `backups` | requests about one node; images and pages of the log |
-//! | `watches` | the polls of watches |
+//! | `watches` | the signals for the watch engines |
 //! | `access` | the checks of permissions, logins, and the audit |
 //! | `scripts`, `notices` | Redis's scripts; the notices for its subscribers |
 //! | `time` | cluster time, expiry, and trims of the history |

@@ -321,7 +321,12 @@ fn read(
             Instruction::Survey(prefix) => Ok(survey(state, view, prefix)),
             _ => view.read_routine(routine, now_ms, permit.listed_owner()),
         }),
-        ReadRoute::WatchSet(_) | ReadRoute::Login(_) | ReadRoute::Backup(_) => return None,
+        // The watch engine takes this answer as the confirmation, and then serves the call.
+        ReadRoute::WatchSet => match why_no_history(cluster) {
+            Some(refusal) => return Some(refusal),
+            None => Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() }),
+        },
+        ReadRoute::Login(_) | ReadRoute::Backup(_) => return None,
     };
     Some(Reply { result, leader })
 }

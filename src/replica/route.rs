@@ -10,7 +10,6 @@ use raftkv_api::redis::ScriptCall;
 use raftkv_api::views::{IfNotLeadingView, RequestView};
 use raftkv_api::{
     ErrorCode, IfNotLeading, Leader, LogPoll, MemberChange, MemberQuestion, Reply, Request, Routine, SlowCommand,
-    WatchSetCall,
 };
 use raftkv_base::{LeaseId, LogIndex, NodeId, Role};
 
@@ -39,7 +38,7 @@ pub enum ReadRoute<'a> {
     LeaseTimeLeft(LeaseId),
     Routine(&'a Routine),
     Changes,
-    WatchSet(&'a WatchSetCall),
+    WatchSet,
     Login(&'a Credentials),
     Backup(BackupRoute<'a>),
 }
@@ -100,7 +99,7 @@ impl Route<'_> {
             RequestView::KeyTimeLeft(key) => Route::Read(ReadRoute::KeyTimeLeft(key)),
             RequestView::LeaseTimeLeft(&lease) => Route::Read(ReadRoute::LeaseTimeLeft(lease)),
             RequestView::Changes(_) => Route::Read(ReadRoute::Changes),
-            RequestView::WatchSet(call) => Route::Read(ReadRoute::WatchSet(call)),
+            RequestView::WatchSet(_) => Route::Read(ReadRoute::WatchSet),
             RequestView::Login(credentials) => Route::Read(ReadRoute::Login(credentials)),
             RequestView::Image { prefix } => Route::Read(ReadRoute::Backup(BackupRoute::Image { prefix })),
             RequestView::WholeImage => Route::Read(ReadRoute::Backup(BackupRoute::WholeImage)),
@@ -141,7 +140,7 @@ impl Route<'_> {
                 | ReadRoute::LeaseTimeLeft(_)
                 | ReadRoute::Routine(_)
                 | ReadRoute::Changes => true,
-                ReadRoute::WatchSet(_) | ReadRoute::Login(_) | ReadRoute::Backup(_) => false,
+                ReadRoute::WatchSet | ReadRoute::Login(_) | ReadRoute::Backup(_) => false,
             },
             Route::Node(node) => match node {
                 NodeRoute::Snapshot { .. } | NodeRoute::Storage | NodeRoute::Slow(SlowCommand::List) => true,

@@ -11,8 +11,10 @@ use raftkv_base::{
     Term, limits,
 };
 use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Recovered, StateDigest};
-use raftkv_shared::events::{ConnectionId, FromNet, Origin};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin, ToNet};
 use raftkv_shared::reads::Served;
+use raftkv_shared::watch_index::EngineId;
+use raftkv_watch::{WatchBudget, WatchEngine};
 
 use super::{Effects, Recipient, Replica, ReplicaConfig};
 
@@ -85,6 +87,8 @@ pub fn config(seed: u64, served: Arc<Served>) -> ReplicaConfig {
 pub struct Rig {
     pub replica: Replica,
     pub served: Arc<Served>,
+    /// Stands between the clients and the replica, as in an event loop.
+    pub engine: WatchEngine,
     pub now: Moment,
     sequence: u64,
 }
@@ -115,7 +119,8 @@ impl Rig {
         let (now, served) = (Moment(1_000_000_000), Arc::<Served>::default());
         let raft = raft_config(bootstrap, seed);
         let config = ReplicaConfig { raft, ..config(seed, Arc::clone(&served)) };
-        Rig { replica: Replica::new(config, recovered, now), served, now, sequence: 0 }
+        let engine = WatchEngine::new(EngineId(0), Arc::clone(&served));
+        Rig { replica: Replica::new(config, recovered, now), served, engine, now, sequence: 0 }
     }
 
     /// Runs one turn with one event. Its persists are durable at once, and the next turns report them to the replica.
@@ -126,11 +131,43 @@ impl Rig {
         if let Some(seq) = effects.raft.persists.last().map(|persist| persist.seq) {
             self.persisted(seq, &mut effects);
         }
+        self.run_engine(Vec::new(), &mut effects);
         effects
     }
 
+    /// Adds the answers of the watch engine to `effects`. Each of its events for the replica takes a further turn.
+    fn run_engine(&mut self, mut passed: Vec<FromNet>, effects: &mut Effects) {
+        effects.net.retain(|event| match event {
+            ToNet::WatchSignal(_) => {
+                self.engine.on_signal();
+                false
+            }
+            ToNet::Reply { origin, reply, .. } => !self.engine.takes_reply(origin, reply),
+            _ => true,
+        });
+        let mut answers = Vec::new();
+        self.engine.serve(self.now, WatchBudget::UNLIMITED, &mut answers, &mut |event| passed.push(event));
+        effects.net.extend(answers.into_iter().map(|(origin, reply)| ToNet::Reply {
+            origin,
+            reply,
+            ready: Moment::ZERO,
+        }));
+        for event in passed {
+            effects.net.extend(self.turn(|replica, now, effects| replica.on_net(now, event, effects)).net);
+        }
+    }
+
     pub fn on_net(&mut self, event: FromNet) -> Effects {
-        self.turn(|replica, now, effects| replica.on_net(now, event, effects))
+        let mut passed = Vec::new();
+        match event {
+            FromNet::Request { origin, request, .. } if WatchEngine::takes(&request) => {
+                self.engine.submit(self.now, origin, request, &mut |event| passed.push(event));
+            }
+            event => return self.turn(|replica, now, effects| replica.on_net(now, event, effects)),
+        }
+        let mut effects = self.turn(|_, _, _| {});
+        self.run_engine(passed, &mut effects);
+        effects
     }
 
     pub fn on_disk(&mut self, event: DiskEvent) -> Effects {

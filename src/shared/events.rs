@@ -14,6 +14,8 @@ use raftkv_base::{ClusterId, InstanceId, LogIndex, Members, Moment, NodeId, Term
 use raftkv_raft::Message;
 use raftkv_redis::Notice;
 
+use crate::watch_index::EngineId;
+
 /// Identifies one connection within its event loop. Each use of a slot has a new generation, so that an answer to a closed
 /// connection never reaches the next connection in the same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,8 +52,6 @@ pub enum ReplyAddress {
     /// The reads that a loop holds until consensus confirms this node's state. Consensus must not forward the request,
     /// because another node's answer says nothing about this node's state.
     Confirmation(LoopId),
-    /// The watchers that share the poll with this number.
-    SharedPoll(LoopId, u32),
 }
 
 impl ReplyAddress {
@@ -64,7 +64,7 @@ impl ReplyAddress {
     #[inline]
     pub fn loop_id(self) -> LoopId {
         use ReplyAddress::*;
-        let (Connection(id, _) | Ticket(id, _) | Confirmation(id) | SharedPoll(id, _)) = self;
+        let (Connection(id, _) | Ticket(id, _) | Confirmation(id)) = self;
         id
     }
 
@@ -258,6 +258,8 @@ pub enum ToNet {
     },
     /// Stop accepting and reading, write the answers that are there, then end the loop.
     Stop,
+    /// This watch engine has new signals in the [`WatchIndex`](crate::watch_index::WatchIndex).
+    WatchSignal(EngineId),
     /// For the subscribers of Redis's channels.
     Notices(Vec<Notice>),
     /// For each loop of both ports.
@@ -280,13 +282,10 @@ pub enum FromNet {
         if_not_leading: IfNotLeading,
         handed_on: Moment,
     },
-    /// The waiting poll with this address needs its answer now: the client has left, or has sent a further request.
-    EndWait {
-        address: ReplyAddress,
-    },
-    /// A connection that has begun a set of watches has closed.
-    EndWatchSet {
-        address: ReplyAddress,
+    /// A watch engine serves this poll during a trial of the rules. Consensus only reports it if it lacks a right.
+    PollInTrial {
+        origin: Origin,
+        request: Request,
     },
     /// A client's certificate has logged it in.
     Certified(Requester),

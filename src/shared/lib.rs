@@ -4,8 +4,11 @@
 //! |---|---|
 //! | [`events`] | the events between consensus and the event loops |
 //! | [`reads`] | the applied state, as other threads read it |
+//! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
 //! | [`audit`] | the events of the audit log |
 
 pub mod audit;
 pub mod events;
+pub mod range_index;
 pub mod reads;
+pub mod watch_index;

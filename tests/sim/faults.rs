@@ -110,7 +110,7 @@ faults! {
     StampChecked "stamp compared with the fastest clock",
     WatchFromNow "watch from now begun",
     ChangeDelivered "change delivered to a watch",
-    SharedPollAnswered "shared poll answered",
+    WatchSignaled "watch engine signaled",
     WatchCompacted "watch ended by a trim",
     LockAcquired "lock acquired",
     LockInherited "lock acquired after the deadline of its last holder",

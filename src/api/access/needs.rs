@@ -13,7 +13,7 @@ use crate::past::PastQuery;
 use crate::protobuf::LoggedCommand;
 use crate::{
     Action, Command, CommandKind, Instruction, KeyRange, LeaseCommand, Lifetime, NewEnd, Operation, Request,
-    RoutineCondition, SimpleWrite, SlowCommand, Transaction, WatchPoll,
+    RoutineCondition, SimpleWrite, SlowCommand, Transaction, WatchPoll, WatchSetCall,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -115,11 +115,7 @@ impl Needs for Request {
             Request::List { prefix, .. } => meet(need("list", Right::Prefix(Read, prefix))),
             Request::Scan { scan, .. } => meet(need("scan", Right::Range(Read, &scan.range))),
             Request::Changes(poll) => poll.try_each_need(meet),
-            // The node judges the watches of a set again after each change of the users.
-            Request::WatchSet(call) => {
-                meet(need("watch", Right::Login))?;
-                call.add.iter().try_for_each(|(_, watch)| meet(Need::watch(&watch.range)))
-            }
+            Request::WatchSet(call) => call.try_each_need(meet),
             Request::LeaseTimeLeft(id) => meet(need("read", Right::Lease(LeaseUse::ReadTime, *id))),
 
             // Each client must find the leader. The node leaves out the parts that need more. This request is also the greeting
@@ -155,6 +151,14 @@ impl<'a> Need<'a> {
 
     pub fn watch(range: &'a KeyRange) -> Need<'a> {
         need("watch", Right::Range(Read, range))
+    }
+}
+
+/// The node judges the watches of a set again after each change of the users.
+impl Needs for WatchSetCall {
+    fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
+        meet(need("watch", Right::Login))?;
+        self.add.iter().try_for_each(|(_, watch)| meet(Need::watch(&watch.range)))
     }
 }
 

@@ -11,6 +11,7 @@ use raftkv_api::{Answer, Command, CommandKind, Error, ErrorCode, Outcome, Reques
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_kv::{CommandResult, Store, View};
+use raftkv_shared::watch_index::WatchIndex;
 
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::{Call, CallError, CallHost, CallOptions, Dialect, Method, Progress, ReadNeeds};
@@ -160,22 +161,9 @@ impl Caller {
     }
 }
 
-/// This node wakes a stream by the range of its poll.
-struct UnusedRanges;
-
-impl crate::WatchedRanges for UnusedRanges {
-    fn id(&self) -> raftkv_api::SetId {
-        raftkv_api::SetId(0)
-    }
-
-    fn add(&mut self, _: &raftkv_api::KeyRange) {}
-
-    fn remove(&mut self, _: &raftkv_api::KeyRange) {}
-}
-
 impl CallHost for Follower {
-    fn watched_ranges(&self) -> Box<dyn crate::WatchedRanges> {
-        Box::new(UnusedRanges)
+    fn watch_index(&self) -> WatchIndex {
+        WatchIndex::default()
     }
 
     fn now(&self) -> Moment {

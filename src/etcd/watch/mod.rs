@@ -15,22 +15,20 @@ mod delivery;
 mod rights;
 mod search;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::access::{Caller, Home};
-use raftkv_api::range_index::watch_bytes;
 use raftkv_api::{ErrorCode, Instruction, KeyRange};
 use raftkv_base::limits::WATCH_SET_WATCHES_MAX;
 use raftkv_base::{Moment, Revision};
 use raftkv_kv::View;
-use raftkv_kv::watch_groups::Groups;
+use raftkv_watch::{SetMember, WatchSet};
 
 use self::delivery::{Delivered, Delivery, Writer};
-use self::search::Search;
 use crate::access::ReadNeeds;
-use crate::call::{OUTPUT_BYTES_TARGET, WatchedRanges};
+use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::etcdserverpb::watch_create_request::FilterType;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -63,18 +61,22 @@ pub(crate) struct Subscription {
     is_quiet: bool,
 }
 
-/// Ascending ids leave the nodes of the map half empty. With a box, an empty place is small.
-type Subscriptions = BTreeMap<i64, Box<Subscription>>;
+impl SetMember for Subscription {
+    fn range(&self) -> &KeyRange {
+        &self.range
+    }
+
+    fn from(&self) -> Revision {
+        self.from
+    }
+}
 
 struct WatchStream {
     caller: Caller,
     /// All watches have passed the rules after this number of changes of the users.
     judged_changes: u64,
-    watches: Subscriptions,
-    held_bytes: usize,
+    set: WatchSet<Subscription>,
     next_id: i64,
-    groups: Groups,
-    ranges: Box<dyn WatchedRanges>,
     deliveries: VecDeque<Delivery>,
     /// The number of progress requests without an answer, and the revision that their answers must reach.
     owed_progress: (usize, Revision),
@@ -86,11 +88,8 @@ pub(crate) fn watch(cx: &mut Context<'_>) -> Flow {
     let stream = WatchStream {
         caller: cx.caller(),
         judged_changes: 0,
-        watches: BTreeMap::new(),
-        held_bytes: 0,
+        set: WatchSet::new(&cx.node.watch_index()),
         next_id: 0,
-        groups: Groups::default(),
-        ranges: cx.node.watched_ranges(),
         deliveries: VecDeque::new(),
         owed_progress: (0, Revision::ZERO),
         progress_at: cx.node.now() + PROGRESS_INTERVAL,
@@ -121,11 +120,11 @@ fn watched_by(asked: &WatchCreateRequest, home: &Home) -> KeyRange {
 
 impl WatchStream {
     fn go_on(mut self: Box<Self>, cx: &mut Context<'_>) -> Flow {
-        cx.call.gathered_bytes = self.held_bytes;
+        cx.call.gathered_bytes = self.set.bytes();
         if !cx.call.inbox.is_empty() && !self.deliveries.front().is_some_and(Delivery::has_begun) {
             return self.confirm_messages(cx);
         }
-        if self.watches.is_empty() && cx.is_gateway() {
+        if self.set.watches().is_empty() && cx.is_gateway() {
             return Ok(Step::Done);
         }
         let (header, dialect) = (cx.node.header(), cx.call.options.dialect);
@@ -201,9 +200,7 @@ impl WatchStream {
             return self.await_state(cx, move |stream, cx| stream.take_messages(count, confirmed, cx));
         };
         let now = local.max(confirmed).max(Revision(1));
-        if self.watches.is_empty() {
-            self.groups = Groups::after(local);
-        }
+        self.set.restart_if_empty(local);
         let mut too_old = Vec::new();
         for _ in 0..count {
             match cx.next_message::<WatchRequest>()?.and_then(|message| message.request_union) {
@@ -259,13 +256,13 @@ impl WatchStream {
         if !range.contains(&range.start) {
             return Err("mvcc: watcher range is empty");
         }
-        if self.watches.len() >= WATCH_SET_WATCHES_MAX {
+        if self.set.watches().len() >= WATCH_SET_WATCHES_MAX {
             const { assert!(WATCH_SET_WATCHES_MAX == 100_000, "the message names the limit") };
             cx.node.count_refusal(raftkv_api::CapacityLimit::Watches);
             return Err("raftkv: a stream has at most 100000 watches; open another stream");
         }
         let id = if asked.watch_id == 0 { self.free_id() } else { asked.watch_id };
-        if self.watches.contains_key(&id) {
+        if self.set.watches().contains_key(&id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream");
         }
         let lacks = |filter: FilterType| !asked.filters.contains(&filter.into());
@@ -280,25 +277,21 @@ impl WatchStream {
             takes_fragments: asked.fragment || cx.is_gateway(),
             is_quiet: true,
         };
-        self.held_bytes += watch_bytes(&subscription.range);
-        self.groups.add(id, &subscription.range, subscription.from);
-        self.ranges.add(&subscription.range);
-        self.watches.insert(id, Box::new(subscription));
+        self.set.add(id, subscription);
         Ok(id)
     }
 
     fn free_id(&mut self) -> i64 {
-        let id = (self.next_id..).find(|id| !self.watches.contains_key(id)).expect("most ids are free");
+        let id = (self.next_id..).find(|id| !self.set.watches().contains_key(id)).expect("most ids are free");
         self.next_id = id + 1;
         id
     }
 
     /// Returns whether the watch existed.
     fn remove(&mut self, id: i64) -> bool {
-        let Some(subscription) = self.watches.remove(&id) else { return false };
-        self.held_bytes -= watch_bytes(&subscription.range);
-        self.groups.remove(id, &subscription.range);
-        self.ranges.remove(&subscription.range);
+        if !self.set.remove(id) {
+            return false;
+        }
         // A later watch may get the same id.
         self.deliveries.retain(|delivery| delivery.id != id);
         true
@@ -323,8 +316,7 @@ impl WatchStream {
                 self.judge_again(view, writer)?;
             }
             if let Some(delivery) = self.deliveries.front_mut() {
-                let (id, watch) =
-                    (delivery.id, self.watches.get_mut(&delivery.id).expect("its end removes its deliveries"));
+                let (id, watch) = (delivery.id, self.set.get_mut(delivery.id).expect("its end removes its deliveries"));
                 watch.is_quiet = false;
                 match delivery.write_some(view, watch, writer)? {
                     Delivered::Partly => {}
@@ -333,12 +325,11 @@ impl WatchStream {
                 }
                 continue;
             }
-            let mut search = Search::new(&mut self.watches);
-            let Some(found) = self.groups.search(view, &mut search, &mut writer.visits) else {
+            let Some((deliveries, compacted)) = search::find_events(&mut self.set, view, &mut writer.visits) else {
                 return Ok(Work::Done);
             };
-            self.deliveries = search.into_deliveries(found.complete);
-            found.compacted.into_iter().for_each(|id| self.cancel_compacted(id, first, writer));
+            self.deliveries = deliveries;
+            compacted.into_iter().for_each(|id| self.cancel_compacted(id, first, writer));
         }
         Ok(Work::Left)
     }
@@ -347,9 +338,9 @@ impl WatchStream {
 
     /// All events up to the revision of the node are written.
     fn rest(mut self: Box<Self>, cx: &mut Context<'_>) -> Flow {
-        let complete = self.groups.complete_revision().max(Revision(1));
+        let complete = self.set.complete_revision().max(Revision(1));
         let (owed, needed) = &mut self.owed_progress;
-        if *owed > 0 && complete >= *needed && self.watches.values().all(|watch| watch.from <= complete.next()) {
+        if *owed > 0 && complete >= *needed && self.set.watches().values().all(|watch| watch.from <= complete.next()) {
             let count = STEP_MESSAGES_MAX.min(*owed);
             *owed -= count;
             (0..count).for_each(|_| cx.send(&answer(NO_WATCH, complete, cx)));
@@ -358,26 +349,26 @@ impl WatchStream {
         let now = cx.node.now();
         if now >= self.progress_at {
             self.progress_at = now + PROGRESS_INTERVAL;
-            for (id, watch) in &mut self.watches {
+            for (id, watch) in self.set.iter_mut() {
                 if std::mem::replace(&mut watch.is_quiet, true) && watch.with_progress && watch.from <= complete.next()
                 {
-                    cx.send(&answer(*id, complete, cx));
+                    cx.send(&answer(id, complete, cx));
                 }
             }
             return wait(Until::Turn, |cx| self.go_on(cx));
         }
-        if self.watches.is_empty() && cx.is_gateway() {
+        if self.set.watches().is_empty() && cx.is_gateway() {
             return Ok(Step::Done);
         }
         // Progress that waits for a revision must notice the changes of all keys.
-        let set = (self.owed_progress.0 == 0).then(|| self.ranges.id());
-        let range = if set.is_some() { self.groups.hull() } else { KeyRange::default() };
-        let from = self.groups.complete_revision().next();
+        let set = (self.owed_progress.0 == 0).then(|| self.set.id());
+        let range = if set.is_some() { self.set.hull() } else { KeyRange::default() };
+        let from = self.set.complete_revision().next();
         await_set(range, set, from, self.progress_at.since(now), move |signal, cx| self.on_signal(signal, from, cx))
     }
 
     fn on_signal(mut self: Box<Self>, signal: Signal, from: Revision, cx: &mut Context<'_>) -> Flow {
-        self.groups.skip_to(signal.quiet_before);
+        self.set.skip_to(signal.quiet_before);
         if signal.revision.is_none_or(|revision| revision >= from) || cx.node.now() < self.progress_at {
             return self.go_on(cx);
         }
@@ -391,12 +382,6 @@ impl WatchStream {
             _ => self.go_on(cx),
         };
         confirmation(on_answer)
-    }
-}
-
-impl Drop for WatchStream {
-    fn drop(&mut self) {
-        self.watches.values().for_each(|watch| self.ranges.remove(&watch.range));
     }
 }
 

@@ -32,10 +32,10 @@ impl WatchStream {
         let verdict = |range: &KeyRange| judge.enforce(&need_to_read(range)).map_err(CallError::from);
         // No cancel fits into a message that is partly written. So only the end of the stream can stop that message.
         if let Some(delivery) = self.deliveries.front().filter(|delivery| delivery.has_begun()) {
-            return verdict(&self.watches[&delivery.id].range);
+            return verdict(&self.set.watches()[&delivery.id].range);
         }
         let refused: Vec<_> =
-            self.watches.iter().filter_map(|(id, watch)| Some((*id, verdict(&watch.range).err()?))).collect();
+            self.set.watches().iter().filter_map(|(id, watch)| Some((*id, verdict(&watch.range).err()?))).collect();
         for (id, refusal) in refused {
             self.remove(id);
             let cancel_reason = refusal.as_cancel_reason();

@@ -174,7 +174,7 @@ impl Clients {
 
     /// Consensus has ended.
     pub fn stop(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        self.push_last_pages(table, consensus);
+        self.write_last_pages(table, consensus);
         self.phase = LoopPhase::Stopping;
         self.resume_pages(table);
         if let ClientPort::Multiplexed(port) = &mut self.port {

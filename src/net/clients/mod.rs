@@ -10,7 +10,7 @@
 //! | `meter`, `in_flight` | the stages of requests; slow requests and traces |
 //! | `notices` | messages for the subscribers of Redis's channels |
 //! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
-//! | `pushing`, `postponed_pages` | the pages of shared polls; large pages that wait for memory |
+//! | `watches`, `postponed_pages` | the pages of the watch engine; large pages that wait for memory |
 
 mod bounded_cache;
 mod budget;
@@ -22,9 +22,9 @@ pub(crate) mod multiplexed;
 mod notices;
 pub(crate) mod ordered;
 mod postponed_pages;
-mod pushing;
 mod recipients;
 pub(crate) mod resp_host;
+mod watches;
 
 use std::collections::VecDeque;
 use std::io;
@@ -40,7 +40,7 @@ use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_base::{Moment, NodeId};
 use raftkv_metrics::NetCounters;
 use raftkv_redis::Notice;
-use raftkv_shared::events::{ConnectionId, Deliver, FromNet, LoopId, Origin, ReplyAddress, reply_cost_bytes};
+use raftkv_shared::events::{ConnectionId, Deliver, FromNet, LoopId, Origin, reply_cost_bytes};
 use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
@@ -49,11 +49,10 @@ use crate::clients::multiplexed::MultiplexedPort;
 use crate::clients::notices::{Notices, deliver_notice};
 use crate::clients::ordered::{Interruption, OrderedPort};
 use crate::clients::postponed_pages::PostponedPages;
-use crate::clients::pushing::Pushing;
 use crate::clients::recipients::TableRecipients;
-use crate::connections::ConnectionTable;
+use crate::clients::watches::LoopWatches;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
-use crate::connections::earliest;
+use crate::connections::{ConnectionTable, earliest};
 use crate::conversation::user::has_secret;
 use crate::port::PortHandles;
 use crate::tls::TlsPolicy;
@@ -95,7 +94,7 @@ pub struct Clients {
     meter: RequestMeter,
     budget: TurnBudget,
     notices: Notices,
-    pushing: Pushing,
+    watches: LoopWatches,
     postponed: PostponedPages,
     /// The buffer for one read. All clients share it.
     chunk: Vec<u8>,
@@ -117,7 +116,7 @@ impl Clients {
             meter: RequestMeter::new(loop_id, handles),
             budget: TurnBudget::new(limits.turn_client_bytes_max),
             notices: Notices::default(),
-            pushing: Pushing::new(loop_id, Arc::clone(served), Instant::now()),
+            watches: LoopWatches::new(loop_id, Arc::clone(served), Instant::now()),
             postponed: PostponedPages::default(),
             chunk: vec![0; limits.read_chunk_bytes],
             hellos: VecDeque::new(),
@@ -170,13 +169,6 @@ impl Clients {
     }
 
     #[inline]
-    pub fn serve_watchers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        if !self.pushing.polls.is_empty() {
-            self.push_pages(table, consensus);
-        }
-    }
-
-    #[inline]
     pub fn end_turn(&mut self, table: &mut ConnectionTable) {
         self.meter.end_turn();
         self.resume_pages(table);
@@ -188,13 +180,13 @@ impl Clients {
     /// Whether pages for watchers or notices for subscribers wait for the next turn.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.pushing.polls.has_answers() || !self.notices.is_empty()
+        self.watches.has_work() || !self.notices.is_empty()
     }
 
     #[inline]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let drain = if let ClientPort::Multiplexed(port) = &self.port { port.deadline() } else { None };
-        earliest(drain, earliest(self.postponed.deadline(now), self.pushing.deadline()))
+        earliest(drain, earliest(self.postponed.deadline(now), self.watches.deadline()))
     }
 
     /// Tells the admission how full the memory budget is.
@@ -329,7 +321,7 @@ impl Clients {
         let mut own_replies = Vec::new();
         self.meter.begin_batch();
         for mut outgoing in self.dispatcher.take_outgoing() {
-            if let Outgoing { event: FromNet::Request { origin, request, handed_on, .. }, client: Some(id) } =
+            if let Outgoing::Event { event: FromNet::Request { origin, request, handed_on, .. }, client: Some(id) } =
                 &mut outgoing
             {
                 let mut connection = table.get_mut(*id);
@@ -344,11 +336,7 @@ impl Clients {
                 }
                 *handed_on = self.meter.on_request(origin, request, connection, now);
             }
-            if outgoing.concerns_watches() {
-                self.pushing.pass(now, outgoing.event, consensus);
-            } else {
-                consensus.deliver(outgoing.event);
-            }
+            self.watches.pass_on(now, outgoing, consensus);
         }
         if own_replies.is_empty() {
             return false;
@@ -361,16 +349,9 @@ impl Clients {
     }
 
     /// See [`ToNet::Reply`](raftkv_shared::events::ToNet::Reply).
-    pub fn on_reply(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        origin: Origin,
-        reply: Reply,
-        ready: Moment,
-    ) {
-        if let ReplyAddress::SharedPoll(..) = origin.address {
-            return self.pushing.polls.on_reply(&origin, reply, ready, consensus);
+    pub fn on_reply(&mut self, table: &mut ConnectionTable, origin: Origin, reply: Reply, ready: Moment) {
+        if self.watches.takes_reply(&origin, &reply) {
+            return;
         }
         self.meter.on_reply(table, &self.dispatcher, &origin, &reply, ready);
         match origin.address.connection().map(|_| reply_cost_bytes(&reply)) {

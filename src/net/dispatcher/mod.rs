@@ -364,7 +364,6 @@ impl Dispatcher {
             ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
             ReplyAddress::Ticket(_, ticket) => self.answer_ticket(ticket, reply, recipients),
             ReplyAddress::Confirmation(_) => self.on_confirmation(origin, reply, recipients),
-            ReplyAddress::SharedPoll(..) => unreachable!("the shared polls take the answers to their own requests"),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use raftkv_api::{ErrorCode, IfNotLeading, Reply, Subject, Timeline};
-use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
+use raftkv_shared::events::{ConnectionId, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_shared::reads::{NodeCondition, Served};
 
 use crate::dispatcher::outgoing::OutgoingQueue;
@@ -112,14 +112,14 @@ impl OrderedClient {
     fn end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
         if self.waiting_poll.take().is_some() {
             admission.end_wait();
-            outgoing.push(FromNet::EndWait { address: self.address() });
+            outgoing.end_wait(self.address());
         }
     }
 
     pub(super) fn end_watches(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
         self.end_wait(admission, outgoing);
         if std::mem::take(&mut self.has_watch_set) {
-            outgoing.push(FromNet::EndWatchSet { address: self.address() });
+            outgoing.end_watch_set(self.address());
         }
     }
 

@@ -1,26 +1,35 @@
-//! The one way from a loop's clients to consensus. Pure.
+//! The one way from a loop's clients to consensus and to its watch engine. Pure.
 
-use raftkv_api::{IfNotLeading, Request, Subject};
+use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::Moment;
-use raftkv_shared::events::{ConnectionId, FromNet, Origin};
+use raftkv_shared::events::{ConnectionId, Deliver, FromNet, Origin, ReplyAddress};
+use raftkv_watch::WatchEngine;
 
 /// An event on its way out of the dispatcher.
 #[derive(Debug)]
-pub struct Outgoing {
-    pub event: FromNet,
-    /// The connection that has sent the request; the first one, if several share it. `None`: the event is no client's request.
-    pub client: Option<ConnectionId>,
+pub enum Outgoing {
+    Event {
+        event: FromNet,
+        /// The connection that has sent the request; the first one, if several share it. `None`: the event is no client's request.
+        client: Option<ConnectionId>,
+    },
+    /// See [`WatchEngine::end_wait`].
+    EndWait(ReplyAddress),
+    /// A connection that has begun a set of watches has closed.
+    EndWatchSet(ReplyAddress),
 }
 
 impl Outgoing {
-    /// Whether the event is a poll, a call of a set of watches, or the end of either.
+    /// Gives the event to the loop's watch engine, or to consensus. Only the engine needs the `clock`.
     #[inline]
-    pub fn concerns_watches(&self) -> bool {
-        match &self.event {
-            FromNet::Request { request, .. } => {
-                matches!(request.describe().subject, Subject::Changes(_) | Subject::WatchSet(_))
+    pub fn pass_on(self, clock: impl FnOnce() -> Moment, watches: &mut WatchEngine, consensus: &mut dyn Deliver) {
+        match self {
+            Outgoing::Event { event: FromNet::Request { origin, request, .. }, .. } if WatchEngine::takes(&request) => {
+                watches.submit(clock(), origin, request, consensus)
             }
-            event => matches!(event, FromNet::EndWait { .. } | FromNet::EndWatchSet { .. }),
+            Outgoing::Event { event, .. } => consensus.deliver(event),
+            Outgoing::EndWait(address) => watches.end_wait(address),
+            Outgoing::EndWatchSet(address) => watches.close(address),
         }
     }
 }
@@ -39,11 +48,19 @@ impl OutgoingQueue {
         if_not_leading: IfNotLeading,
     ) {
         let event = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
-        self.0.push(Outgoing { event, client: Some(client) });
+        self.0.push(Outgoing::Event { event, client: Some(client) });
     }
 
     pub fn push(&mut self, event: FromNet) {
-        self.0.push(Outgoing { event, client: None });
+        self.0.push(Outgoing::Event { event, client: None });
+    }
+
+    pub fn end_wait(&mut self, address: ReplyAddress) {
+        self.0.push(Outgoing::EndWait(address));
+    }
+
+    pub fn end_watch_set(&mut self, address: ReplyAddress) {
+        self.0.push(Outgoing::EndWatchSet(address));
     }
 
     #[inline]

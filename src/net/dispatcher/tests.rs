@@ -12,7 +12,8 @@ use raftkv_shared::reads::Served;
 
 use crate::clients::resp_host::resp_host;
 use crate::{
-    BudgetShare, CallTag, Conversation, Dispatcher, OrderedClient, PortState, Recipients, Remote, RequestContext,
+    BudgetShare, CallTag, Conversation, Dispatcher, OrderedClient, Outgoing, PortState, Recipients, Remote,
+    RequestContext,
 };
 
 fn dispatcher(level: u32, requests_max: usize) -> (Dispatcher, Arc<Served>) {
@@ -48,15 +49,15 @@ fn poll() -> Request {
 
 fn requests(dispatcher: &mut Dispatcher) -> Vec<(Origin, Request)> {
     let request = |event| match event {
-        FromNet::Request { origin, request, .. } => (origin, request),
+        Outgoing::Event { event: FromNet::Request { origin, request, .. }, .. } => (origin, request),
         other => panic!("{other:?}"),
     };
     take_events(dispatcher).map(request).collect()
 }
 
-fn take_events(dispatcher: &mut Dispatcher) -> impl Iterator<Item = FromNet> {
+fn take_events(dispatcher: &mut Dispatcher) -> impl Iterator<Item = Outgoing> {
     dispatcher.end_batch();
-    dispatcher.take_outgoing().map(|outgoing| outgoing.event)
+    dispatcher.take_outgoing()
 }
 
 #[derive(Default)]
@@ -152,7 +153,7 @@ fn a_close_ends_the_waits_of_its_own_connection() {
     }
     let sent = requests(&mut dispatcher);
     dispatcher.close_multiplexed(connection(1));
-    let ended = |event| if let FromNet::EndWait { address } = event { address } else { panic!("{event:?}") };
+    let ended = |event| if let Outgoing::EndWait(address) = event { address } else { panic!("{event:?}") };
     assert_eq!(take_events(&mut dispatcher).map(ended).collect::<Vec<_>>(), [sent[0].0.address, sent[2].0.address]);
 }
 

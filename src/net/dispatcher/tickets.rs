@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_api::{Answer, ReadBy, Request, WriteRun};
-use raftkv_shared::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester, TicketId};
+use raftkv_shared::events::{ConnectionId, LoopId, Origin, ReplyAddress, Requester, TicketId};
 use smallvec::{SmallVec, smallvec};
 
 use super::runs;
@@ -106,7 +106,7 @@ impl Tickets {
     /// Asks for the answer to the waiting poll of this call, if it has one.
     pub fn end_wait(&mut self, connection: ConnectionId, call: u32, outgoing: &mut OutgoingQueue) {
         if let Some(ticket) = self.polls.remove(&(connection, call)) {
-            outgoing.push(FromNet::EndWait { address: ReplyAddress::Ticket(self.loop_id, ticket) });
+            outgoing.end_wait(ReplyAddress::Ticket(self.loop_id, ticket));
         }
     }
 

@@ -12,7 +12,7 @@
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
 //!            clients: encode answers and write; deliver waiting requests     bounded for all clients together
-//!            watchers: push the pages of shared polls                        bounded
+//!            watchers: read and write their pages                            bounded
 //!            close the largest clients, if the buffers were nearly full for too long
 //!            wake consensus, if anything was delivered since
 //!            make connections ready that waited for memory or credit, if there is enough now
@@ -60,8 +60,7 @@ use crate::event_loop::listener::Listener;
 use crate::event_loop::saturation::Saturation;
 use crate::peers::{ForwardedRequest, Peers};
 use crate::port::PortHandles;
-use crate::tls::CertificateChecks;
-use crate::tls::why_unproved;
+use crate::tls::{CertificateChecks, why_unproved};
 use crate::warning_limit::WarningLimit;
 use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 
@@ -323,8 +322,9 @@ impl Net {
         match event {
             ToNet::Reply { origin, mut reply, ready } => {
                 port.tls.add_certificate_facts(&mut reply, &port.roster, &port.served);
-                clients.on_reply(table, consensus, origin, reply, ready);
+                clients.on_reply(table, origin, reply, ready);
             }
+            ToNet::WatchSignal(_) => clients.on_watch_signal(),
             ToNet::Notices(notices) => clients.add_notices(notices),
             ToNet::Dismiss(dismissal) => clients.on_dismissal(table, dismissal),
             ToNet::Send { message } => peers.on_send(table, consensus, message),

@@ -1,65 +1,45 @@
-//! Watchers of the same keys on real sockets: one poll reaches consensus, and the loop pushes its page.
+//! Watchers on real sockets. The tests play consensus: they change the state and send the signals.
 
 use std::sync::atomic::Ordering;
 
-use raftkv_api::{Change, ChangePage, IfNotLeading, Watch, WatchPoll};
-use raftkv_base::limits::POLL_WAIT_MAX;
-use raftkv_shared::events::{FromNet, Origin, ReplyAddress, ToNet};
+use raftkv_api::{IfNotLeading, Operation, Watch, WatchPoll};
+use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX};
+use raftkv_shared::events::ToNet;
+use raftkv_shared::reads::{Permit, Served};
 
 use super::*;
 
-/// Deletes of the key `k` at `revisions`, read at the revision before `next`.
-pub(super) fn page(revisions: &[u64], next: u64) -> Reply {
-    let changes = revisions.iter().map(|revision| Change::new(Revision(*revision), "k".into(), None, None));
-    let page = Box::new(ChangePage::new(changes.collect(), Revision(next), Bytes::new()));
-    Reply { result: Ok(Outcome::Changes { revision: Revision(next - 1), page }), leader: None }
+/// Applies a put, and returns the signals for it.
+pub(super) fn put(served: &Served, key: &'static str) -> Vec<ToNet> {
+    let mut state = served.write();
+    state.store.on_level(EXPIRY_LEVEL);
+    let before = state.store.view().revision();
+    state.store.apply(&Operation::Put { key: key.into(), value: "v".into() }.into());
+    let mut index = served.watch_index.lock();
+    index.on_applied(before, state.store.view());
+    index.take_signaled().map(ToNet::WatchSignal).collect()
+}
+
+/// A node whose revision 1 has put the key `k`.
+fn start(limits: NetLimits) -> (Node, Arc<Served>) {
+    let config = config(1, listener(), &[], limits);
+    let served = Arc::clone(&config.served);
+    put(&served, "k");
+    (Node::start(config), served)
 }
 
 impl Node {
-    fn answer(&self, origin: Origin, reply: Reply) {
-        self.send(ToNet::Reply { origin, reply, ready: Moment::ZERO });
-    }
-
-    /// A client that has polled for `k` alone, and has its answer. So the next watcher of `k` has company, and shares its poll.
-    fn company(&self) -> Client {
-        let mut client = self.connect();
-        client.poll(1, POLL_WAIT_MAX);
-        self.answer(self.lone_poll(), page(&[], 2));
-        assert_eq!(client.reply(), (1, page(&[], 2)));
-        client
-    }
-
     /// A watcher on a line that waits for revision 2.
-    fn watcher(&self) -> Client {
+    fn watcher(&self, served: &Served) -> Client {
         let mut client = self.connect();
-        client.write("KEY WATCH k\n");
-        let read = self.expect("the first poll", |event| match event {
-            FromNet::Request { origin, .. } if !matches!(origin.address, ReplyAddress::SharedPoll(..)) => Some(origin),
-            other => panic!("{other:?}"),
-        });
-        self.answer(read, page(&[1], 2));
-        assert_eq!(client.line(), "1 DELETE k");
+        client.write("KEY WATCH k FROM 1\n");
+        let (origin, read) = self.request();
+        let store = served.store();
+        let reply =
+            raftkv_shared::reads::answer(&Permit::new(store.view(), origin.requester.caller, &read).unwrap(), None);
+        self.send(ToNet::Reply { origin, reply, ready: Moment::ZERO });
+        assert_eq!(client.line(), "1 PUT k v");
         client
-    }
-
-    fn lone_poll(&self) -> Origin {
-        let (origin, request) = self.request();
-        assert!(!matches!(origin.address, ReplyAddress::SharedPoll(..)), "{request:?}");
-        origin
-    }
-
-    fn shared_poll(&self) -> Origin {
-        let (origin, request) = self.request();
-        assert!(matches!(origin.address, ReplyAddress::SharedPoll(..)), "{request:?}");
-        origin
-    }
-
-    fn end_of_wait(&self) -> ReplyAddress {
-        // A longer timeout would let the poll's own deadline pass for an end of its wait.
-        match self.from_net.recv_timeout(POLL_WAIT_MAX / 2) {
-            Ok(FromNet::EndWait { address }) => address,
-            other => panic!("no wait has ended: {other:?}"),
-        }
     }
 }
 
@@ -70,76 +50,69 @@ impl Client {
         raftkv_wire::encode_request(id, &Request::Changes(Box::new(poll)), IfNotLeading::Read, &mut frame);
         self.write(frame);
     }
+
+    /// The id of the next answer, the revisions of its changes, and its next revision.
+    fn page(&mut self) -> (u64, Vec<u64>, u64) {
+        let (id, reply) = self.reply();
+        let Ok(Outcome::Changes { page, .. }) = reply.result else { panic!("{reply:?}") };
+        (id, page.changes.iter().map(|change| change.revision.0).collect(), page.next.0)
+    }
 }
 
 #[test]
-fn one_poll_serves_the_watchers_of_all_protocols_although_they_need_several_turns() {
-    let node = Node::alone(NetLimits { turn_connections_max: 2, ..NetLimits::default() });
-    let _company = node.company();
-    let mut lines = vec![node.watcher()];
-    let shared = node.shared_poll();
-    lines.extend((0..8).map(|_| node.watcher()));
+fn one_signal_serves_the_watchers_of_all_protocols_although_they_need_several_turns() {
+    let (node, served) = start(NetLimits { turn_connections_max: 2, ..NetLimits::default() });
+    let mut lines: Vec<Client> = (0..9).map(|_| node.watcher(&served)).collect();
     let mut in_frames: Vec<Client> = (0..3).map(|_| node.connect()).collect();
     (1..).zip(&mut in_frames).for_each(|(id, client)| client.poll(id, POLL_WAIT_MAX));
     node.await_count(&mut node.connect(), "12 polls", |counters| counters.watchers.load(Ordering::Relaxed) == 12);
 
-    node.answer(shared, page(&[5], 6));
-    lines.iter_mut().for_each(|client| assert_eq!(client.line(), "5 DELETE k"));
-    (1..).zip(&mut in_frames).for_each(|(id, client)| assert_eq!(client.reply(), (id, page(&[5], 6))));
-    node.shared_poll();
+    let mut signals = put(&served, "k");
+    assert_eq!(signals.len(), 1);
+    node.mailbox.send_all(&mut signals);
+    lines.iter_mut().for_each(|client| assert_eq!(client.line(), "2 PUT k v"));
+    (1..).zip(&mut in_frames).for_each(|(id, client)| assert_eq!(client.page(), (id, vec![2], 3)));
     node.assert_alive();
     assert!(node.from_net.is_empty(), "{:?}", node.from_net.recv());
 }
 
 #[test]
 fn the_loop_ends_the_wait_of_a_poll_at_its_deadline() {
-    let node = Node::alone(NetLimits::default());
-    let _company = node.company();
+    let (node, _) = start(NetLimits::default());
     let mut client = node.connect();
     client.poll(1, Duration::from_millis(5));
-    let shared = node.shared_poll();
-    assert_eq!(node.end_of_wait(), shared.address);
-    node.answer(shared, page(&[], 9));
-    assert_eq!(client.reply(), (1, page(&[], 9)));
+    assert_eq!(client.page(), (1, vec![], 2));
 }
 
 #[test]
-fn a_further_request_of_a_connection_ends_the_wait_of_the_shared_poll() {
-    let node = Node::alone(NetLimits::default());
-    let _company = node.company();
+fn a_further_request_of_a_connection_ends_the_wait_of_its_poll() {
+    let (node, served) = start(NetLimits::default());
     let mut client = node.connect();
+    // A longer timeout would let the poll's own deadline pass for an end of its wait.
+    client.0.set_read_timeout(Some(POLL_WAIT_MAX / 2)).unwrap();
     client.poll(1, POLL_WAIT_MAX);
-    let shared = node.shared_poll();
     client.poll(2, POLL_WAIT_MAX);
-    assert_eq!(node.end_of_wait(), shared.address);
-    node.answer(shared, page(&[], 9));
-    assert_eq!(client.reply(), (1, page(&[], 9)));
-    node.answer(node.lone_poll(), page(&[9], 10));
-    assert_eq!(client.reply(), (2, page(&[9], 10)));
+    assert_eq!(client.page(), (1, vec![], 2));
+    node.mailbox.send_all(&mut put(&served, "k"));
+    assert_eq!(client.page(), (2, vec![2], 3));
 }
 
 #[test]
 fn a_line_gets_the_newest_changes_before_the_end_of_its_watch() {
-    let node = Node::alone(NetLimits::default());
-    let _company = node.company();
-    let mut client = node.watcher();
-    let shared = node.shared_poll();
+    let (node, served) = start(NetLimits::default());
+    let mut client = node.watcher(&served);
+    // The command overtakes the signal.
+    put(&served, "k");
     client.write("PING\n");
-    node.end_of_wait();
-    // Consensus may have built this page long before the command.
-    node.answer(shared, page(&[], 2));
-    node.answer(node.lone_poll(), page(&[6], 7));
-    assert_eq!([client.line(), client.line(), client.line()], ["6 DELETE k", "END", "PONG"]);
+    assert_eq!([client.line(), client.line(), client.line()], ["2 PUT k v", "END", "PONG"]);
 }
 
 #[test]
 fn the_last_page_of_a_stopping_node_tells_all_watchers_how_far_they_have_come() {
-    let node = Node::alone(NetLimits { turn_connections_max: 1, ..NetLimits::default() });
-    let _company = node.company();
-    let mut lines = vec![node.watcher()];
-    let origin = node.shared_poll();
-    lines.extend((0..4).map(|_| node.watcher()));
-    node.mailbox.send_all(&mut vec![ToNet::Reply { origin, reply: page(&[], 40), ready: Moment::ZERO }, ToNet::Stop]);
+    let (node, served) = start(NetLimits { turn_connections_max: 1, ..NetLimits::default() });
+    let lines: Vec<Client> = (0..5).map(|_| node.watcher(&served)).collect();
+    (2..40).for_each(|_| assert!(put(&served, "other").is_empty()));
+    node.send(ToNet::Stop);
     for mut client in lines {
         let last = client.line();
         assert!(last.starts_with("ERR shutting_down") && last.ends_with("from revision 40"), "{last}");

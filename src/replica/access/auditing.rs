@@ -188,10 +188,7 @@ impl Auditor {
             }
             let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
             for error in results.iter().filter_map(|result| result.as_ref().err()) {
-                // Each watcher of a refused shared poll asks again by itself.
-                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded)
-                    && !matches!(origin.address, ReplyAddress::SharedPoll(..))
-                {
+                if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) {
                     let user = user_of(state, origin.requester.caller);
                     self.on_refusal("refusal", *origin, user.as_deref(), error);
                 }

@@ -40,7 +40,7 @@ use crate::state_machine::replay::StartupReplay;
 use crate::time::ClusterTime;
 use crate::time::expiry::ExpiryScheduler;
 use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
-use crate::watches::Watches;
+use crate::watches::watched_entries::WatchedEntries;
 use crate::writes::budget::DataBudget;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposer::Proposer;
@@ -90,7 +90,7 @@ pub struct Replica {
     forwarder: Forwarder,
     node_requests: NodeRequests,
     scripts: Scripts,
-    watches: Watches,
+    watched_entries: WatchedEntries,
     request_timeout: Duration,
 
     access: AccessControl,
@@ -125,7 +125,7 @@ impl Replica {
             forwarder,
             node_requests: NodeRequests::default(),
             scripts: Scripts::new(request_timeout),
-            watches: Watches::default(),
+            watched_entries: WatchedEntries::default(),
             request_timeout,
             access: AccessControl::new(request_timeout),
             auditor: Auditor::new(last_at_start),
@@ -199,28 +199,23 @@ impl Replica {
             && adopted.is_none()
             && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
             && !self.has_more_to_apply()
-            && !self.watches.has_watched_entry(&self.state)
-            && self.has_only_parked_polls()
+            && !self.watched_entries.has_watched_entry(&self.state)
+            && self.is_idle()
     }
 
     /// See [`raftkv_raft::Raft::awaits_disk`].
     #[inline]
     pub fn awaits_disk(&self) -> bool {
-        self.cluster.raft().awaits_disk() || self.watches.has_watched_entry(&self.state)
+        self.cluster.raft().awaits_disk() || self.watched_entries.has_watched_entry(&self.state)
     }
 
     /// Whether no request waits for an answer.
     #[inline]
     pub fn is_idle(&self) -> bool {
-        self.has_only_parked_polls() && self.watches.polls().is_empty()
-    }
-
-    fn has_only_parked_polls(&self) -> bool {
         self.proposer.is_idle()
             && self.writes.is_idle()
             && self.reads.is_idle()
             && self.forwarder.is_idle()
-            && !self.watches.polls().has_due()
             && !self.scripts.is_busy()
             && self.membership.is_idle()
             && self.transfers.is_idle()
@@ -232,7 +227,6 @@ impl Replica {
     pub fn has_more_work(&self) -> bool {
         self.has_more_to_apply()
             || self.forwarder.has_more_to_release()
-            || self.watches.has_more_to_answer(&self.state)
             || self.proposer.has_more_to_propose(&self.state)
     }
 
@@ -439,9 +433,5 @@ impl Replica {
 
     pub(crate) fn scripts(&self) -> &Scripts {
         &self.scripts
-    }
-
-    pub(crate) fn watches(&mut self) -> &mut Watches {
-        &mut self.watches
     }
 }

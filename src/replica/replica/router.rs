@@ -30,6 +30,7 @@ use crate::reply;
 use crate::route::{BackupRoute, Decision, MembersRoute, NodeRoute, ReadRoute, Route, StatusRoute, decide};
 use crate::scripts::refuse_script;
 use crate::snapshots::freeze::{freeze_for_image, freeze_for_log, why_no_image};
+use crate::watches::refusal_of_poll;
 use crate::writes::proposal::Proposal;
 
 impl Replica {
@@ -112,7 +113,7 @@ impl Replica {
 
             (Route::Script(_), None) if !self.scripts.are_on() => refuse_script(&self.cluster, recipient, effects),
             (Route::Read(ReadRoute::Backup(_)), None) => self.admit_backup(now, recipient, request, effects),
-            (Route::Read(ReadRoute::Changes | ReadRoute::WatchSet(_)), None) => {
+            (Route::Read(ReadRoute::Changes | ReadRoute::WatchSet), None) => {
                 self.admit_watch(now, recipient, request, effects)
             }
             (Route::Write | Route::Script(_) | Route::Read(_) | Route::Members(_), None) => {
@@ -177,27 +178,11 @@ impl Replica {
         self.admit(now, recipient, request, now + self.request_timeout, effects);
     }
 
+    /// A waiting poll comes here only if its watch engine can't serve it. It is then refused, or answered like a read.
     fn admit_watch(&mut self, now: Moment, recipient: Recipient, request: Request, effects: &mut Effects) {
-        let origin = recipient.origin().expect("it is a request of an own client");
-        match request {
-            Request::WatchSet(call) if call.is_poll() => {
-                self.watches.on_set_poll(&self.cluster, now, origin, &call, effects)
-            }
-            Request::WatchSet(call) => {
-                if call.number == 0 {
-                    self.watches.polls_mut().sets.begin(&origin, &self.state.served().watched_sets);
-                }
-                let recipient = Recipient::Client(origin, IfNotLeading::Read);
-                self.admit(now, recipient, Request::WatchSet(call), now + self.request_timeout, effects);
-            }
-            // A right that this node has not applied yet counts after a confirmation.
-            Request::Changes(poll)
-                if (poll.waits() && self.access.enforce(&self.state, recipient, &*poll).is_ok())
-                    || !holds(Guard::WatchNowConfirmed) =>
-            {
-                self.watches.on_waiting_poll(&self.cluster, now, origin, poll, effects);
-            }
-            request => self.admit(now, recipient, request, now + self.request_timeout, effects),
+        match request.describe().wait().and_then(|_| refusal_of_poll(&self.cluster, &self.state, now)) {
+            Some(refusal) => effects.reply(recipient, refusal),
+            None => self.admit(now, recipient, request, now + self.request_timeout, effects),
         }
     }
 
@@ -312,7 +297,7 @@ impl Replica {
             Route::Read(_) if matches!(origin.address, ReplyAddress::Confirmation(_)) => {
                 Err(Error::new(ErrorCode::NotLeader, "this node's state serves no reads"))
             }
-            Route::Read(ReadRoute::WatchSet(_)) => {
+            Route::Read(ReadRoute::WatchSet) => {
                 let message =
                     format!("the state of node {} serves no watches now; ask another node", self.cluster.id());
                 Err(Error::new(ErrorCode::NoLeader, message))
@@ -434,11 +419,9 @@ impl Replica {
                     effects.reply(recipient, reply);
                 }
             }
-            ReadRoute::WatchSet(call) => {
-                self.watches.change_watch_set(&self.cluster, &self.state, &self.budget, recipient, call, effects)
-            }
             ReadRoute::Backup(route) => self.serve_backup(now, recipient, route, effects),
             ReadRoute::Keys
+            | ReadRoute::WatchSet
             | ReadRoute::KeyTimeLeft(_)
             | ReadRoute::LeaseTimeLeft(_)
             | ReadRoute::Routine(_)

@@ -7,7 +7,7 @@ use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
-use raftkv_base::{Entry, EntryId, Moment, NodeId, Revision, Shortage, Space};
+use raftkv_base::{Entry, EntryId, Moment, NodeId, Shortage, Space};
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
 use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 use raftkv_raft::{DiskEvent, Input, StateDigest};
@@ -24,6 +24,7 @@ use crate::replica::Replica;
 use crate::reply;
 use crate::script_work::ScriptResult;
 use crate::snapshots::catching_up::LogGrowth;
+use crate::watches::signal_watch_engines;
 use crate::writes::budget::MemoryUse;
 
 impl Replica {
@@ -32,8 +33,10 @@ impl Replica {
             FromNet::Request { origin, request, if_not_leading, .. } => {
                 self.on_request(now, origin, request, if_not_leading, effects)
             }
-            FromNet::EndWait { address } => self.watches.polls_mut().end_wait(address),
-            FromNet::EndWatchSet { address } => self.watches.polls_mut().sets.close(address),
+            FromNet::PollInTrial { origin, request } => {
+                // The engine passes the poll on if the rules refuse it.
+                let _ = self.access.check_at_arrival(&self.state, &mut self.auditor, now, origin, &request);
+            }
             FromNet::Certified(requester) => self.auditor.on_certificate(&self.state, requester),
             FromNet::Raft { message } => {
                 self.cluster.peers_mut().on_heard(now, message.from);
@@ -166,16 +169,16 @@ impl Replica {
     }
 
     /// Takes over the state of a snapshot.
-    pub(super) fn restore(&mut self, now: Moment, LoadedState { about, store }: LoadedState) {
+    pub(crate) fn restore(&mut self, now: Moment, LoadedState { about, store }: LoadedState) {
         self.state.reset_to(&about, store.view());
         self.time.restore(now, about.cluster_time_ms);
         self.membership.learn_cluster_id(about.last.index, &about.members.1);
         self.cluster.levels_mut().restore(about.level);
-        self.watches.polls_mut().on_replaced(store.view().revision(), &self.state.served().watched_sets);
         let mut locked = self.state.served().write();
+        self.state.report_gap(locked.store.view().revision());
         locked.store = store;
         self.access.on_rules_changed(&self.state, locked.store.view().access());
-        self.watches.polls_mut().end_all_waits();
+        self.state.served().watch_index.lock().end_all_waits();
     }
 
     pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
@@ -195,7 +198,7 @@ impl Replica {
         self.time.track_outage(&self.cluster, now);
         self.health.maybe_dismiss_clients(&self.cluster, &self.state, now, effects);
         self.forwarder.tick(&self.cluster, now, effects);
-        self.watches.tick(&self.cluster, now);
+        signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
         self.state.served().read_samples.tick(now);
         self.health.warn_of_refusals(&self.state, now);
         tick_subscribers(&self.cluster, &self.state, now, effects);
@@ -234,12 +237,11 @@ impl Replica {
         self.expiry.retry(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.propose_writes(now, effects);
         self.reads.confirm_admitted(&mut self.cluster, now, effects);
-        self.watches.ask_for_watched_commit(&mut self.cluster, &self.state, &mut self.reads, now, effects);
+        self.watched_entries.ask_for_watched_commit(&mut self.cluster, &self.state, &mut self.reads, now, effects);
         effects.net.extend(effects.raft.send.drain(..).map(|message| ToNet::Send { message }));
         self.apply_committed(now, effects);
         self.state.maybe_end_replay(&self.cluster);
         self.answer_reads(now, effects);
-        self.watches.answer_polls(&self.cluster, &self.state, now, effects);
         self.access.authenticator().end_turn(&self.cluster, &self.state, &mut self.auditor, now, effects);
         self.snapshots.freeze_if_owed(&self.cluster, &self.state, effects);
         if effects.raft.adopted.take().is_some() {
@@ -248,6 +250,9 @@ impl Replica {
         self.snapshots.requests().pass_on(&self.cluster, &self.state, effects);
         self.membership.maybe_record_cluster_id(&self.cluster, effects);
         self.state.publish_lease(&self.cluster, effects);
+        if self.state.served().watch_index.has_sets() {
+            signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
+        }
         if self.scripts.is_busy() {
             self.scripts.end_turn(&self.cluster, &self.state, &mut self.time, &mut self.forwarder, now, effects);
         }
@@ -263,7 +268,6 @@ impl Replica {
     fn discard_state(&mut self, effects: &mut Effects) {
         self.snapshots.on_adopted();
         effects.replaced = Some(self.state.take_data());
-        self.watches.polls_mut().on_replaced(Revision::ZERO, &self.state.served().watched_sets);
     }
 
     /// Step 4: encodes the writes of the turn, once, and appends them to the log. Each turn proposes all collected
@@ -360,12 +364,12 @@ impl Replica {
         if self.state.served().redis.has_subscribers() {
             notify_of_entry(&self.state, store.view(), self.state.revision(), &mut applied, effects);
         }
+        self.watched_entries.on_applied(&self.state, now, self.state.revision(), store.view());
         let digest = self.state.advance(id.index, applied.cluster_time_ms.unwrap_or(0), store.view());
         self.cluster.raft_mut().note_applied(digest);
         if let Some(stamp_ms) = applied.cluster_time_ms {
             self.time.on_stamp(&self.cluster, &self.state, now, id.term, stamp_ms);
         }
-        self.watches.polls_mut().on_applied(store.view(), &self.state.served().watched_sets);
         if self.access.is_behind(store.view().access()) {
             // The subscriptions lie below the old prefix.
             if self.access.redis_prefix() != store.view().access().redis_prefix() {
@@ -374,7 +378,7 @@ impl Replica {
             effects.snapshot_wanted =
                 effects.snapshot_wanted.max(self.access.on_rules_changed(&self.state, store.view().access()));
             // Each watch must pass the new rules.
-            self.watches.polls_mut().end_all_waits();
+            self.state.served().watch_index.lock().end_all_waits();
         }
         if let Some(members) = applied.members {
             self.auditor.on_members_applied(&self.state, id.index, &members, &mut effects.audit);
@@ -412,11 +416,8 @@ impl Replica {
         self.membership.give_up(&self.cluster, effects);
         self.access.authenticator().give_up(&self.cluster, &self.state, &mut self.auditor, now, effects);
         self.scripts.give_up(&self.cluster, effects);
-        self.watches.polls_mut().end_all_waits();
         self.state.settle_all();
-        while self.watches.polls().has_due() {
-            self.watches.answer_polls(&self.cluster, &self.state, now, effects);
-        }
+        signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
         let why = format!("node {} is stopping; ask another one", self.cluster.id());
         self.snapshots.requests().refuse_all(&self.cluster, ErrorCode::ShuttingDown, &why, effects);
         self.node_requests.refuse_if(&self.cluster, ErrorCode::ShuttingDown, &why, |_| true, effects);

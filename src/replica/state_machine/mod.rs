@@ -15,6 +15,7 @@ use raftkv_kv::apply::AppliedEntry;
 use raftkv_kv::{Frozen, SnapshotAbout, Store, View};
 use raftkv_raft::StateDigest;
 use raftkv_shared::reads::{Served, UsersState};
+use raftkv_shared::watch_index::{WatchMode, WatchStatus};
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
@@ -55,6 +56,7 @@ pub struct StateMachine {
 
 impl StateMachine {
     pub fn new(served: Arc<Served>, replay: StartupReplay) -> StateMachine {
+        served.watch_index.lock().publish(WatchStatus { mode: WatchMode::CatchingUp, ..WatchStatus::default() });
         StateMachine {
             served,
             applied: LogIndex::ZERO,
@@ -130,8 +132,11 @@ impl StateMachine {
 
     /// Completes the partly applied entry and drops its results, because the node stops.
     pub fn settle_all(&mut self) {
-        self.served.write().store.settle();
-        self.unsettled = None;
+        if self.unsettled.take().is_some() {
+            let mut locked = self.served.write();
+            locked.store.settle();
+            self.report_gap(self.revision());
+        }
     }
 
     /// Counts the entry at `index` as applied. `view` is the state after the entry.
@@ -149,9 +154,19 @@ impl StateMachine {
         self.settled = StateSummary::of(view);
     }
 
+    /// Tells the watches that any key may change after the revision `before`. The caller holds the write lock during that change.
+    pub fn report_gap(&self, before: Revision) {
+        if holds(Guard::PollsWokenByInstall) {
+            self.served.watch_index.lock().on_gap(before);
+        }
+    }
+
     /// Removes the data, because another node's snapshot replaces them.
     pub fn take_data(&mut self) -> Frozen {
-        let old = self.served.write().store.take_data();
+        let mut locked = self.served.write();
+        self.report_gap(locked.store.view().revision());
+        let old = locked.store.take_data();
+        drop(locked);
         // A read that is confirmed now must wait for the new state.
         self.applied = LogIndex::ZERO;
         old.freeze()

@@ -76,7 +76,9 @@ fn a_restarted_node_hides_its_keys_until_it_has_a_leader_with_users_and_without(
         let mut rig = Rig::recovered(recovered, 0);
         rig.ask(waiting_poll());
         assert_eq!(rig.served.sound_revision(), None);
-        let ended = codes(&rig.on_net(FromNet::EndWait { address: Origin::single(CLIENT, 0).address }));
+        rig.engine.end_wait(Origin::single(CLIENT, 0).address);
+        rig.now = rig.engine.deadline().unwrap();
+        let ended = codes(&rig.tick());
         assert_eq!(ended, [Some(ErrorCode::NoLeader)]);
         assert!(rig.replica.is_idle());
     }

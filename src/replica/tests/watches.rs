@@ -2,11 +2,11 @@
 
 use raftkv_api::{KeyRange, Watch, WatchCursor, WatchPoll, WatchSetCall};
 use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX};
-use raftkv_kv::Store;
+use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 
 use super::*;
 use crate::HistoryBudget;
-use crate::watches::polls::{PendingPoll, Polls};
+use crate::testing::{members, noop};
 
 fn waiting_poll() -> Box<WatchPoll> {
     Box::new({
@@ -40,9 +40,12 @@ fn a_waiting_poll_outlasts_the_trim_of_other_keys() {
 #[test]
 fn the_poll_of_a_closed_connection_leaves_nothing_behind() {
     let mut rig = leader_at(EXPIRY_LEVEL);
-    assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && !rig.replica.is_idle());
-    assert_eq!(pages(&rig.on_net(FromNet::EndWait { address: Origin::single(CLIENT, 0).address })).len(), 1);
-    assert!(rig.replica.is_idle());
+    assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && rig.served.watch_index.has_sets());
+    rig.engine.close(Origin::single(CLIENT, 0).address);
+    assert_eq!(pages(&rig.tick()).len(), 1);
+    rig.now = rig.engine.deadline().unwrap();
+    rig.tick();
+    assert!(!rig.served.watch_index.has_sets());
 }
 
 #[test]
@@ -55,19 +58,15 @@ fn a_follower_asks_the_leader_where_now_is() {
 
 #[test]
 fn a_waiting_poll_gets_the_changes_in_an_installed_state() {
-    let (mut polls, mut store, mut answers) = (Polls::default(), Store::new(), Vec::new());
-    polls.add(PendingPoll {
-        is_of_connection_set: false,
-        origin: Origin::single(CLIENT, 1),
-        poll: waiting_poll(),
-        until: Moment(1),
-    });
-    polls.serve_due(Moment::ZERO, (store.view(), &Default::default()), |_, answer| answers.push(answer));
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty());
+    let mut store = Store::new();
     store.on_level(EXPIRY_LEVEL);
     store.apply(&Operation::Put { key: "k".into(), value: "v".into() }.into());
-    polls.on_replaced(store.view().revision(), &Default::default());
-    polls.serve_due(Moment::ZERO, (store.view(), &Default::default()), |_, answer| answers.push(answer));
-    assert!(matches!(&answers[..], [Ok(Outcome::Changes { page, .. })] if page.changes.len() == 1), "{answers:?}");
+    let last = noop(rig.replica.applied().0, 2).id();
+    let about = SnapshotAbout::of(&store.freeze(), last, EXPIRY_LEVEL, 0, (LogIndex(1), members().into()));
+    let effects = rig.turn(|replica, now, _| replica.restore(now, LoadedState { about, store }));
+    assert_eq!(pages(&effects), [[2]]);
 }
 
 #[test]
@@ -135,12 +134,12 @@ fn an_old_watch_that_joins_a_waiting_set_gets_the_changes_that_the_set_has_slept
 fn a_replaced_set_gives_its_share_of_the_budget_back() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     add_to_set(&mut rig, 0, Watch::key("a"));
-    let of_one_key = rig.replica.watches().polls().sets.bytes();
+    let of_one_key = rig.served.watch_index.lock().sets_bytes();
     add_to_set(&mut rig, 1, Watch::range(KeyRange::between("a1", "c")));
-    assert!(rig.replica.watches().polls().sets.bytes() > 2 * of_one_key, "such a range needs more than a key");
+    assert!(rig.served.watch_index.lock().sets_bytes() > 2 * of_one_key, "such a range needs more than a key");
     add_to_set(&mut rig, 0, Watch::key("b"));
     rig.tick();
-    assert_eq!(rig.replica.watches().polls().sets.bytes(), of_one_key);
+    assert_eq!(rig.served.watch_index.lock().sets_bytes(), of_one_key);
 }
 
 #[test]

@@ -10,18 +10,18 @@ use raftkv_api::protobuf::{LoggedCommand, version_of_envelope};
 use raftkv_api::routine::Operand;
 use raftkv_api::{Command, CommandKind, Envelope, LeaseCommand};
 use raftkv_base::limits::REDIS_ENVELOPE_VERSION;
-use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Role};
+use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Revision, Role};
+use raftkv_kv::View;
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::reads::PendingReads;
 use crate::state_machine::StateMachine;
-use crate::watches::Watches;
 
 /// The commit may need a slower disk than this node's. After so many ReadIndex requests, the follower waits for the
 /// heartbeat.
 const READ_INDEX_REQUESTS_MAX: u32 = 16;
-/// A watcher has no poll in this node while it takes a page. For this long after a page, all entries count as watched.
+/// The index lacks a taken range until its next poll. For this long, all entries count as watched.
 const NEXT_POLL_WITHIN: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
@@ -30,13 +30,6 @@ pub struct WatchedEntries {
     last: LogIndex,
     requests_left: u32,
     all_watched_until: Moment,
-}
-
-impl WatchedEntries {
-    /// A watcher has got changes.
-    pub fn on_page(&mut self, now: Moment) {
-        self.all_watched_until = now + NEXT_POLL_WITHIN;
-    }
 }
 
 /// The loops find the users of certificates and tokens in the applied state, so it must not lag.
@@ -48,10 +41,19 @@ fn may_publish(entry: &Entry) -> bool {
     entry.kind == EntryKind::Commands && version_of_envelope(&entry.data) == REDIS_ENVELOPE_VERSION
 }
 
-impl Watches {
+impl WatchedEntries {
+    /// Reports the changes after the revision `before` to the index. The caller holds the write lock of the state.
+    #[inline]
+    pub fn on_applied(&mut self, state: &StateMachine, now: Moment, before: Revision, view: View<'_>) {
+        let index = &state.served().watch_index;
+        if index.has_sets() && index.lock().on_applied(before, view) {
+            self.all_watched_until = now + NEXT_POLL_WITHIN;
+        }
+    }
+
     /// Whether a watcher may wait for an entry that is not applied.
     pub fn has_watched_entry(&self, state: &StateMachine) -> bool {
-        self.watched.last > state.applied()
+        self.last > state.applied()
     }
 
     pub fn ask_for_watched_commit(
@@ -63,10 +65,11 @@ impl Watches {
         effects: &mut Effects,
     ) {
         let has_subscribers = state.served().redis.has_subscribers();
-        let are_all = now < self.watched.all_watched_until || (has_subscribers && state.served().redis.wants_keys());
+        let are_all = now < self.all_watched_until || (has_subscribers && state.served().redis.wants_keys());
         let are_messages = has_subscribers && state.served().redis.wants_messages();
         let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
-        if self.polls.is_empty()
+        let has_watches = state.served().watch_index.has_sets();
+        if !has_watches
             && !are_all
             && !are_messages
             && !self.has_watched_entry(state)
@@ -82,20 +85,21 @@ impl Watches {
             are_all
                 || changes_access(entry)
                 || (are_messages && may_publish(entry))
-                || (!self.polls.is_empty() && self.is_watched(state, entry))
+                || (has_watches && Self::is_watched(state, entry))
         };
         if let Some(entry) = appended.rfind(is_watched) {
-            (self.watched.last, self.watched.requests_left) = (entry.index, READ_INDEX_REQUESTS_MAX);
+            self.last = entry.index;
+            self.requests_left = READ_INDEX_REQUESTS_MAX;
         }
-        let WatchedEntries { last, requests_left, .. } = self.watched;
+        let WatchedEntries { last, requests_left, .. } = *self;
         if view.commit < last && last <= view.durable && requests_left > 0 && !cluster.raft().has_read_index_request() {
-            self.watched.requests_left -= 1;
+            self.requests_left -= 1;
             reads.request_commit_index(cluster, now, &mut effects.raft);
         }
     }
 
-    fn is_watched(&self, state: &StateMachine, entry: &Entry) -> bool {
-        let is_key_watched = |key: &[u8]| self.polls.is_watched(key, &state.served().watched_sets);
+    fn is_watched(state: &StateMachine, entry: &Entry) -> bool {
+        let is_key_watched = |key: &[u8]| state.served().watch_index.lock().is_watched(key);
         let is_watched = |command: &Command| match &command.kind {
             CommandKind::Expire | CommandKind::Lease { command: LeaseCommand::End(_), .. } => true,
             CommandKind::Transaction(transaction) => {

@@ -1,7 +1,7 @@
 //! Builds the answer to a read from the state at one revision. Pure. Consensus calls it, and so do the threads that
 //! read by lease.
 
-use raftkv_api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan, WatchPoll};
+use raftkv_api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan};
 use raftkv_base::Revision;
 use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
 
@@ -37,19 +37,12 @@ fn read(permit: &Permit<'_, Request>) -> Result<Outcome, Error> {
         },
         // Consensus answers the routines that need the time.
         Request::Routine(routine) => of_routine(view.read_routine(routine, 0, permit.listed_owner())),
-        Request::Changes(poll) => page_of(view, poll, &mut 0),
+        Request::Changes(poll) => {
+            let page = view.changes(poll, &mut 0).map_err(revision_error)?;
+            Ok(Outcome::Changes { revision: view.revision(), page: Box::new(page) })
+        }
         _ => unreachable!("writes go through the log, and the other requests read no key"),
     }
-}
-
-/// The answer to a poll from this state. Adds its work to `visits`.
-pub fn changes(permit: &Permit<'_, WatchPoll>, visits: &mut usize) -> Result<Outcome, Error> {
-    page_of(permit.view(), permit.read(), visits)
-}
-
-fn page_of(view: raftkv_kv::View<'_>, poll: &WatchPoll, visits: &mut usize) -> Result<Outcome, Error> {
-    let page = view.changes(poll, visits).map_err(revision_error)?;
-    Ok(Outcome::Changes { revision: view.revision(), page: Box::new(page) })
 }
 
 fn get(view: raftkv_kv::View<'_>, key: &[u8], at: Option<Revision>) -> Result<Outcome, Error> {

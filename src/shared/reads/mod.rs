@@ -15,9 +15,8 @@ mod samples;
 mod served;
 mod sharded_lock;
 mod users;
-mod watched_sets;
 
-pub use answer::{answer, changes};
+pub use answer::answer;
 pub use conditions::{NodeCondition, NodeConditions};
 pub use permit::{CallerView, Permit};
 pub use refusal_counts::RefusalCounts;
@@ -26,4 +25,3 @@ pub use samples::ReadSamples;
 pub use served::{AccessCounters, AppliedState, Served, Unconfirmed};
 pub use sharded_lock::{ShardKey, WriteGuard};
 pub use users::{UnmatchedCertificate, UsersState, check_users_confirmed, may_lack_users};
-pub use watched_sets::{RegisteredSet, WatchedSets};

@@ -75,7 +75,7 @@ pub struct Served {
     has_caught_up: AtomicBool,
     pub redis: SharedRedis,
     pub read_samples: super::ReadSamples,
-    pub watched_sets: super::WatchedSets,
+    pub watch_index: crate::watch_index::WatchIndex,
     pub conditions: super::NodeConditions,
     pub refusals: super::RefusalCounts,
 }

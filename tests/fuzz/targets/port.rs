@@ -157,10 +157,12 @@ impl PurePort {
 
     fn answer_requests(&mut self) {
         self.dispatcher.end_batch();
-        for Outgoing { event, .. } in self.dispatcher.take_outgoing().collect::<Vec<_>>() {
+        for event in self.dispatcher.take_outgoing().collect::<Vec<_>>() {
             match event {
-                FromNet::Request { origin, request, .. } => self.on_request(origin, request),
-                FromNet::EndWait { address } => {
+                Outgoing::Event { event: FromNet::Request { origin, request, .. }, .. } => {
+                    self.on_request(origin, request)
+                }
+                Outgoing::EndWait(address) => {
                     let (origin, poll) = self.waiting_polls.remove(&address).expect("the poll waits");
                     self.reply(origin, &poll);
                 }

@@ -9,11 +9,11 @@
 mod http;
 mod links;
 mod moves;
-mod polls;
 mod serving;
 mod shown;
 mod thread;
 mod traffic;
+mod watches;
 
 use std::collections::VecDeque;
 

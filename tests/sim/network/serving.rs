@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv_api::Reply;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_net::{Conversation, OrderedClient, OtherSide, ReadBatch};
-use raftkv_shared::events::{ConnectionId, LoopId, Origin, ReplyAddress, Requester};
+use raftkv_shared::events::{ConnectionId, LoopId, Origin, Requester};
 use raftkv_shared::reads::Unconfirmed;
 
 use super::super::checkers::{Verdict, memory};
@@ -78,11 +78,7 @@ impl World {
             return;
         }
         for outgoing in events {
-            if outgoing.concerns_watches() {
-                self.pass_to_consensus(at, outgoing.event);
-            } else {
-                self.deliver(at, outgoing.event);
-            }
+            self.pass_on(at, outgoing);
         }
         self.arm(at);
     }
@@ -90,7 +86,7 @@ impl World {
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
         let Some(net) = self.net(at) else { return };
         match origin.address {
-            ReplyAddress::SharedPoll(..) => self.on_shared_reply(at, &origin, reply),
+            _ if net.watches.takes_reply(&origin, &reply) => {}
             address if address.loop_id() == LoopId::FIRST_OF_HTTP => net.http.on_reply(&origin, reply),
             address => {
                 let is_confirmed = reply.result.is_ok();

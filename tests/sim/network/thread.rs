@@ -8,10 +8,12 @@ use raftkv_base::limits::REQUESTS_MAX;
 use raftkv_base::{ClusterId, InstanceId, NodeId, Random};
 use raftkv_net::{
     Backoff, BudgetShare, Dispatcher, LinkQueue, Me, Memory, NetLimits, OrderedClient, Outgoing, PeerAddresses,
-    PendingRequest, Recipients, SharedPolls, UnreadAnswer,
+    PendingRequest, Recipients, UnreadAnswer,
 };
 use raftkv_shared::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
 use raftkv_shared::reads::Served;
+use raftkv_shared::watch_index::EngineId;
+use raftkv_watch::WatchEngine;
 
 use super::super::node::CLUSTER_NAME;
 use super::WireId;
@@ -33,7 +35,7 @@ pub struct NodeNet {
 
     pub served: Arc<Served>,
     pub http: HttpPort,
-    pub shared_polls: SharedPolls,
+    pub watches: WatchEngine,
 }
 
 #[derive(Default)]
@@ -126,7 +128,7 @@ impl NodeNet {
             random,
 
             http: HttpPort::new(Arc::clone(&served)),
-            shared_polls: SharedPolls::new(LoopId::FIRST, Arc::clone(&served)),
+            watches: WatchEngine::new(EngineId(0), Arc::clone(&served)),
             served,
         }
     }

@@ -37,6 +37,7 @@ impl World {
             ToNet::ForwardReply { to, id, reply } => {
                 self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
             }
+            ToNet::WatchSignal(_) => self.on_watch_signal(at),
             ToNet::Dismiss(_) => {}
             ToNet::SetMembers { members } => self.on_set_members(at, members),
             ToNet::Notices(_) | ToNet::ExchangeCounts | ToNet::Tell { .. } | ToNet::Stop => {}
@@ -54,7 +55,7 @@ impl World {
 
     /// Sends everything that is queued for peers and clients.
     pub fn finish_net(&mut self, at: usize) -> Verdict {
-        self.push_pages(at);
+        self.serve_watchers(at);
         let Life::Up(running) = &mut self.nodes[at].life else { return Ok(()) };
         let net = &mut running.actors.net;
         let id = net.me.id;

@@ -44,9 +44,9 @@ impl World {
                     let busy = actors.background_busy.as_ref().map(|(until, _)| *until);
                     busy.or_else(|| lanes.into_iter().chain(by_clock).min())
                 }
-                Actor::Net if actors.net.shared_polls.has_answers() => Some(self.now),
+                Actor::Net if actors.net.watches.has_work() => Some(self.now),
                 Actor::Net => {
-                    let by_clock = actors.net.shared_polls.deadline().map(|moment| node.clock.when(moment));
+                    let by_clock = actors.net.watches.deadline().map(|moment| node.clock.when(moment));
                     lanes.into_iter().chain(by_clock).min()
                 }
                 Actor::Scripts => lanes,

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
-
 use raftkv_base::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX, TURN_REQUESTS_MAX};
 use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Shortage};
 use raftkv_disk::LoadedState;
@@ -210,10 +209,7 @@ impl Consensus {
     /// `Break`: the thread must end at once.
     fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
         match event {
-            // The end of a wait must not overtake its poll.
-            ConsensusEvent::FromNet(
-                request @ (FromNet::Request { .. } | FromNet::EndWait { .. } | FromNet::EndWatchSet { .. }),
-            ) => self.requests.push_back(request),
+            ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
             ConsensusEvent::FromNet(event) => self.on_peer(now, event),
             ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
             ConsensusEvent::Persisted { seq, at } => {

@@ -1,5 +1,6 @@
 //! A connection between a client and a node in the same process. Runs on the client's thread.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,9 +10,11 @@ use raftkv_api::{IfNotLeading, Latency, Reply, Request};
 use raftkv_base::{Moment, NodeId};
 use raftkv_shared::events::{ConnectionId, FromNet, Origin, ReplyAddress, Requester};
 use raftkv_shared::reads::Served;
+use raftkv_shared::watch_index::EngineId;
 use raftkv_threads::{Gone, Inbox, Spin, inbox};
+use raftkv_watch::{WatchBudget, WatchEngine};
 
-use super::routes::{ReplyChannel, Routes};
+use super::routes::{ReplyChannel, Routes, ToClient};
 
 /// Carries requests to a node and answers back. A request does not wait for earlier ones.
 pub struct EmbeddedConnection {
@@ -21,12 +24,12 @@ pub struct EmbeddedConnection {
     served: Option<Arc<Served>>,
     served_as_of: u64,
     id: ConnectionId,
-    answers: Inbox<(u64, Reply)>,
+    answers: Inbox<ToClient>,
     sequence: u64,
-    /// Whether the last request may wait in the node for a change.
-    has_poll: bool,
-    /// The node may keep a set of watches for this connection.
-    has_watch_set: bool,
+    /// Without an event loop, the client's thread runs the engine. `None`: no watch has begun since the node's start.
+    watches: Option<Box<WatchEngine>>,
+    /// The engine's answers that the client has not received yet.
+    pages: VecDeque<(Origin, Reply)>,
 }
 
 /// The effect of a kill of the node on its connections.
@@ -53,8 +56,8 @@ impl EmbeddedConnection {
             id,
             answers,
             sequence: 0,
-            has_poll: false,
-            has_watch_set: false,
+            watches: None,
+            pages: VecDeque::new(),
         }
     }
 
@@ -62,7 +65,11 @@ impl EmbeddedConnection {
     pub fn served(&mut self) -> Option<&Served> {
         let changed = self.routes.nodes_changed.load(Ordering::Acquire);
         if self.served_as_of != changed {
-            self.served = self.routes.nodes.read().get(&self.node).map(|node| Arc::clone(&node.served));
+            let served = self.routes.nodes.read().get(&self.node).map(|node| Arc::clone(&node.served));
+            if served.as_ref().map(Arc::as_ptr) != self.served.as_ref().map(Arc::as_ptr) {
+                self.watches = None;
+            }
+            self.served = served;
             self.served_as_of = changed;
         }
         self.served.as_deref()
@@ -82,31 +89,66 @@ impl EmbeddedConnection {
     /// Sends a request without waiting for the answer. Returns the number that the answer will have, or `None` if the
     /// node is down.
     pub fn send(&mut self, request: Request, if_not_leading: IfNotLeading) -> Option<u64> {
-        self.end_wait();
-        self.has_poll = request.describe().wait().is_some();
-        self.has_watch_set |= matches!(request, Request::WatchSet(_));
+        if let Some(watches) = &mut self.watches {
+            watches.end_wait(ReplyAddress::of(self.id));
+            self.serve_watches();
+        }
         self.sequence += 1;
         // The program that runs the nodes can read their memory, so it has all rights.
         let has_users = self.served().is_some_and(|served| served.access_changes() > 0);
         let requester = if has_users { Requester::local(Caller::NODE) } else { Requester::ANONYMOUS };
         let origin = Origin { requester, ..Origin::single(self.id, self.sequence) };
+        if WatchEngine::takes(&request) {
+            let served = self.served.as_ref()?;
+            let watches = self
+                .watches
+                .get_or_insert_with(|| Box::new(WatchEngine::new(EngineId(self.id.slot), Arc::clone(served))));
+            watches.submit(raftkv_clock::now(), origin, request, &mut |event| {
+                _ = self.routes.deliver_to(self.node, event)
+            });
+            self.serve_watches();
+            return Some(self.sequence);
+        }
         let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
         let nodes = self.routes.nodes.read();
         let is_sent = nodes.get(&self.node).is_some_and(|node| node.put(request));
         is_sent.then_some(self.sequence)
     }
 
-    fn end_wait(&self) {
-        if self.has_poll
-            && let Some(node) = self.routes.nodes.read().get(&self.node)
-        {
-            node.put(FromNet::EndWait { address: ReplyAddress::of(self.id) });
+    /// Returns the next answer with the number of its request, or `None` after `timeout`.
+    pub fn receive(&mut self, timeout: Duration) -> Result<Option<(u64, Reply)>, Gone> {
+        let until = raftkv_clock::now() + timeout;
+        loop {
+            if let Some((origin, reply)) = self.pages.pop_front() {
+                return Ok(Some((origin.sequence, reply)));
+            }
+            let wakes_at =
+                self.watches.as_ref().and_then(|watches| watches.deadline()).map_or(until, |at| at.min(until));
+            match self.answers.receive(Some(wakes_at))? {
+                Some(ToClient::Reply(origin, reply)) => {
+                    if !self.watches.as_mut().is_some_and(|watches| watches.takes_reply(&origin, &reply)) {
+                        return Ok(Some((origin.sequence, reply)));
+                    }
+                }
+                Some(ToClient::WatchSignal) => self.watches.iter_mut().for_each(|watches| watches.on_signal()),
+                None if wakes_at == until => return Ok(None),
+                // A killed node answers no poll.
+                None => _ = self.served(),
+            }
+            self.serve_watches();
         }
     }
 
-    /// Returns the next answer with the number of its request, or `None` after `timeout`.
-    pub fn receive(&mut self, timeout: Duration) -> Result<Option<(u64, Reply)>, Gone> {
-        self.answers.receive(Some(raftkv_clock::now() + timeout))
+    fn serve_watches(&mut self) {
+        let Some(watches) = &mut self.watches else { return };
+        let mut answers = Vec::new();
+        let mut consensus = |event| _ = self.routes.deliver_to(self.node, event);
+        loop {
+            watches.serve(raftkv_clock::now(), WatchBudget::UNLIMITED, &mut answers, &mut consensus);
+            if !watches.has_work() {
+                return self.pages.extend(answers);
+            }
+        }
     }
 
     /// Whether the node was killed since the connection was opened.
@@ -117,10 +159,6 @@ impl EmbeddedConnection {
 
 impl Drop for EmbeddedConnection {
     fn drop(&mut self) {
-        self.end_wait();
-        if let Some(node) = self.routes.nodes.read().get(&self.node).filter(|_| self.has_watch_set) {
-            node.put(FromNet::EndWatchSet { address: ReplyAddress::of(self.id) });
-        }
         self.routes.clients.write().answers.remove(&self.id.slot);
     }
 }

@@ -9,8 +9,9 @@ use raftkv_api::Reply;
 use raftkv_base::NodeId;
 use raftkv_metrics::Stages;
 use raftkv_net::Outbox;
-use raftkv_shared::events::{FromNet, PeerCredit, ToNet, no_link_to_leader};
+use raftkv_shared::events::{FromNet, Origin, PeerCredit, ToNet, no_link_to_leader};
 use raftkv_shared::reads::Served;
+use raftkv_shared::watch_index::EngineId;
 use raftkv_threads::InboxSender;
 
 use crate::node::consensus::ConsensusEvent;
@@ -32,6 +33,12 @@ impl RunningNode {
     }
 }
 
+/// An event for an embedded client.
+pub(super) enum ToClient {
+    Reply(Origin, Reply),
+    WatchSignal,
+}
+
 /// The receivers of answers, by the slot of their connection. No slot is used twice.
 #[derive(Default)]
 pub(super) struct Clients {
@@ -40,7 +47,7 @@ pub(super) struct Clients {
 }
 
 pub(super) struct ReplyChannel {
-    pub sender: InboxSender<(u64, Reply)>,
+    pub sender: InboxSender<ToClient>,
     /// The connection closes when this node is killed.
     pub closes_with: Option<NodeId>,
 }
@@ -109,7 +116,12 @@ impl Outbox for Router {
                     if let Some(connection) = origin.address.connection()
                         && let Some(client) = self.routes.clients.read().answers.get(&connection.slot)
                     {
-                        client.sender.send((origin.sequence, reply));
+                        client.sender.send(ToClient::Reply(origin, reply));
+                    }
+                }
+                ToNet::WatchSignal(EngineId(slot)) => {
+                    if let Some(client) = self.routes.clients.read().answers.get(&slot) {
+                        client.sender.send(ToClient::WatchSignal);
                     }
                 }
                 ToNet::Send { message } => {

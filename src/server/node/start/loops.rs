@@ -86,6 +86,7 @@ impl Mailboxes {
         for event in events.drain(..) {
             match &event {
                 ToNet::Reply { origin, .. } => put(origin.address.loop_id(), event),
+                ToNet::WatchSignal(engine) => put(LoopId(engine.0 as u8), event),
                 ToNet::Notices(notices) if self.own.len() > 1 => {
                     for place in self.first_with_clients..self.own.len() {
                         put(LoopId(place as u8), ToNet::Notices(notices.clone()));

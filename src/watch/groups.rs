@@ -1,4 +1,4 @@
-//! Finds the revisions at which each watch of a stream or a set has events. Pure.
+//! Finds the revisions at which each watch of a set has events. Pure.
 //!
 //! The watches of a *group* share one place in the history, and one search. The first group follows the node's revision. Watches
 //! that begin earlier form further groups, which join the first one when they reach it. So the cost of a change depends on the
@@ -8,23 +8,20 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;
-use raftkv_api::range_index::RangeIndex;
 use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
+use raftkv_kv::{KeyChange, View};
+use raftkv_shared::range_index::RangeIndex;
 
-use super::{KeyChange, View};
+use crate::set::{SetMember, Watches};
 
-/// The owner's table of the watches in the groups.
-pub trait Watches {
-    fn range(&self, id: i64) -> &KeyRange;
-    /// No search needs to look at an earlier revision for this watch.
-    fn from(&self, id: i64) -> Revision;
-    /// The first revision that the history can deliver to these watches.
-    fn first(&self, view: View<'_>) -> Revision {
-        view.first_watchable()
-    }
-    /// `change` is in the range of the watches `ids`. Returns its further work, as a number of visits.
-    fn on_change(&mut self, change: KeyChange<'_>, ids: &[i64]) -> usize;
+type OnChange<'a, W> = dyn FnMut(&mut Watches<W>, KeyChange<'_>, &[i64]) -> usize + 'a;
+
+/// The arguments of [`WatchSet::search`](crate::WatchSet::search).
+pub struct Search<'a, W> {
+    pub watches: &'a mut Watches<W>,
+    pub first: Revision,
+    pub on_change: &'a mut OnChange<'a, W>,
 }
 
 #[derive(Debug, Default)]
@@ -105,11 +102,7 @@ impl Groups {
         self.lagging.len()
     }
 
-    pub fn has_laggards(&self) -> bool {
-        !self.lagging.is_empty()
-    }
-
-    /// No watch has an event before `revision`. No group may lag.
+    /// No watch has an event before `revision`. The lagging groups keep their places.
     pub fn skip_to(&mut self, revision: Revision) {
         if revision > self.current.next.0 {
             self.current.next = (revision, Bytes::new());
@@ -117,7 +110,12 @@ impl Groups {
     }
 
     /// Searches a bounded part of the history for one group. `None`: all groups have reached the revision of the node.
-    pub fn search(&mut self, view: View<'_>, watches: &mut impl Watches, visits: &mut usize) -> Option<Searched> {
+    pub fn search(
+        &mut self,
+        view: View<'_>,
+        search: &mut Search<'_, impl SetMember>,
+        visits: &mut usize,
+    ) -> Option<Searched> {
         let has_news = self.current.next.0 <= view.revision();
         let is_unfinished = self.lagging.front().is_some_and(|group| !group.next.1.is_empty());
         self.is_laggards_turn = !self.is_laggards_turn || is_unfinished;
@@ -125,13 +123,13 @@ impl Groups {
         let may_join = self.current.next.1.is_empty();
         let laggard = if may_join && (self.is_laggards_turn || !has_news) { self.lagging.pop_front() } else { None };
         let Some(mut group) = laggard else {
-            return has_news.then(|| self.current.search(view, view.revision(), watches, visits));
+            return has_news.then(|| self.current.search(view, view.revision(), search, visits));
         };
         // After a snapshot from another node, the revision of this node can be below that of the first group.
         let until = self.complete_revision().min(view.revision());
-        let found = group.search(view, until, watches, visits);
+        let found = group.search(view, until, search, visits);
         if group.next.0 > until {
-            group.ids.iter().for_each(|id| self.current.add(*id, watches.range(*id)));
+            group.ids.iter().for_each(|id| self.current.add(*id, search.watches[id].range()));
             self.current.next.0 = self.current.next.0.min(group.next.0.max(until.next()));
         } else if found.is_unfinished {
             self.lagging.push_front(group);
@@ -152,15 +150,21 @@ impl Group {
         self.index.add(range, id);
     }
 
-    fn search(&mut self, view: View<'_>, until: Revision, watches: &mut impl Watches, visits: &mut usize) -> Searched {
+    fn search(
+        &mut self,
+        view: View<'_>,
+        until: Revision,
+        search: &mut Search<'_, impl SetMember>,
+        visits: &mut usize,
+    ) -> Searched {
         self.has_searched = true;
         *visits += 1;
-        let first = watches.first(view);
+        let first = search.first;
         if self.next.0 < first {
             self.next = (first, Bytes::new());
             let has_gap = |id: &i64| {
-                let from = watches.from(*id);
-                from < first && !view.is_unchanged_key(watches.range(*id), from)
+                let from = search.watches[id].from();
+                from < first && !view.is_unchanged_key(search.watches[id].range(), from)
             };
             let compacted = self.ids.iter().copied().filter(has_gap).collect();
             return Searched { compacted, ..Searched::default() };
@@ -178,7 +182,7 @@ impl Group {
             let compared = self.index.for_each_matching(change.key, |id| ids.push(id));
             *visits += 1 + compared.max(ids.len());
             if !ids.is_empty() {
-                *visits += watches.on_change(change, &ids);
+                *visits += (search.on_change)(search.watches, change, &ids);
             }
         }
         Searched { complete: self.next.0.prev(), is_unfinished: !self.next.1.is_empty(), compacted: Vec::new() }

@@ -8,22 +8,11 @@ use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_api::KeyRange;
 
-use crate::KeyRange;
-
-/// [`RangeIndex::take_matching`] compares this many ranges, and returns the others unseen. Comparing each with every changed key could stall
+/// [`RangeIndex::take_matching`] compares this many ranges, and takes all further ones. Comparing each with every changed key could stall
 /// consensus, and the later search of the history is bounded for each turn.
-const COMPARED_RANGES_MAX: usize = 256;
-
-/// Estimates of the memory of a watch, without its keys. Other ranges than keys and prefixes need more room in two indexes.
-const WATCH_BYTES: usize = 512;
-const RANGE_WATCH_BYTES: usize = 1024;
-
-/// The memory that a watch of `range` counts as, in a set or a stream.
-pub fn watch_bytes(range: &KeyRange) -> usize {
-    let is_simple = range.only_key().is_some() || range.is_prefix();
-    range.bytes() + if is_simple { WATCH_BYTES } else { RANGE_WATCH_BYTES }
-}
+pub(crate) const COMPARED_RANGES_MAX: usize = 256;
 
 /// A watcher can have the same range several times. Each [`RangeIndex::remove`] undoes one [`RangeIndex::add`].
 #[derive(Debug)]
@@ -213,13 +202,9 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
         compared
     }
 
-    /// Moves all watchers whose range holds `key` to `found`, and perhaps some others.
-    pub fn take_matching(&mut self, key: &[u8], found: &mut Vec<Id>) {
-        self.take_ranges(key, |_, id, _| found.push(id));
-    }
-
-    /// Like [`RangeIndex::take_matching`]. `found` gets the range, the watcher, and how often the watcher had the range.
-    pub fn take_ranges(&mut self, key: &[u8], mut found: impl FnMut(&KeyRange, Id, u32)) {
+    /// Removes all ranges that hold `key`, and perhaps some others. `found` gets the range, the watcher, and how often the watcher
+    /// had the range.
+    pub fn take_matching(&mut self, key: &[u8], mut found: impl FnMut(&KeyRange, Id, u32)) {
         let mut compared = 0;
         for stem in self.stems_of(key).collect::<Vec<_>>() {
             let filed = self.stems.get_mut(stem).expect("the stem was found");
@@ -238,18 +223,6 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
                 filed.shrink(stem);
             }
         }
-    }
-
-    pub fn take_all(&mut self) -> Vec<Id> {
-        let mut all = Vec::new();
-        for filed in std::mem::take(&mut self.stems).into_values() {
-            match filed {
-                Filed::Key(id) | Filed::Prefix(id) => all.push(id),
-                Filed::Few(few) => all.extend(few.iter().map(|(_, id, _)| *id)),
-                Filed::Many(ranges) => all.extend(ranges.into_values().flat_map(BTreeMap::into_keys)),
-            }
-        }
-        all
     }
 }
 
@@ -272,8 +245,8 @@ mod tests {
             let stem = "z".repeat(id as usize % 20);
             index.add(&KeyRange::between(format!("{stem}a{id}"), format!("{stem}c")), id);
         }
-        index.take_matching(&[b'z'; 30], &mut found);
-        assert!(index.take_all().len() <= COMPARED_RANGES_MAX);
+        index.take_matching(&[b'z'; 30], |_, id, _| found.push(id));
+        assert!(2000 - found.len() <= COMPARED_RANGES_MAX);
     }
 
     #[test]
@@ -322,7 +295,7 @@ mod tests {
                 let has_matching = index.has_matching(&key);
                 let mut shown = BTreeSet::new();
                 index.for_each_matching(&key, |id| assert!(shown.insert(id)));
-                index.take_matching(&key, &mut found);
+                index.take_matching(&key, |_, id, _| found.push(id));
                 assert_eq!(shown, found.iter().copied().collect(), "seed {seed}");
                 assert_eq!(has_matching, !found.is_empty(), "seed {seed}");
                 found.sort();

@@ -1,0 +1,384 @@
+//! The ranges of all sets of watches in this node. The event loops register them, and consensus signals the sets that a change
+//! concerns. The crate `watch` describes the whole path of an event.
+//!
+//! Consensus reports changes while it holds the write lock of the state, and a loop asks while it holds a read lock. So the index
+//! always describes the state that the loop sees. Take the lock of the state before the lock of the index.
+//!
+//! A change that concerns many sets *takes* their ranges out of the index, until each set asks again. So a write costs little,
+//! however many sets read nothing. The index misses the changes of a taken or new range, so its set must search the history
+//! up to the revision at which the range has entered the index.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use raftkv_api::{KeyRange, Leader, SetId};
+use raftkv_base::Revision;
+use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
+use raftkv_kv::View;
+use smallvec::SmallVec;
+
+use crate::range_index::{COMPARED_RANGES_MAX, RangeIndex};
+
+/// Most ranges that one poll puts back into the index. While a set has further taken ranges, each change signals it.
+const RESTORED_RANGES_MAX: usize = 64;
+/// A change that matches more ranges takes them out of the index.
+const KEPT_MATCHES_MAX: usize = 8;
+
+/// Names the watch engine of an event loop, or of an embedded client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EngineId(pub u32);
+
+/// Whether this node's state serves the polls that wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WatchMode {
+    #[default]
+    Open,
+    /// The node has not caught up since its start, so its users and rules may be out of date. Polls wait without a search.
+    CatchingUp,
+    /// The node expects no further changes. Waiting polls get their last page, and consensus refuses new ones.
+    Closed,
+    /// The state differs from that of the other members, or can't catch up. Consensus refuses all polls.
+    Unreadable,
+}
+
+/// The facts about this node that consensus publishes for the watch engines.
+#[derive(Clone, Debug)]
+pub struct WatchStatus {
+    pub mode: WatchMode,
+    /// Each answer names the leader.
+    pub leader: Option<Leader>,
+    /// The memory for the sets of all connections in frames.
+    pub sets_bytes_max: usize,
+}
+
+impl Default for WatchStatus {
+    fn default() -> WatchStatus {
+        WatchStatus { mode: WatchMode::Open, leader: None, sets_bytes_max: WATCH_SETS_BYTES_MIN }
+    }
+}
+
+/// The signals that one engine has not taken yet.
+#[derive(Debug, Default)]
+pub struct Signals {
+    /// Each set has had no change between the start of its wait and this revision, which may have one.
+    pub changed: Vec<(SetId, Revision)>,
+    /// Each poll needs its answer now.
+    pub ends_all_waits: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct WatchIndex(Arc<SharedIndex>);
+
+#[derive(Debug, Default)]
+struct SharedIndex {
+    /// Spares a node without watches the lock. The lock of the state orders it before the changes that a set must learn of.
+    has_sets: AtomicBool,
+    index: Mutex<SetIndex>,
+}
+
+#[derive(Debug, Default)]
+pub struct SetIndex {
+    ranges: RangeIndex<SetId>,
+    sets: BTreeMap<SetId, SetState>,
+    /// The sets that have asked, and still have taken ranges.
+    partly_indexed: BTreeSet<SetId>,
+    last_id: u64,
+    engines: Engines,
+    status: WatchStatus,
+    sets_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct SetState {
+    /// Each with the number of its watches.
+    taken: BTreeMap<KeyRange, u32>,
+    /// The set has had no change after this revision. `None`: it may have had one up to now.
+    quiet_after: Option<Revision>,
+    /// The engine that gets a signal at the next change.
+    waiting: Option<EngineId>,
+}
+
+#[derive(Debug, Default)]
+struct Engines {
+    signals: BTreeMap<EngineId, Signals>,
+    /// The engines whose first new signal consensus has not announced yet.
+    to_wake: Vec<EngineId>,
+}
+
+impl Engines {
+    fn signal(&mut self, id: SetId, set: &mut SetState, revision: Revision) {
+        let Some(engine) = set.waiting.take() else { return };
+        let Some(signals) = self.signals.get_mut(&engine) else { return };
+        if signals.changed.is_empty() {
+            self.to_wake.push(engine);
+        }
+        signals.changed.push((id, revision));
+    }
+}
+
+impl WatchIndex {
+    pub fn register(&self) -> RegisteredSet {
+        let mut index = self.lock();
+        index.last_id += 1;
+        let id = SetId(index.last_id);
+        index.sets.insert(id, SetState::default());
+        self.0.has_sets.store(true, Ordering::Relaxed);
+        RegisteredSet { id, index: self.clone() }
+    }
+
+    #[inline]
+    pub fn has_sets(&self) -> bool {
+        self.0.has_sets.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub fn lock(&self) -> MutexGuard<'_, SetIndex> {
+        self.0.index.lock()
+    }
+}
+
+/// One set in the index. Remove all its ranges before the drop.
+#[derive(Debug)]
+pub struct RegisteredSet {
+    id: SetId,
+    index: WatchIndex,
+}
+
+impl RegisteredSet {
+    pub fn id(&self) -> SetId {
+        self.id
+    }
+
+    pub fn add(&mut self, range: &KeyRange) {
+        let SetIndex { ranges, sets, .. } = &mut *self.index.lock();
+        ranges.add(range, self.id);
+        sets.get_mut(&self.id).expect("only the drop removes it").quiet_after = None;
+    }
+
+    pub fn remove(&mut self, range: &KeyRange) {
+        let SetIndex { ranges, sets, .. } = &mut *self.index.lock();
+        let taken = &mut sets.get_mut(&self.id).expect("only the drop removes it").taken;
+        match taken.remove_entry(range) {
+            None => ranges.remove(range, self.id),
+            Some((_, 1)) => {}
+            Some((range, times)) => _ = taken.insert(range, times - 1),
+        }
+    }
+}
+
+impl Drop for RegisteredSet {
+    fn drop(&mut self) {
+        let mut index = self.index.lock();
+        index.sets.remove(&self.id);
+        index.partly_indexed.remove(&self.id);
+        self.index.0.has_sets.store(!index.sets.is_empty(), Ordering::Relaxed);
+    }
+}
+
+/// The side of consensus.
+impl SetIndex {
+    pub fn is_watched(&self, key: &[u8]) -> bool {
+        !self.partly_indexed.is_empty() || self.ranges.has_matching(key)
+    }
+
+    /// Signals the changes after the revision `before`. It must follow each applied entry, because the next entry may trim these
+    /// changes. Returns whether a range has left the index, so that [`SetIndex::is_watched`] misses it for a while.
+    pub fn on_applied(&mut self, before: Revision, view: View<'_>) -> bool {
+        if view.revision() == before {
+            return false;
+        }
+        let Some(changes) = view.changes_after(before) else {
+            self.on_gap(before);
+            return false;
+        };
+        let mut has_taken = false;
+        for change in changes {
+            has_taken |= self.on_change(change.key, change.revision);
+        }
+        has_taken
+    }
+
+    fn on_change(&mut self, key: &[u8], revision: Revision) -> bool {
+        while let Some(id) = self.partly_indexed.pop_first() {
+            let set = self.sets.get_mut(&id).expect("its drop removes it from both");
+            set.quiet_after = None;
+            self.engines.signal(id, set, revision);
+        }
+        let mut matches = SmallVec::<[SetId; KEPT_MATCHES_MAX]>::new();
+        let compared = self.ranges.for_each_matching(key, |id| matches.push(id));
+        if matches.len() > KEPT_MATCHES_MAX || compared > COMPARED_RANGES_MAX {
+            self.take_ranges(key, revision);
+            return true;
+        }
+        for id in matches {
+            let Some(set) = self.sets.get_mut(&id) else { continue };
+            set.quiet_after = set.quiet_after.and(Some(revision));
+            self.engines.signal(id, set, revision);
+        }
+        false
+    }
+
+    fn take_ranges(&mut self, key: &[u8], revision: Revision) {
+        self.ranges.take_matching(key, |range, id, times| {
+            let Some(set) = self.sets.get_mut(&id) else { return };
+            *set.taken.entry(range.clone()).or_default() += times;
+            set.quiet_after = None;
+            self.engines.signal(id, set, revision);
+        });
+    }
+
+    /// Any key may have changed after the revision `before`.
+    pub fn on_gap(&mut self, before: Revision) {
+        for (id, set) in &mut self.sets {
+            set.quiet_after = None;
+            self.engines.signal(*id, set, before.next());
+        }
+    }
+
+    pub fn end_all_waits(&mut self) {
+        for (engine, signals) in &mut self.engines.signals {
+            if !std::mem::replace(&mut signals.ends_all_waits, true) {
+                self.engines.to_wake.push(*engine);
+            }
+        }
+    }
+
+    pub fn publish(&mut self, status: WatchStatus) {
+        if status.mode != self.status.mode {
+            match status.mode {
+                WatchMode::Closed | WatchMode::Unreadable => self.end_all_waits(),
+                WatchMode::Open | WatchMode::CatchingUp => self.engines.to_wake.extend(self.engines.signals.keys()),
+            }
+        }
+        self.status = status;
+    }
+
+    /// The engines that have new signals.
+    pub fn take_signaled(&mut self) -> impl Iterator<Item = EngineId> {
+        self.engines.to_wake.drain(..)
+    }
+}
+
+/// The side of the engines.
+impl SetIndex {
+    pub fn status(&self) -> &WatchStatus {
+        &self.status
+    }
+
+    /// The engine gets signals from its first call on, until [`SetIndex::remove_engine`].
+    pub fn take_signals(&mut self, engine: EngineId) -> Signals {
+        std::mem::take(self.engines.signals.entry(engine).or_default())
+    }
+
+    pub fn remove_engine(&mut self, engine: EngineId) {
+        self.engines.signals.remove(&engine);
+    }
+
+    /// The set has had no change after the returned revision, up to the `present` one. `engine` gets a signal at the set's next
+    /// change. `None`: the set has ended.
+    pub fn follow(&mut self, id: SetId, present: Revision, engine: EngineId) -> Option<Revision> {
+        let set = self.sets.get_mut(&id)?;
+        for (range, times) in std::iter::from_fn(|| set.taken.pop_first()).take(RESTORED_RANGES_MAX) {
+            self.ranges.add_times(&range, id, times);
+        }
+        if !set.taken.is_empty() {
+            self.partly_indexed.insert(id);
+        }
+        set.waiting = Some(engine);
+        Some(*set.quiet_after.get_or_insert(present))
+    }
+
+    /// The used part of [`WatchStatus::sets_bytes_max`].
+    pub fn sets_bytes(&self) -> usize {
+        self.sets_bytes
+    }
+
+    /// Returns whether the bytes fit [`WatchStatus::sets_bytes_max`].
+    pub fn reserve_bytes(&mut self, bytes: usize) -> bool {
+        let fits = bytes == 0 || self.sets_bytes + bytes <= self.status.sets_bytes_max;
+        if fits {
+            self.sets_bytes += bytes;
+        }
+        fits
+    }
+
+    pub fn release_bytes(&mut self, bytes: usize) {
+        self.sets_bytes -= bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ENGINE: EngineId = EngineId(0);
+
+    fn signaled_by(index: &WatchIndex, key: &str, revision: u64) -> Vec<SetId> {
+        let mut index = index.lock();
+        index.take_signals(ENGINE);
+        index.on_change(key.as_bytes(), Revision(revision));
+        index.take_signals(ENGINE).changed.into_iter().map(|(id, _)| id).collect()
+    }
+
+    fn follow(set: &RegisteredSet, present: u64) -> u64 {
+        set.index.lock().follow(set.id, Revision(present), ENGINE).unwrap().0
+    }
+
+    #[test]
+    fn only_a_change_in_its_own_ranges_signals_a_set_and_only_once() {
+        let index = WatchIndex::default();
+        let mut set = index.register();
+        [KeyRange::key("a"), KeyRange::prefix("z")].iter().for_each(|range| set.add(range));
+        assert_eq!(follow(&set, 5), 5, "the index has not seen the revisions up to 5");
+        assert_eq!(signaled_by(&index, "m", 6), []);
+        assert_eq!(signaled_by(&index, "zz", 7), [set.id()]);
+        assert_eq!(signaled_by(&index, "a", 8), []);
+        assert_eq!(follow(&set, 12), 8, "a search can end with the last change");
+        assert_eq!(signaled_by(&index, "a", 13), [set.id()]);
+    }
+
+    #[test]
+    fn many_sets_that_do_not_ask_again_cost_later_writes_nothing() {
+        let index = WatchIndex::default();
+        let mut sets = Vec::from_iter((0..=KEPT_MATCHES_MAX).map(|_| index.register()));
+        for set in &mut sets {
+            set.add(&KeyRange::key("a"));
+            follow(set, 1);
+        }
+        assert_eq!(signaled_by(&index, "a", 2).len(), sets.len());
+        assert!(!index.lock().is_watched(b"a"));
+        assert_eq!(follow(&sets[0], 9), 9, "the index may have missed changes");
+        assert_eq!(signaled_by(&index, "a", 10), [sets[0].id()]);
+    }
+
+    #[test]
+    fn a_set_with_many_taken_ranges_may_wait_and_wakes_for_a_range_that_is_still_taken() {
+        let index = WatchIndex::default();
+        let mut set = index.register();
+        for key in (0..3 * RESTORED_RANGES_MAX).map(|number| format!("{number:03}")) {
+            set.add(&KeyRange::key(&key));
+            index.lock().take_ranges(key.as_bytes(), Revision(1));
+        }
+        assert_eq!(follow(&set, 8), 8);
+        assert!(index.lock().is_watched(b"191"));
+        assert_eq!(signaled_by(&index, "191", 9), [set.id()]);
+    }
+
+    #[test]
+    fn a_removed_range_leaves_the_index_whether_a_change_has_taken_it_or_not() {
+        let (index, range) = (WatchIndex::default(), KeyRange::key("a"));
+        let mut set = index.register();
+        (0..2).for_each(|_| set.add(&range));
+        index.lock().take_ranges(b"a", Revision(1));
+        set.add(&range);
+        for is_left in [true, true, false] {
+            set.remove(&range);
+            follow(&set, 1);
+            assert_eq!(index.lock().is_watched(b"a"), is_left);
+        }
+        drop(set);
+        assert!(!index.has_sets());
+    }
+}

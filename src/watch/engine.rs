@@ -1,0 +1,411 @@
+//! The watch engine of one event loop, or of one embedded client. It holds a read lock of the state for one bounded batch.
+//!
+//! The engine passes these requests on to consensus:
+//!
+//! | request | reason |
+//! |---|---|
+//! | a change of a connection's set | it is confirmed like a read; the engine applies it afterwards |
+//! | a poll that the applied rules refuse | a right that this node lacks yet counts after a confirmation; the audit log names each refusal |
+//! | a poll that this node's state can't serve | consensus knows the reason and the way out |
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_api::access::AccessMode;
+use raftkv_api::{CapacityLimit, ChangePage, Error, ErrorCode, IfNotLeading, Outcome, Reply, Request, WatchSetCall};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{POLL_WAIT_MAX, SCAN_VISITS_MAX};
+use raftkv_base::{Moment, Revision};
+use raftkv_kv::View;
+use raftkv_shared::events::{Deliver, FromNet, Origin, ReplyAddress, result_cost_bytes};
+use raftkv_shared::reads::{Permit, Served};
+use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
+
+use crate::connection_sets::{ConnectionSets, Polled};
+use crate::polls::{Poll, PollId, PollKind, Polls};
+use crate::single::SingleWatches;
+
+/// The pause before the engine looks again at a state that it could not read.
+const RETRY_PAUSE: Duration = Duration::from_millis(2);
+
+/// The work of one [`WatchEngine::serve`]. A batch also ends after [`SCAN_VISITS_MAX`] visits, because consensus waits for it.
+#[derive(Clone, Copy, Debug)]
+pub struct WatchBudget {
+    pub polls_max: usize,
+    /// The batch ends with the answer that reaches this size.
+    pub bytes_max: usize,
+}
+
+impl WatchBudget {
+    /// For a caller that has no other clients.
+    pub const UNLIMITED: WatchBudget = WatchBudget { polls_max: usize::MAX, bytes_max: usize::MAX };
+}
+
+/// The result of one search for a poll.
+enum Verdict {
+    Answer(Result<Outcome, Error>),
+    Park,
+    AskConsensus,
+}
+
+pub struct WatchEngine {
+    id: EngineId,
+    served: Arc<Served>,
+    polls: Polls,
+    singles: SingleWatches,
+    connection_sets: ConnectionSets,
+    /// The calls of sets that consensus has, by their address and sequence.
+    unconfirmed: BTreeMap<(ReplyAddress, u64), Box<WatchSetCall>>,
+    /// The changes of sets that consensus has confirmed.
+    confirmed: VecDeque<(Origin, Box<WatchSetCall>)>,
+    refused: Vec<(Origin, Error)>,
+    has_signals: bool,
+    /// The state could not be read. All work waits until this time.
+    retry_at: Option<Moment>,
+    is_active: bool,
+    has_stopped: bool,
+}
+
+impl WatchEngine {
+    pub fn new(id: EngineId, served: Arc<Served>) -> WatchEngine {
+        WatchEngine {
+            id,
+            connection_sets: ConnectionSets::new(served.watch_index.clone()),
+            served,
+            polls: Polls::default(),
+            singles: SingleWatches::default(),
+            unconfirmed: BTreeMap::new(),
+            confirmed: VecDeque::new(),
+            refused: Vec::new(),
+            has_signals: false,
+            retry_at: None,
+            is_active: false,
+            has_stopped: false,
+        }
+    }
+
+    /// Whether the request must go to [`WatchEngine::submit`] instead of consensus.
+    #[inline]
+    pub fn takes(request: &Request) -> bool {
+        match request {
+            Request::Changes(poll) => poll.waits() || !holds(Guard::WatchNowConfirmed),
+            Request::WatchSet(_) => true,
+            _ => false,
+        }
+    }
+
+    /// The request gets exactly one answer: from [`WatchEngine::serve`], or from consensus.
+    pub fn submit(&mut self, now: Moment, origin: Origin, request: Request, consensus: &mut dyn Deliver) {
+        if self.has_stopped {
+            return;
+        }
+        self.is_active = true;
+        if self.served.access_mode() == AccessMode::Trial && request.describe().wait().is_some() {
+            consensus.deliver(FromNet::PollInTrial { origin, request: request.clone() });
+        }
+        match request {
+            Request::Changes(poll) => {
+                let until = now + poll.wait.min(POLL_WAIT_MAX);
+                if let Some(set) = poll.set {
+                    self.polls.add(origin, PollKind::Signal(poll), set, until);
+                } else {
+                    let set = self.singles.join(&poll.watch.range, &self.served.watch_index);
+                    self.polls.add(origin, PollKind::Single(poll), set, until);
+                }
+            }
+            Request::WatchSet(call) if call.is_poll() => {
+                self.add_set_poll(now + call.wait.min(POLL_WAIT_MAX), origin, call)
+            }
+            Request::WatchSet(call) => {
+                if call.number == 0 {
+                    self.connection_sets.begin(&origin);
+                }
+                self.ask_consensus(origin, Request::WatchSet(call), consensus);
+            }
+            _ => unreachable!("the caller has asked `takes`"),
+        }
+    }
+
+    fn add_set_poll(&mut self, until: Moment, origin: Origin, call: Box<WatchSetCall>) {
+        match self.connection_sets.id_of(&origin, call.number) {
+            Ok(set) => self.polls.add(origin, PollKind::ConnectionSet(call), set, until),
+            Err(error) => self.refused.push((origin, error)),
+        }
+    }
+
+    fn ask_consensus(&mut self, origin: Origin, request: Request, consensus: &mut dyn Deliver) {
+        if let Request::WatchSet(call) = &request {
+            self.unconfirmed.insert((origin.address, origin.sequence), call.clone());
+        }
+        let if_not_leading = IfNotLeading::Read;
+        consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
+    }
+
+    /// Each reply of consensus must pass here. Returns whether it only confirms the call of a set. The client then gets its answer
+    /// from [`WatchEngine::serve`] instead.
+    #[inline]
+    pub fn takes_reply(&mut self, origin: &Origin, reply: &Reply) -> bool {
+        !self.unconfirmed.is_empty() && self.on_confirmation(origin, reply)
+    }
+
+    fn on_confirmation(&mut self, origin: &Origin, reply: &Reply) -> bool {
+        let call = self.unconfirmed.remove(&(origin.address, origin.sequence));
+        let Some(call) = call.filter(|_| reply.result.is_ok()) else { return false };
+        self.is_active = true;
+        if call.is_poll() {
+            // Its wait may have ended meanwhile, so it must not begin one.
+            self.add_set_poll(Moment::ZERO, *origin, call);
+        } else {
+            self.confirmed.push_back((*origin, call));
+        }
+        true
+    }
+
+    /// Consensus has sent a `ToNet::WatchSignal`.
+    pub fn on_signal(&mut self) {
+        self.is_active = true;
+        self.has_signals = true;
+        self.retry_at = None;
+    }
+
+    /// The waiting poll of this address needs its answer now: the client has left, or has sent a further request.
+    pub fn end_wait(&mut self, address: ReplyAddress) {
+        self.polls.end_wait(address);
+    }
+
+    /// Consensus has ended, and the caller refuses all new polls itself. The open polls get their last answer.
+    pub fn stop(&mut self) {
+        self.has_stopped = true;
+        self.polls.end_all_waits();
+        self.retry_at = None;
+    }
+
+    /// The connection at this address has closed.
+    pub fn close(&mut self, address: ReplyAddress) {
+        self.polls.end_wait(address);
+        self.connection_sets.close(address);
+        self.is_active |= self.connection_sets.has_closed();
+    }
+
+    /// Whether the engine may have work or a deadline. A loop without watchers asks nothing else.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// Whether [`WatchEngine::serve`] has work before the [deadline](WatchEngine::deadline).
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.is_active && self.retry_at.is_none() && (self.needs_state() || self.has_memory_to_free())
+    }
+
+    fn needs_state(&self) -> bool {
+        self.has_signals || self.polls.has_due() || !self.confirmed.is_empty() || !self.refused.is_empty()
+    }
+
+    fn has_memory_to_free(&self) -> bool {
+        self.connection_sets.has_closed() || self.singles.has_shared_page()
+    }
+
+    /// The time at which [`WatchEngine::serve`] has work without a further event.
+    pub fn deadline(&self) -> Option<Moment> {
+        self.retry_at.or_else(|| self.polls.deadline().into_iter().chain(self.singles.deadline()).min())
+    }
+
+    /// Does one batch of work, and appends its answers. Encode them before the next call, which frees their shared encodings.
+    pub fn serve(
+        &mut self,
+        now: Moment,
+        budget: WatchBudget,
+        answers: &mut Vec<(Origin, Reply)>,
+        consensus: &mut dyn Deliver,
+    ) {
+        if self.retry_at.is_some_and(|at| now < at) {
+            return;
+        }
+        self.retry_at = None;
+        self.polls.end_overdue(now);
+        self.free_memory(now);
+        if self.needs_state() {
+            let served = Arc::clone(&self.served);
+            let store = served.store();
+            if store.is_settled() {
+                self.serve_from(now, store.view(), budget, answers, consensus);
+            } else {
+                self.retry_at = Some(now + RETRY_PAUSE);
+            }
+        }
+        self.is_active =
+            !self.polls.is_empty() || !self.singles.is_empty() || self.needs_state() || self.has_memory_to_free();
+    }
+
+    fn free_memory(&mut self, now: Moment) {
+        self.singles.free_idle(now);
+        self.singles.free_earlier_encodings();
+        if !self.polls.has_due() {
+            self.singles.free_shared_page();
+        }
+        self.connection_sets.free_some();
+    }
+
+    fn serve_from(
+        &mut self,
+        now: Moment,
+        view: View<'_>,
+        budget: WatchBudget,
+        answers: &mut Vec<(Origin, Reply)>,
+        consensus: &mut dyn Deliver,
+    ) {
+        let WatchStatus { mode, leader, .. } = self.take_signals();
+        let mut answer = |origin, result| answers.push((origin, Reply { result, leader: leader.clone() }));
+        self.refused.drain(..).for_each(|(origin, error)| answer(origin, Err(error)));
+        if let Some((origin, call)) = self.confirmed.pop_front() {
+            answer(origin, self.change_set(&origin, call, view));
+        }
+        if mode == WatchMode::CatchingUp {
+            return self.postpone_polls(now, consensus);
+        }
+        let (mut visits, mut bytes) = (0, 0);
+        for _ in 0..budget.polls_max {
+            let Some((id, was_parked)) = self.polls.next_due() else { return };
+            if was_parked {
+                skip_to(self.polls.get_mut(id), view.revision().next(), &mut self.connection_sets);
+            }
+            match self.search(id, view, mode, &mut visits) {
+                Verdict::Park => self.polls.park(id),
+                Verdict::Answer(result) => {
+                    let poll = self.polls.remove(id);
+                    self.leave_set(now, &poll);
+                    bytes += result_cost_bytes(&result);
+                    answer(poll.origin, result);
+                }
+                Verdict::AskConsensus => {
+                    let poll = self.polls.remove(id);
+                    self.pass_to_consensus(now, poll, consensus);
+                }
+            }
+            if visits >= SCAN_VISITS_MAX || bytes >= budget.bytes_max {
+                return;
+            }
+        }
+    }
+
+    /// The caller holds the lock of the state. Until it lets go, the set of each parked poll has had no change.
+    fn take_signals(&mut self) -> WatchStatus {
+        self.has_signals = false;
+        let mut index = self.served.watch_index.lock();
+        let signals = index.take_signals(self.id);
+        let status = index.status().clone();
+        drop(index);
+        for (set, first) in signals.changed {
+            self.polls.wake(set, |poll| skip_to(poll, first, &mut self.connection_sets));
+        }
+        if signals.ends_all_waits {
+            self.polls.end_all_waits();
+        }
+        status
+    }
+
+    /// Consensus refuses the polls whose wait is over. The others stay due until this node has caught up.
+    fn postpone_polls(&mut self, now: Moment, consensus: &mut dyn Deliver) {
+        self.polls.take_ended().into_iter().for_each(|poll| self.pass_to_consensus(now, poll, consensus));
+        self.retry_at = self.polls.has_due().then(|| now + RETRY_PAUSE);
+    }
+
+    fn pass_to_consensus(&mut self, now: Moment, poll: Poll, consensus: &mut dyn Deliver) {
+        self.leave_set(now, &poll);
+        self.ask_consensus(poll.origin, poll.kind.into_request(), consensus);
+    }
+
+    fn leave_set(&mut self, now: Moment, poll: &Poll) {
+        if let PollKind::Single(_) = poll.kind {
+            self.singles.leave(now, poll.set);
+        }
+    }
+
+    fn change_set(&mut self, origin: &Origin, call: Box<WatchSetCall>, view: View<'_>) -> Result<Outcome, Error> {
+        // A parked poll would miss the changes of the new watches. It skips first, because an older watch must not skip with it.
+        self.polls.end_wait(origin.address);
+        let set = self.connection_sets.id_of(origin, call.number)?;
+        self.polls.wake(set, |poll| skip_to(poll, view.revision().next(), &mut self.connection_sets));
+        // The rules may have changed since the confirmation.
+        let permit = Permit::new(view, origin.requester.caller, &*call)?;
+        self.connection_sets.change(origin, &permit).inspect_err(|error| {
+            if matches!(error.code, ErrorCode::Busy | ErrorCode::TooManyKeys) {
+                self.served.refusals.count(CapacityLimit::Watches);
+            }
+        })?;
+        Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() })
+    }
+
+    fn search(&mut self, id: PollId, view: View<'_>, mode: WatchMode, visits: &mut usize) -> Verdict {
+        let poll = self.polls.get_mut(id);
+        if mode == WatchMode::Unreadable || (mode == WatchMode::Closed && !poll.has_waited()) {
+            return Verdict::AskConsensus;
+        }
+        let (caller, present) = (poll.origin.requester.caller, view.revision());
+        let quiet_after = self.served.watch_index.lock().follow(poll.set, present, self.id);
+        let may_park = poll.may_wait() && quiet_after.is_some();
+        let quiet_after = quiet_after.unwrap_or(present);
+        let result = match &poll.kind {
+            PollKind::Single(asked) => {
+                let Ok(permit) = Permit::new(view, caller, &**asked) else { return Verdict::AskConsensus };
+                match self.singles.page(&permit, poll.set, quiet_after, visits) {
+                    Ok((_, page)) if may_park && page.changes.is_empty() && page.next > present => {
+                        return Verdict::Park;
+                    }
+                    read => read.map(|(revision, page)| Outcome::Changes { revision, page: Box::new(page) }),
+                }
+            }
+            PollKind::ConnectionSet(call) => {
+                let Ok(permit) = Permit::new(view, caller, &**call) else { return Verdict::AskConsensus };
+                match self.connection_sets.poll(poll.origin.address, poll.set, &permit, quiet_after, visits) {
+                    Ok(Polled::Nothing(_)) if may_park => return Verdict::Park,
+                    Ok(Polled::Nothing(page) | Polled::Page(page)) => {
+                        self.connection_sets.count_page(poll.origin.address);
+                        Ok(Outcome::WatchSet { revision: present, page: Box::new(page) })
+                    }
+                    Err(error) => Err(error),
+                }
+            }
+            PollKind::Signal(asked) => {
+                let Ok(_) = Permit::new(view, caller, &**asked) else { return Verdict::AskConsensus };
+                let from = asked.watch.from.expect("a poll for a signal has a revision");
+                let is_quiet = from > quiet_after;
+                if is_quiet && may_park {
+                    return Verdict::Park;
+                }
+                let next = if is_quiet { from.max(present.next()) } else { from };
+                Ok(Outcome::Changes {
+                    revision: present,
+                    page: Box::new(ChangePage::new(Vec::new(), next, Bytes::new())),
+                })
+            }
+        };
+        Verdict::Answer(result)
+    }
+}
+
+/// The set of a parked poll has had no change before `revision`. The history may be trimmed up to there.
+fn skip_to(poll: &mut Poll, revision: Revision, connection_sets: &mut ConnectionSets) {
+    if !holds(Guard::PollFollowsRevision) {
+        return;
+    }
+    match &mut poll.kind {
+        PollKind::Single(asked) | PollKind::Signal(asked) => {
+            if asked.watch.from < Some(revision) {
+                asked.watch.from = Some(revision);
+                asked.from_key = Bytes::new();
+            }
+        }
+        PollKind::ConnectionSet(_) => connection_sets.skip_to(poll.origin.address, poll.set, revision),
+    }
+}
+
+impl Drop for WatchEngine {
+    fn drop(&mut self) {
+        self.served.watch_index.lock().remove_engine(self.id);
+    }
+}

@@ -1,0 +1,257 @@
+//! The tests play consensus and the event loop. The tests of the crate `replica` run the engine beside a real replica.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use raftkv_api::{
+    ChangePage, Command, CommandKind, ErrorCode, Operation, Outcome, PageForm, Reply, Request, Watch, WatchCursor,
+    WatchPoll, WatchSetCall,
+};
+use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX, SCAN_VISITS_MAX};
+use raftkv_base::{Moment, Revision};
+use raftkv_shared::events::{ConnectionId, FromNet, Origin};
+use raftkv_shared::reads::Served;
+use raftkv_shared::watch_index::{EngineId, WatchMode, WatchStatus};
+
+use crate::single::IDLE_SETS_MAX;
+use crate::{WatchBudget, WatchEngine};
+
+const UNLIMITED: WatchBudget = WatchBudget::UNLIMITED;
+
+/// The client, the revisions of the changes in its page, and its next revision.
+type Page = (u32, Vec<u64>, u64);
+
+struct Rig {
+    served: Arc<Served>,
+    engine: WatchEngine,
+    now: Moment,
+    to_consensus: Vec<FromNet>,
+}
+
+fn origin(client: u32) -> Origin {
+    Origin::single(ConnectionId { slot: client, generation: 0 }, 0)
+}
+
+fn page_of(reply: &Reply) -> &ChangePage {
+    let Ok(Outcome::Changes { page, .. }) = &reply.result else { panic!("{reply:?}") };
+    page
+}
+
+fn summary((origin, reply): (Origin, Reply)) -> Page {
+    let page = page_of(&reply);
+    let revisions = page.changes.iter().map(|change| change.revision.0).collect();
+    (origin.address.connection().unwrap().slot, revisions, page.next.0)
+}
+
+impl Rig {
+    /// The state is at revision 1.
+    fn new() -> Rig {
+        let served = Arc::<Served>::default();
+        served.write().store.on_level(EXPIRY_LEVEL);
+        let engine = WatchEngine::new(EngineId(0), Arc::clone(&served));
+        let mut rig = Rig { served, engine, now: Moment(1), to_consensus: Vec::new() };
+        rig.put("first");
+        assert_eq!(rig.served.store().view().revision(), Revision(1));
+        rig
+    }
+
+    fn apply(&mut self, command: Command) {
+        let mut state = self.served.write();
+        let before = state.store.view().revision();
+        state.store.apply(&command);
+        self.served.watch_index.lock().on_applied(before, state.store.view());
+    }
+
+    fn put(&mut self, key: &'static str) {
+        self.apply(Operation::Put { key: key.into(), value: "v".into() }.into());
+    }
+
+    fn set_mode(&mut self, mode: WatchMode) {
+        self.served.watch_index.lock().publish(WatchStatus { mode, ..WatchStatus::default() });
+    }
+
+    fn submit(&mut self, client: u32, request: Request) {
+        self.engine.submit(self.now, origin(client), request, &mut |event| self.to_consensus.push(event));
+    }
+
+    fn watch(&mut self, client: u32, watch: Watch, from: u64, wait: Duration) {
+        let poll = WatchPoll::of(watch.from_revision(Revision(from))).waiting(wait);
+        self.submit(client, Request::Changes(Box::new(poll)));
+    }
+
+    fn poll(&mut self, client: u32, key: &str, from: u64) {
+        self.watch(client, Watch::key(key), from, POLL_WAIT_MAX);
+    }
+
+    fn serve(&mut self, budget: WatchBudget) -> Vec<(Origin, Reply)> {
+        self.served.watch_index.lock().take_signaled().for_each(|_| self.engine.on_signal());
+        let mut answers = Vec::new();
+        self.engine.serve(self.now, budget, &mut answers, &mut |event| self.to_consensus.push(event));
+        answers
+    }
+
+    fn pages(&mut self) -> Vec<Page> {
+        let mut pages = Vec::from_iter(self.serve(UNLIMITED).into_iter().map(summary));
+        pages.sort();
+        pages
+    }
+
+    /// The clients from 0 up to `clients` wait for a change of `k` from revision 2 on.
+    fn with_watchers(clients: u32) -> Rig {
+        let mut rig = Rig::new();
+        (0..clients).for_each(|client| rig.poll(client, "k", 2));
+        assert_eq!(rig.pages(), []);
+        rig
+    }
+}
+
+#[test]
+fn a_watch_from_now_goes_to_consensus() {
+    assert!(!WatchEngine::takes(&WatchCursor::new(Watch::key("k")).request(POLL_WAIT_MAX)));
+}
+
+#[test]
+fn watchers_of_the_same_keys_share_the_encoding_of_one_page_across_batches() {
+    let mut rig = Rig::with_watchers(3);
+    rig.put("k");
+    let mut out = BytesMut::new();
+    for encoding in ["a", "b", "c"] {
+        let [(_, reply)] = &rig.serve(WatchBudget { bytes_max: 1, ..UNLIMITED })[..] else { panic!("one answer fits") };
+        page_of(reply).write_as(PageForm::Lines, &mut out, |out| out.extend_from_slice(encoding.as_bytes()));
+        rig.put("other");
+    }
+    assert_eq!(out, "aaa");
+    assert!(rig.to_consensus.is_empty());
+}
+
+#[test]
+fn polls_of_other_keys_or_options_get_their_own_pages() {
+    let mut rig = Rig::new();
+    ["k", "k", "l"].into_iter().for_each(|key| rig.put(key));
+    let watches = [Watch::key("k"), Watch::key("k").with_previous(), Watch::key("l"), Watch::key("k")];
+    (0..).zip(watches).for_each(|(client, watch)| rig.watch(client, watch, 3, POLL_WAIT_MAX));
+    let answers = rig.serve(UNLIMITED);
+    let changes = answers.iter().flat_map(|(_, reply)| &page_of(reply).changes);
+    let seen = Vec::from_iter(changes.map(|change| (change.revision.0, change.previous.is_some())));
+    assert_eq!(seen, [(3, false), (3, true), (4, false), (3, false)]);
+}
+
+#[test]
+fn a_watcher_gets_no_change_that_it_has_already() {
+    let mut rig = Rig::new();
+    (0..2).for_each(|_| rig.put("k"));
+    (2..=4).for_each(|from| rig.poll(from as u32, "k", from));
+    assert_eq!(rig.pages(), [(2, vec![2, 3], 4), (3, vec![3], 4)]);
+    rig.put("k");
+    assert_eq!(rig.pages(), [(4, vec![4], 5)]);
+}
+
+#[test]
+fn a_watcher_that_waits_for_its_batch_gets_the_changes_since() {
+    let mut rig = Rig::with_watchers(2);
+    rig.put("k");
+    assert_eq!(rig.serve(WatchBudget { polls_max: 1, ..UNLIMITED }).len(), 1);
+    rig.put("k");
+    assert_eq!(rig.pages(), [(1, vec![2, 3], 4)]);
+}
+
+/// A search of either stretch would use up the visits of a page.
+#[test]
+fn a_search_skips_the_changes_of_other_keys_before_and_after_its_own() {
+    let mut rig = Rig::with_watchers(1);
+    let others = 2 * SCAN_VISITS_MAX as u64;
+    (0..=2 * others).for_each(|number| rig.put(if number == others { "k" } else { "other" }));
+    assert_eq!(rig.pages(), [(0, vec![2 + others], 3 + 2 * others)]);
+}
+
+#[test]
+fn only_the_watchers_whose_wait_is_over_get_an_empty_page() {
+    let mut rig = Rig::with_watchers(2);
+    rig.watch(2, Watch::key("k"), 2, Duration::from_secs(1));
+    rig.put("other");
+    rig.engine.end_wait(origin(1).address);
+    assert_eq!(rig.pages(), [(1, vec![], 3)]);
+    rig.now = rig.engine.deadline().unwrap();
+    assert_eq!(rig.pages(), [(2, vec![], 3)]);
+}
+
+#[test]
+fn a_poll_whose_wait_is_over_loses_neither_its_progress_nor_a_change() {
+    let mut rig = Rig::with_watchers(1);
+    rig.engine.end_wait(origin(0).address);
+    rig.put("other");
+    rig.apply(CommandKind::Trim { oldest: Revision(2) }.into());
+    rig.put("k");
+    assert_eq!(rig.pages(), [(0, vec![3], 4)]);
+}
+
+#[test]
+fn the_next_poll_of_a_connection_ends_its_earlier_one() {
+    let mut rig = Rig::with_watchers(1);
+    rig.poll(0, "l", 2);
+    assert_eq!(rig.pages(), [(0, vec![], 2)]);
+    rig.put("l");
+    assert_eq!(rig.pages(), [(0, vec![2], 3)]);
+}
+
+#[test]
+fn an_error_reaches_only_the_watcher_that_it_concerns() {
+    let mut rig = Rig::new();
+    rig.put("k");
+    rig.apply(CommandKind::Trim { oldest: Revision(2) }.into());
+    rig.poll(0, "k", 2);
+    rig.poll(1, "k", 3);
+    let [(refused, reply)] = &rig.serve(UNLIMITED)[..] else { panic!("the other watcher waits") };
+    assert_eq!((*refused, reply.result.as_ref().unwrap_err().code), (origin(0), ErrorCode::RevisionCompacted));
+}
+
+#[test]
+fn a_node_without_further_changes_gives_waiting_polls_their_progress_and_passes_new_ones_on() {
+    let mut rig = Rig::with_watchers(2);
+    rig.put("other");
+    rig.set_mode(WatchMode::Closed);
+    rig.poll(2, "k", 2);
+    assert_eq!(rig.pages(), [(0, vec![], 3), (1, vec![], 3)]);
+    assert!(matches!(rig.to_consensus[..], [FromNet::Request { origin: passed, .. }] if passed == origin(2)));
+}
+
+#[test]
+fn a_diverged_state_gives_no_watcher_a_change() {
+    let mut rig = Rig::with_watchers(2);
+    rig.put("k");
+    rig.set_mode(WatchMode::Unreadable);
+    assert_eq!(rig.pages(), []);
+    assert_eq!(rig.to_consensus.len(), 2);
+}
+
+#[test]
+fn the_ranges_of_finished_watches_leave_the_index() {
+    let mut rig = Rig::new();
+    for key in 0..=IDLE_SETS_MAX {
+        rig.poll(0, &key.to_string(), 2);
+        rig.engine.close(origin(0).address);
+        assert_eq!(rig.pages().len(), 1);
+    }
+    assert_eq!([b"0", b"1"].map(|key| rig.served.watch_index.lock().is_watched(key)), [false, true]);
+    rig.now = rig.engine.deadline().unwrap();
+    rig.pages();
+    assert!(!rig.served.watch_index.has_sets() && !rig.engine.is_active());
+}
+
+#[test]
+fn a_set_changes_only_after_its_confirmation_and_frees_its_memory_with_its_engine() {
+    let mut rig = Rig::new();
+    let call = WatchSetCall { add: vec![(1, Watch::key("k"))], ..WatchSetCall::default() };
+    rig.submit(0, Request::WatchSet(Box::new(call)));
+    assert!(rig.serve(UNLIMITED).is_empty() && rig.to_consensus.len() == 1);
+    let confirmation =
+        Reply { result: Ok(Outcome::WatchSet { revision: Revision(1), page: Box::default() }), leader: None };
+    assert!(!rig.engine.takes_reply(&origin(1), &confirmation));
+    assert!(rig.engine.takes_reply(&origin(0), &confirmation));
+    assert_eq!(rig.serve(UNLIMITED), [(origin(0), confirmation)]);
+    assert!(rig.served.watch_index.lock().sets_bytes() > 0);
+    drop(rig.engine);
+    assert_eq!(rig.served.watch_index.lock().sets_bytes(), 0);
+    assert!(!rig.served.watch_index.lock().is_watched(b"k"));
+}
