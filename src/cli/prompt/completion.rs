@@ -171,7 +171,7 @@ fn find(client: &mut Client, prefix: Bytes) -> Result<Matches, Error> {
     Ok(Matches { keys: page.keys, more: page.more, common: prefix })
 }
 
-struct Answer {
+struct PrefixMatches {
     prefix: Bytes,
     found: Matches,
     at: Instant,
@@ -180,7 +180,7 @@ struct Answer {
 /// The thread that asks the cluster for keys.
 struct Keys {
     questions: Sender<Bytes>,
-    answers: Receiver<Answer>,
+    answers: Receiver<PrefixMatches>,
 }
 
 impl Keys {
@@ -195,7 +195,7 @@ impl Keys {
                 let prefix = asked.try_iter().last().unwrap_or(first);
                 // Tab reports no errors. If the cluster can't answer, the command itself will report it.
                 let found = find(&mut client, prefix.clone()).unwrap_or_default();
-                if answer.send(Answer { prefix, found, at: Instant::now() }).is_err() {
+                if answer.send(PrefixMatches { prefix, found, at: Instant::now() }).is_err() {
                     return;
                 }
             }
@@ -205,7 +205,7 @@ impl Keys {
 
     /// `None`: there was no answer in time.
     fn beginning_with(&self, prefix: &Bytes, wait: Duration) -> Option<Matches> {
-        let is_wanted = |answer: &Answer| answer.prefix == *prefix && answer.at.elapsed() < FRESH;
+        let is_wanted = |answer: &PrefixMatches| answer.prefix == *prefix && answer.at.elapsed() < FRESH;
         if let Some(answer) = self.answers.try_iter().filter(is_wanted).last() {
             return Some(answer.found);
         }

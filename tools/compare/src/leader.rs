@@ -39,7 +39,7 @@ pub struct Arguments {
 }
 
 /// The answer to one write.
-struct Answer {
+struct TimedWrite {
     /// The node that was asked.
     node: usize,
     sent_at: Instant,
@@ -110,7 +110,7 @@ fn row(noticed: &[Noticed]) -> String {
 
 /// Collects the answers in the time after `begun`. Those of a killed node don't count. Its clients, and the writes that it had
 /// accepted for others, lose their answers.
-fn notice(answers: &Receiver<Answer>, begun: Instant, killed: Option<usize>) -> Noticed {
+fn notice(answers: &Receiver<TimedWrite>, begun: Instant, killed: Option<usize>) -> Noticed {
     let mut noticed = Noticed::default();
     let changed = Instant::now();
     let until = begun + WINDOW;
@@ -165,7 +165,7 @@ pub fn await_sound(cluster: &Running) -> io::Result<()> {
 }
 
 /// Writes to one node, and connects again whenever it closes the connection.
-fn write_all(node: usize, address: &str, ends: &AtomicBool, told: &Sender<Answer>) {
+fn write_all(node: usize, address: &str, ends: &AtomicBool, told: &Sender<TimedWrite>) {
     while !ends.load(Ordering::Relaxed) {
         let Ok(mut stream) = TcpStream::connect(address) else {
             thread::sleep(Duration::from_millis(5)); // the node does not run
@@ -177,7 +177,7 @@ fn write_all(node: usize, address: &str, ends: &AtomicBool, told: &Sender<Answer
             let sent_at = Instant::now();
             let result = write(&mut stream, &mut input, number);
             let is_open = result.is_some();
-            let answer = Answer { node, sent_at, answered_at: Instant::now(), result };
+            let answer = TimedWrite { node, sent_at, answered_at: Instant::now(), result };
             if told.send(answer).is_err() || !is_open {
                 break;
             }

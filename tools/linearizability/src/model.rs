@@ -79,7 +79,7 @@ impl Kind {
 }
 
 #[derive(Debug)]
-pub struct Step {
+pub struct SearchStep {
     /// Index into the history's records.
     pub record: usize,
     pub invoked_ns: u64,
@@ -107,7 +107,7 @@ pub struct Partition {
     /// Ascending.
     pub keys: Vec<Bytes>,
     /// By time of invocation.
-    pub steps: Vec<Step>,
+    pub steps: Vec<SearchStep>,
     pub writes: usize,
     pub reads: usize,
     /// By time of invocation.
@@ -278,7 +278,7 @@ fn partition(history: &History, keys: Keys, mut members: Vec<usize>) -> Partitio
         let count = if kind.is_write() { &mut writes } else { &mut reads };
         let ordinal = *count;
         *count += 1;
-        steps.push(Step { record: at, invoked_ns, completed_ns, kind, ordinal, rank: 0 });
+        steps.push(SearchStep { record: at, invoked_ns, completed_ns, kind, ordinal, rank: 0 });
     }
     rank::set(&mut steps, history);
     let mut open_of_key = vec![Vec::new(); keys.0.len()];

@@ -10,10 +10,10 @@
 use std::collections::HashMap;
 
 use crate::history::History;
-use crate::model::{Kind, Step, UNREAD};
+use crate::model::{Kind, SearchStep, UNREAD};
 
 /// Sets the rank of each step.
-pub fn set(steps: &mut [Step], history: &History) {
+pub fn set(steps: &mut [SearchStep], history: &History) {
     let revisions: Option<Vec<u64>> = steps.iter().map(|step| history.records()[step.record].revision).collect();
     match revisions {
         Some(revisions) => {
@@ -33,7 +33,7 @@ struct Span {
     to_ns: u64,
 }
 
-fn by_spans(steps: &mut [Step]) {
+fn by_spans(steps: &mut [SearchStep]) {
     let spans = spans(steps);
     let mut long: HashMap<usize, Vec<(u64, u64)>> = HashMap::new();
     for span in spans.values().filter(|span| span.from_ns < span.to_ns) {
@@ -73,7 +73,7 @@ fn by_spans(steps: &mut [Step]) {
 }
 
 /// The spans of the values that were put exactly once.
-fn spans(steps: &[Step]) -> HashMap<usize, Span> {
+fn spans(steps: &[SearchStep]) -> HashMap<usize, Span> {
     let mut puts: HashMap<usize, u32> = HashMap::new();
     for step in steps {
         if let Kind::Put { value, .. } = step.kind {

@@ -140,8 +140,8 @@ mod tests {
         let mut with_learner = list(&[9, 9]);
         with_learner.members[1].role = MemberRole::Learner;
         assert_eq!(judged(&with_learner, 2), Verdict::Safe("node 2 can be stopped: it has no vote".to_string()));
-        let stranger = "node 7 is no member; the members are nodes 1, 2";
-        assert_eq!(judged(&list(&[9, 9]), 7), Verdict::Unsafe(stranger.to_string()));
+        let no_member = "node 7 is no member; the members are nodes 1, 2";
+        assert_eq!(judged(&list(&[9, 9]), 7), Verdict::Unsafe(no_member.to_string()));
         let mut changing = list(&[9, 9, 9]);
         changing.is_changing = true;
         assert!(matches!(judged(&changing, 1), Verdict::NotYet(_)));
