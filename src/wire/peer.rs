@@ -4,11 +4,10 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use prost::Message as _;
 use raftkv_api::access::Caller;
 use raftkv_api::incident::{NOTE_INCIDENTS_MAX, PeerNote};
 use raftkv_api::protobuf::fields::{Bound, check_counts};
-use raftkv_api::protobuf::frame::{BadFrame, put_frame};
+use raftkv_api::protobuf::frame::{BadFrame, decode_peer_frame, put_peer_frame};
 use raftkv_api::protobuf::generated::consensus::Body as ProtoBody;
 use raftkv_api::protobuf::generated::peer_frame::Frame;
 use raftkv_api::protobuf::log::{entry_from_proto, entry_id_to_proto, entry_to_proto};
@@ -56,10 +55,10 @@ pub enum PeerFrame {
 pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
     let message = |frame| proto::PeerFrame { frame: Some(frame) };
     match frame {
-        PeerFrame::Raft(raft) => put_frame(&message(Frame::Consensus(consensus_to_proto(raft))), out),
+        PeerFrame::Raft(raft) => put_peer_frame(&message(Frame::Consensus(consensus_to_proto(raft))), out),
         PeerFrame::Forward { id, term, caller, request } => {
             let request = Some(convert::request_to_proto(0, request, IfNotLeading::Refuse));
-            put_frame(
+            put_peer_frame(
                 &message(Frame::Forward(proto::Forward { id: *id, term: term.0, request, caller: caller.0 })),
                 out,
             );
@@ -71,12 +70,12 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
             };
             client::put_reply(reply, &forwarded, out);
         }
-        PeerFrame::Note(note) => put_frame(&message(Frame::Note(slow::note_to_proto(note))), out),
-        PeerFrame::Subscribers(report) => put_frame(&message(Frame::Subscribers(report.encode())), out),
+        PeerFrame::Note(note) => put_peer_frame(&message(Frame::Note(slow::note_to_proto(note))), out),
+        PeerFrame::Subscribers(report) => put_peer_frame(&message(Frame::Subscribers(report.encode())), out),
         PeerFrame::Reached(peers) => {
             let peers =
                 peers.iter().map(|(id, address)| proto::ReachedPeer { id: id.get(), address: address.to_string() });
-            put_frame(&message(Frame::Reached(proto::ReachedPeers { peers: peers.collect() })), out);
+            put_peer_frame(&message(Frame::Reached(proto::ReachedPeers { peers: peers.collect() })), out);
         }
     }
 }
@@ -85,7 +84,7 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
 /// sender or receiver.
 pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId) -> Result<PeerFrame, BadFrame> {
     check_element_counts(&frame)?;
-    let message = proto::PeerFrame::decode(frame)?;
+    let message = decode_peer_frame(frame)?;
     match message.frame.ok_or_else(|| BadFrame::new("a peer's frame of a kind that this version does not know"))? {
         Frame::Consensus(message) => {
             let is_theirs = (message.from, message.to) == (from.get(), to.get());

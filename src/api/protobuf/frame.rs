@@ -11,6 +11,8 @@ use prost::Message;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::FRAME_BYTES_MAX;
 
+use super::generated::PeerFrame;
+
 /// Bytes of a frame's length.
 pub const FRAME_HEADER_BYTES: usize = 4;
 
@@ -91,6 +93,19 @@ pub(super) fn take_decoded<T>(
 /// Appends `message` as a frame.
 pub fn put_frame(message: &impl Message, out: &mut BytesMut) {
     put_frame_of(message.encoded_len(), message, out);
+}
+
+/// Appends a peer's message as a frame.
+///
+/// prost's codecs are generic, so each calling crate compiles its own copy. A peer's message can hold every request and answer.
+/// This function and [`decode_peer_frame`] share the copies that this crate has for clients.
+pub fn put_peer_frame(message: &PeerFrame, out: &mut BytesMut) {
+    put_frame(message, out);
+}
+
+/// The caller must first limit the repeated fields, because prost allocates memory for each element.
+pub fn decode_peer_frame(frame: Bytes) -> Result<PeerFrame, prost::DecodeError> {
+    PeerFrame::decode(frame)
 }
 
 /// Appends `message`, which has `length` bytes, as a frame.
