@@ -41,7 +41,6 @@ pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
     Arc::new(NetHost { parts, unix_ms, state: Mutex::new(state) })
 }
 
-#[derive(Debug)]
 struct NetHost {
     parts: HostParts,
     unix_ms: fn() -> u64,
@@ -49,7 +48,13 @@ struct NetHost {
     state: Mutex<HostState>,
 }
 
-#[derive(Debug)]
+/// The vtable of `RespHost` keeps this method in the program. A derived one would keep the `Debug` of the whole store there too.
+impl std::fmt::Debug for NetHost {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("NetHost").finish_non_exhaustive()
+    }
+}
+
 struct HostState {
     random: Random,
     clients: u64,
