@@ -30,6 +30,19 @@ pub enum Exit {
     CommandMissing = 127,
 }
 
+/// Gives a panic Rust's usual exit status. The release build does not unwind, so the process would otherwise end by SIGABRT. Its core
+/// dump could hold a password or the key of a backup.
+pub fn exit_on_panic() {
+    const PANIC_STATUS: i32 = 101;
+    if cfg!(panic = "abort") {
+        let report = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            report(info);
+            std::process::exit(PANIC_STATUS);
+        }));
+    }
+}
+
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
         ExitCode::from(exit as u8)

@@ -194,6 +194,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     }
     let (matches, sources) = usage::parse(arguments_of(std::env::var_os(SERVERS_VARIABLE)), arguments);
     let parsed = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    // A node aborts at a panic.
+    if !matches!(parsed.command, Command::Node(_)) {
+        exit::exit_on_panic();
+    }
     // These two commands handle all signals from their start.
     if !matches!(parsed.command, Command::Node(_) | Command::Demo(_)) {
         input::interrupt::end_process_1_on_signals();

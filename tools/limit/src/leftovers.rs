@@ -1,9 +1,9 @@
 //! Stops the started servers and removes the directories of their data when this process ends. Guards do so when they
 //! are dropped. A signal ends a process without dropping its guards, so a thread waits for signals and cleans up
-//! instead.
+//! instead. A panic in a release build drops no guards either, so a hook cleans up.
 
 use std::ffi::c_int;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -30,29 +30,45 @@ impl Left {
             std::thread::Builder::new()
                 .name("signals".to_string())
                 .spawn(move || signals.forever().next().map(end_by))?;
+            if cfg!(panic = "abort") {
+                clean_up_on_panic();
+            }
             left.is_watched = true;
         }
         Ok(left)
     }
 }
 
+fn clean_up_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        report(info);
+        clean_up_and_exit("a panic", 101);
+    }));
+}
+
 fn end_by(signal: c_int) {
+    clean_up_and_exit(&format!("signal {signal}"), 128 + signal);
+}
+
+/// Must not panic, even if standard error is closed: the hook would wait for the lock that this function holds.
+fn clean_up_and_exit(cause: &str, status: i32) {
     // Keeping the lock stops other threads: they start no server, and report no error that this cleanup causes.
     let left = lock(&LEFT);
     let processes: Vec<_> = left.processes.iter().filter_map(Weak::upgrade).collect();
     // Kill all before waiting for any, so that no server reports that another one is gone.
     processes.iter().for_each(|process| drop(lock(process).kill()));
     processes.iter().for_each(|process| end(process));
-    eprintln!("ended by signal {signal}: all servers that were started are stopped");
+    let _ = writeln!(io::stderr(), "ended by {cause}: all servers that were started are stopped");
     for directory in &left.directories {
         match std::fs::remove_dir_all(directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                eprintln!("{} could not be removed: {error}", directory.display());
+                let _ = writeln!(io::stderr(), "{} could not be removed: {error}", directory.display());
             }
             _ => {}
         }
     }
-    std::process::exit(128 + signal);
+    std::process::exit(status);
 }
 
 /// Creates a new directory in `directory`.

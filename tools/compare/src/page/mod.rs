@@ -4,7 +4,6 @@
 //! `comparison` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
 //! `markdown` replaces regions and selects rows. `origin` describes the machine and the programs.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use std::{fs, io};
@@ -169,8 +168,7 @@ fn measure_all(sections: &[Section], setup: &Setup<'_>, note: &str) -> io::Resul
     let mut failures = Vec::new();
     for &section in sections {
         let (name, begun) = (section.name(), Instant::now());
-        let measured = catch_unwind(AssertUnwindSafe(|| measure(section, setup)));
-        let measured = measured.unwrap_or_else(|_| Err(io::Error::other("the measurement panicked")));
+        let measured = measure(section, setup);
         match measured.and_then(|text| write_region(&setup.root.join(PAGE), &name, &(text + note))) {
             Ok(()) => eprintln!("page: {name}: written after {} s", begun.elapsed().as_secs()),
             Err(error) => {

@@ -60,6 +60,8 @@ impl Nodes {
         }
         command.args(["node", "--id", &id.to_string(), "--listen", &self.addresses[id - 1]]);
         command.args(["--data-dir", &format!("node{id}"), "--spin-us", "0"]);
+        // A panic of this program drops no guards, but closes the pipe.
+        command.arg("--exit-on-stdin-close").stdin(Stdio::piped());
         for (peer, address) in (1..).zip(&self.addresses).filter(|(peer, _)| *peer != id) {
             command.args(["--peer", &format!("{peer}={address}")]);
         }
