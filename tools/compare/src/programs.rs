@@ -101,7 +101,8 @@ fn cargo(directory: &Path, arguments: &[&str]) -> io::Result<()> {
 /// Builds a benchmark of the product, and returns its program.
 pub fn build_benchmark(name: &str) -> io::Result<PathBuf> {
     let mut command = Command::new("cargo");
-    command.args(["bench", "--no-run", "--profile", PROFILE, "--locked", "-p", "raftkv", "--bench", name]);
+    let profile = if cfg!(debug_assertions) { "dev" } else { "bench" };
+    command.args(["bench", "--no-run", "--profile", profile, "--locked", "-p", "raftkv", "--bench", name]);
     // Benchmarks always unwind. With another setting for the program, cargo would build every crate twice.
     command.env("CARGO_PROFILE_RELEASE_PANIC", "unwind");
     command.arg("--message-format=json-render-diagnostics").current_dir(repository()).stderr(Stdio::inherit());
