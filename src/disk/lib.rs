@@ -100,7 +100,7 @@ pub use inspect::{
 };
 pub use last_backup::{read_last_backup, write_last_backup};
 pub use mark::{Mark, MarkedPlace};
-pub use memory::{Crash, DiskOperation, Fate, HeldSyncs, MemoryDisk, NameTable};
+pub use memory::{Crash, DiskFault, DiskOperation, DiskRates, Fate, HeldSyncs, MemoryDisk};
 pub use new_directory::NewDirectory;
 pub use obsolete::{OBSOLETE_ENDING, ObsoleteFiles};
 pub use prepare::{Pace, PreparedSegment, SegmentJob};

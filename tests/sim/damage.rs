@@ -11,11 +11,11 @@
 use raftkv_api::RecordParts;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{LogIndex, Term};
-use raftkv_disk::Wal;
+use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AnnexCursor, StoreBuilder};
 
 use super::checkers::state::UNREAD;
-use super::disk::{Place, SimDisk};
+use super::disk::{Place, reliable_copy};
 use super::faults::Fault;
 use super::node::{Node, log_terms};
 use super::plan::{Damages, Nemesis};
@@ -82,19 +82,19 @@ impl World {
 
     /// Damages a random place of a disk, if another disk has everything that this destroys.
     pub fn damage_place(&mut self, at: usize, nemesis: Nemesis) {
-        let Some(place) = self.nodes[at].disk.draw_place(&mut self.random) else { return };
+        let Some(place) = Place::draw(&self.nodes[at].disk, &mut self.random) else { return };
         self.damage_if_held(at, nemesis, &place);
     }
 
     /// Returns false without any damage if it would destroy the last copy of something.
     pub fn damage_if_held(&mut self, at: usize, nemesis: Nemesis, place: &Place) -> bool {
-        let apply = |disk: &SimDisk| match nemesis {
-            Nemesis::BitFlip => disk.flip_bit(place),
-            _ => disk.break_sector(place),
+        let apply = |disk: &MemoryDisk| match nemesis {
+            Nemesis::BitFlip => disk.flip_bit(&place.name, place.byte, place.bit),
+            _ => disk.break_sector(&place.name, place.sector()),
         };
         // In this kind of plan, the disk of the chosen node may lose anything.
         if !matches!(self.plan.damages, Damages::One(_)) {
-            let damaged = self.nodes[at].disk.fork();
+            let damaged = reliable_copy(&self.nodes[at].disk);
             apply(&damaged);
             let (Some(before), Some(after)) = (self.held_before(at), self.held_by(&damaged)) else { return false };
             let lost: Vec<_> = before.entries().filter(|(index, term)| !after.has(*index, *term)).collect();
@@ -114,7 +114,7 @@ impl World {
             let durable = &self.checks.shadows[at].durable;
             return Some(Held { entries: durable.iter().copied().map(Some).collect() });
         }
-        self.held_by(&self.nodes[at].disk.fork())
+        self.held_by(&reliable_copy(&self.nodes[at].disk))
     }
 
     fn are_held_by_others(&self, at: usize, entries: &[(LogIndex, Term)]) -> bool {
@@ -124,7 +124,8 @@ impl World {
         if unknown.is_empty() {
             return true;
         }
-        let others: Vec<Held> = others().filter_map(|other| self.held_by(&self.nodes[other].disk.fork())).collect();
+        let others: Vec<Held> =
+            others().filter_map(|other| self.held_by(&reliable_copy(&self.nodes[other].disk))).collect();
         unknown.into_iter().all(|(index, term)| others.iter().any(|held| held.has(*index, *term)))
     }
 
@@ -136,7 +137,7 @@ impl World {
     }
 
     /// The entries that a start on this disk would find, or `None` if the start would be refused.
-    pub fn held_by(&self, disk: &SimDisk) -> Option<Held> {
+    pub fn held_by(&self, disk: &MemoryDisk) -> Option<Held> {
         let opened = Wal::open(disk.attach(), self.wal_settings(), None).ok()?;
         let mut entries: Vec<_> = log_terms(&opened.recovered.log, &self.checks.commit).into_iter().map(Some).collect();
         let start = opened.recovered.log.start.index;

@@ -4,6 +4,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{Moment, Random};
+use raftkv_disk::DiskRates;
 use raftkv_replica::MemoryUse;
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_server::node::exits::Exits as _;
@@ -11,7 +12,7 @@ use raftkv_shared::events::{FromNet, LoopId, Origin, ReplyAddress, Requester, Ti
 
 use super::chance::Chance;
 use super::checkers::Verdict;
-use super::disk::DiskRates;
+use super::disk::Place;
 use super::faults::Fault;
 use super::node::Actor;
 use super::plan::{Damages, MILLI, Nemesis, SECOND};
@@ -360,7 +361,7 @@ impl World {
 
     pub fn fill_disk(&mut self, at: usize, free: u64, lasts: Time) {
         let disk = &self.nodes[at].disk;
-        disk.set_capacity(disk.bytes() + free);
+        disk.set_capacity(disk.used_bytes() + free);
         disk.set_copies_on_write(free % 2 == 1);
         self.heal_after(lasts, Healing::DiskIsFine { at });
     }
@@ -389,7 +390,7 @@ impl World {
             (Damages::One(_) | Damages::Many, _) if can_be_foreseen => self.damage_place(at, nemesis),
             (Damages::One(_), Nemesis::Astray) => {
                 self.note_damage(at, "writes go to the wrong place");
-                self.disk_fails(at, DiskRates { write_astray: 200_000, ..DiskRates::default() });
+                self.disk_fails(at, DiskRates { misdirected_write: 200_000, ..DiskRates::default() });
             }
             (Damages::One(_), Nemesis::ReadErrors) => {
                 self.note_damage(at, "reads fail");
@@ -414,7 +415,7 @@ impl World {
     fn rot(&mut self, at: usize) {
         self.kill(at);
         self.restart_after(at, MILLI, SECOND);
-        let places = self.nodes[at].disk.draw_places_in_snapshots(&mut self.random);
+        let places = Place::draw_in_snapshots(&self.nodes[at].disk, &mut self.random);
         let [first, second] = [(); 2].map(|()| [Nemesis::BitFlip, Nemesis::BadSector][self.random.index(2)]);
         let count = if self.random.below(4) == 0 { places.len() } else { 1 };
         for place in places.iter().rev().take(count) {

@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use raftkv_api::{Applied, IfNotLeading, MemberChange, Request};
 use raftkv_base::{Member, Members, NodeId, Random};
+use raftkv_disk::DiskRates;
 
 use super::chance::Chance;
 use super::checkers::members::{Change, is_quorum};
 use super::client::Parcel;
-use super::disk::DiskRates;
 use super::faults::Fault;
 use super::node::Life;
 use super::plan::{MILLI, NEVER, SECOND};

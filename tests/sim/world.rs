@@ -10,6 +10,7 @@ use std::collections::BinaryHeap;
 use bytes::Bytes;
 use linearizability::{History, Limits};
 use raftkv_base::{Moment, NodeId, Random, Role};
+use raftkv_disk::DiskRates;
 use raftkv_server::node::consensus::ConsensusEvent;
 use raftkv_shared::events::{ConnectionId, ToNet};
 
@@ -19,6 +20,7 @@ use super::checkers::{Verdict, Violation, state};
 use super::checks::Checks;
 use super::client::{Client, Conn, Parcel};
 use super::clock::ClockBounds;
+use super::disk::{fault_counts, reliable_copy};
 use super::drills::Course;
 use super::faults::{Fault, Tally};
 use super::nemesis::Healing;
@@ -492,7 +494,7 @@ impl World {
     fn end_faults_of(&mut self, at: usize, is_in: bool) {
         let now = self.now;
         let node = &mut self.nodes[at];
-        node.disk.set_rates(super::disk::DiskRates::default());
+        node.disk.set_rates(DiskRates::default());
         node.disk.set_capacity(u64::MAX);
         node.stalled_until = 0;
         node.clock.drift(now, 0);
@@ -569,7 +571,7 @@ impl World {
         }
         let lost = |node: &mut Node| health(node)?.lost;
         let Some(lost) = self.nodes.iter_mut().find_map(lost) else { return false };
-        let disks: Vec<_> = self.nodes.iter().map(|node| node.disk.fork()).collect();
+        let disks: Vec<_> = self.nodes.iter().map(|node| reliable_copy(&node.disk)).collect();
         !disks.iter().any(|disk| self.held_by(disk).is_some_and(|held| held.has(lost.index, lost.term)))
     }
 
@@ -623,25 +625,8 @@ impl World {
     }
 
     fn count_disk_faults(&mut self) {
-        for node in &self.nodes {
-            let faults = node.disk.faults();
-            self.tally.add(Fault::CacheOutlived, faults.cache_outlived);
-            self.tally.add(Fault::Vanished, faults.sectors_lost);
-            self.tally.add(Fault::Torn, faults.writes_torn);
-            self.tally.add(Fault::NameLost, faults.names_lost);
-            self.tally.add(Fault::CutShort, faults.cut_operations);
-            self.tally.add(Fault::SnapshotCut, faults.snapshots.cut);
-            self.tally.add(Fault::SnapshotRefused, faults.snapshots.refused_full);
-            self.tally.add(Fault::ReceiptCut, faults.received.cut);
-            self.tally.add(Fault::ReceiptRefused, faults.received.refused_full);
-            self.tally.add(Fault::SyncFailed, faults.sync_errors);
-            self.tally.add(Fault::Full, faults.refused_full);
-            self.tally.add(Fault::FullForSmall, faults.refused_small);
-            self.tally.add(Fault::FullForOverwrite, faults.refused_overwrites);
-            self.tally.add(Fault::BitFlipped, faults.bits_flipped);
-            self.tally.add(Fault::SectorBroken, faults.sectors_broken);
-            self.tally.add(Fault::WentAstray, faults.writes_astray);
-            self.tally.add(Fault::ReadFailed, faults.read_errors);
+        for (fault, times) in self.nodes.iter().flat_map(|node| fault_counts(&node.disk)) {
+            self.tally.add(fault, times);
         }
     }
 }

@@ -1,22 +1,24 @@
-//! The disk in memory as one process sees it: the two traits, with counters and planned failures. Any thread may use
-//! it.
+//! The disk in memory as one process sees it: the two traits, and the effect of each fault on an operation. Any thread
+//! may use it.
 
 use std::io;
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::{DiskOperation, DiskState, FileState, Shared};
+use super::faults::{DiskFailure, DiskFault};
+use super::file::MemoryFile;
+use super::{DiskOperation, DiskState, Shared};
 use crate::disk::{Disk, DiskFile, SYNC, SYNC_DIR, file_error};
 
+#[derive(Clone)]
 pub(super) struct Attached {
     pub shared: Arc<Shared>,
     pub process: u64,
 }
 
 struct AttachedFile {
-    shared: Arc<Shared>,
-    process: u64,
+    disk: Attached,
     file: usize,
     name: String,
 }
@@ -34,54 +36,42 @@ fn named(operation: DiskOperation, name: &str, kind: io::ErrorKind, what: &'stat
     file_error(doing, name, io::Error::new(kind, what))
 }
 
-/// Counts an operation, and fails it if a fault says so. The number in the error says how many bytes the failing write
-/// still writes.
-fn begin<'a>(
-    shared: &'a Shared,
-    process: u64,
-    operation: DiskOperation,
-    name: &str,
-) -> Result<MutexGuard<'a, DiskState>, (MutexGuard<'a, DiskState>, usize, io::Error)> {
-    let mut state = shared.state.lock();
-    if operation == DiskOperation::Sync && state.held > 0 {
-        state.waiting += 1;
-        shared.changed.notify_all();
-        while state.held > 0 && state.process == process {
-            shared.changed.wait(&mut state);
+fn failed(operation: DiskOperation, name: &str, failure: DiskFailure) -> io::Error {
+    match failure {
+        DiskFailure::Interrupted | DiskFailure::PowerOff => {
+            named(operation, name, io::ErrorKind::Other, "the power is off")
         }
-        state.waiting -= 1;
-    }
-    let fail = |what| named(operation, name, io::ErrorKind::Other, what);
-    if state.process != process {
-        return Err((state, 0, fail("the process that opened it has ended")));
-    }
-    *state.performed.entry(operation).or_default() += 1;
-    if operation != DiskOperation::Read && state.power_off_in.is_some() {
-        let left = state.power_off_in.map_or(0, |left| left.saturating_sub(1));
-        state.power_off_in = Some(left);
-        if left == 0 {
-            return Err((state, 0, fail("the power is off")));
-        }
-    }
-    for fault in state.faults.iter_mut().filter(|fault| fault.operation == operation) {
-        fault.nth = fault.nth.saturating_sub(1);
-    }
-    match state.faults.iter().position(|fault| fault.nth == 0) {
-        Some(at) => {
-            let fault = state.faults.swap_remove(at);
-            Err((state, fault.written, named(operation, name, fault.kind, "the disk was told to fail")))
-        }
-        None => Ok(state),
+        DiskFailure::Error { kind, .. } => named(operation, name, kind, "the disk was told to fail"),
     }
 }
 
 impl Attached {
+    /// Locks the disk for an operation, unless the process has ended. A sync first waits while syncs are held.
+    fn lock(&self, operation: DiskOperation, name: &str) -> io::Result<MutexGuard<'_, DiskState>> {
+        let mut state = self.shared.state.lock();
+        if operation == DiskOperation::Sync && state.held > 0 {
+            state.waiting += 1;
+            self.shared.changed.notify_all();
+            while state.held > 0 && state.process == self.process {
+                self.shared.changed.wait(&mut state);
+            }
+            state.waiting -= 1;
+        }
+        if state.process != self.process {
+            return Err(named(operation, name, io::ErrorKind::Other, "the process that opened it has ended"));
+        }
+        Ok(state)
+    }
+
+    /// Begins an operation that has no effect if it fails.
     fn begin(&self, operation: DiskOperation, name: &str) -> io::Result<MutexGuard<'_, DiskState>> {
-        begin(&self.shared, self.process, operation, name).map_err(|(_, _, error)| error)
+        let mut state = self.lock(operation, name)?;
+        state.faults.begin(operation, name).map_err(|failure| failed(operation, name, failure))?;
+        Ok(state)
     }
 
     fn handle(&self, file: usize, name: &str) -> Arc<dyn DiskFile> {
-        Arc::new(AttachedFile { shared: self.shared.clone(), process: self.process, file, name: name.to_string() })
+        Arc::new(AttachedFile { disk: self.clone(), file, name: name.to_string() })
     }
 }
 
@@ -105,7 +95,7 @@ impl Disk for Attached {
         let mut state = self.begin(DiskOperation::Create, name)?;
         let file = state.files.len();
         state.names.create(name, file).map_err(|kind| refused(DiskOperation::Create, name, kind))?;
-        state.files.push(FileState::default());
+        state.files.push(MemoryFile::default());
         Ok(self.handle(file, name))
     }
 
@@ -116,14 +106,21 @@ impl Disk for Attached {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.begin(DiskOperation::Rename, from)?;
-        state.names.rename(from, to).map_err(|kind| refused(DiskOperation::Rename, from, kind))?;
-        Ok(())
+        state.names.rename(from, to).map_err(|kind| refused(DiskOperation::Rename, from, kind))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.begin(DiskOperation::Remove, name)?;
-        state.names.remove(name).map_err(|kind| refused(DiskOperation::Remove, name, kind))?;
-        Ok(())
+        state.names.remove(name).map_err(|kind| refused(DiskOperation::Remove, name, kind))
+    }
+
+    fn shrink(&self, name: &str, _bytes: u64) -> io::Result<bool> {
+        // Tests that plan their faults count on one operation for each removed file.
+        if !self.shared.state.lock().faults.is_seeded() {
+            return Ok(false);
+        }
+        let mut state = self.begin(DiskOperation::Remove, name)?;
+        Ok(state.names.file(name).is_some_and(|file| state.files[file].shrink()))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
@@ -137,7 +134,11 @@ impl Disk for Attached {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        self.begin(DiskOperation::Read, "").map(|state| state.free_bytes())
+        let mut state = self.begin(DiskOperation::Read, "")?;
+        if state.capacity.is_some_and(|bytes| bytes < u64::MAX) {
+            state.faults.count(DiskFault::ReportedLimit, "", 1);
+        }
+        Ok(state.free_bytes())
     }
 
     fn total_bytes(&self) -> io::Result<Option<u64>> {
@@ -146,65 +147,80 @@ impl Disk for Attached {
 }
 
 impl AttachedFile {
-    fn begin(&self, operation: DiskOperation) -> io::Result<MutexGuard<'_, DiskState>> {
-        begin(&self.shared, self.process, operation, &self.name).map_err(|(_, _, error)| error)
+    /// Fails a write for which the disk has no space.
+    fn check_space(&self, state: &mut DiskState, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        let growth = (offset + bytes.len()).saturating_sub(state.files[self.file].length());
+        if growth > 0 && growth as u64 > state.free_bytes() {
+            state.faults.count(DiskFault::RefusedGrowth, &self.name, 1);
+        } else if growth == 0 && state.copies_on_write && bytes.len() as u64 > state.free_bytes() {
+            state.faults.count(DiskFault::RefusedOverwrite, &self.name, 1);
+            let written = state.faults.below(bytes.len());
+            state.files[self.file].write_partially(offset, &bytes[..written]);
+        } else {
+            return Ok(());
+        }
+        Err(named(DiskOperation::Write, &self.name, io::ErrorKind::StorageFull, "the disk is full"))
     }
 }
 
 impl DiskFile for AttachedFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let state = self.begin(DiskOperation::Read)?;
-        if state.files[self.file].is_broken(offset, offset.saturating_add(buffer.len() as u64)) {
+        let DiskState { files, faults, .. } = &mut *self.disk.lock(DiskOperation::Read, &self.name)?;
+        faults.begin_read(&self.name).map_err(|failure| failed(DiskOperation::Read, &self.name, failure))?;
+        let file = &mut files[self.file];
+        assert!(!file.is_shrunk(), "{} is read after it has shrunk", self.name);
+        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+        if file.is_broken(offset, buffer.len()) {
+            faults.count(DiskFault::ReadError, &self.name, 1);
             return Err(named(DiskOperation::Read, &self.name, io::ErrorKind::Other, "a sector can't be read"));
         }
-        let live = &state.files[self.file].live;
-        let found = usize::try_from(offset).ok().and_then(|start| live.get(start..start.checked_add(buffer.len())?));
-        match found {
-            Some(bytes) => buffer.copy_from_slice(bytes),
-            None => {
-                let kind = io::ErrorKind::UnexpectedEof;
-                return Err(named(DiskOperation::Read, &self.name, kind, "the file is too short"));
-            }
+        if !file.read(offset, buffer) {
+            return Err(named(DiskOperation::Read, &self.name, io::ErrorKind::UnexpectedEof, "the file is too short"));
+        }
+        if file.take_inherited_cache() {
+            faults.count(DiskFault::InheritedCache, &self.name, 1);
         }
         Ok(())
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        match begin(&self.shared, self.process, DiskOperation::Write, &self.name) {
-            Ok(mut state) => {
-                let growth = (offset + bytes.len() as u64).saturating_sub(state.files[self.file].live.len() as u64);
-                if growth > state.free_bytes() {
-                    let kind = io::ErrorKind::StorageFull;
-                    return Err(named(DiskOperation::Write, &self.name, kind, "the disk is full"));
-                }
-                state.files[self.file].write(offset, bytes);
-                Ok(())
-            }
-            Err((mut state, written, error)) => {
-                state.files[self.file].write(offset, &bytes[..written.min(bytes.len())]);
-                Err(error)
-            }
+        let state = &mut *self.disk.lock(DiskOperation::Write, &self.name)?;
+        let offset = offset as usize;
+        if let Err(failure) = state.faults.begin(DiskOperation::Write, &self.name) {
+            let written = match failure {
+                // The kernel copies in order, so the cache may have the beginning.
+                DiskFailure::Interrupted => state.faults.below(bytes.len() + 1),
+                DiskFailure::PowerOff => 0,
+                DiskFailure::Error { written, .. } => written.min(bytes.len()),
+            };
+            state.files[self.file].write_partially(offset, &bytes[..written]);
+            return Err(failed(DiskOperation::Write, &self.name, failure));
         }
+        self.check_space(state, offset, bytes)?;
+        let file = &mut state.files[self.file];
+        if let Some(target) = state.faults.misdirect(offset, bytes.len(), file.length()) {
+            state.faults.count(DiskFault::MisdirectedWrite, &self.name, 1);
+            file.write_misdirected(offset, bytes, target);
+        } else {
+            file.write(offset, bytes);
+        }
+        Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        match begin(&self.shared, self.process, DiskOperation::Sync, &self.name) {
-            Ok(mut state) => {
-                state.files[self.file].sync();
-                Ok(())
-            }
-            Err((mut state, _, error)) => {
-                // A failed sync leaves its sectors clean. Without power or without the process, nothing happens to the
-                // cache any more.
-                if state.process == self.process && state.power_off_in != Some(0) {
-                    state.files[self.file].unsynced.clear();
-                }
-                Err(error)
-            }
+        let DiskState { files, faults, .. } = &mut *self.disk.lock(DiskOperation::Sync, &self.name)?;
+        let result = faults.begin_sync(&self.name);
+        match result {
+            Ok(()) => files[self.file].sync(),
+            // The sync may have finished just before the machine went off.
+            Err(DiskFailure::Interrupted) if faults.flip_coin() => files[self.file].sync(),
+            Err(DiskFailure::Interrupted | DiskFailure::PowerOff) => {}
+            Err(DiskFailure::Error { .. }) => files[self.file].fail_sync(),
         }
+        result.map_err(|failure| failed(DiskOperation::Sync, &self.name, failure))
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.begin(DiskOperation::Read)?.files[self.file].live.len() as u64)
+        Ok(self.disk.begin(DiskOperation::Read, &self.name)?.files[self.file].length() as u64)
     }
 }

@@ -1,29 +1,50 @@
-//! A disk in memory that separates written data from durable data, and fails on demand. It is for tests, benchmarks and
-//! embedded clusters. Any thread may use it.
+//! A disk in memory that separates written data from durable data, and fails on demand. It is for tests, the simulator,
+//! benchmarks and embedded clusters. Any thread may use it.
 //!
 //! `sync_data` makes the bytes of a file durable, and `sync_dir` the names in a folder. Two events can end a process.
 //! After [`MemoryDisk::kill`], all written data is still there, because the page cache survives. [`MemoryDisk::crash`]
 //! loses everything that was not synced.
 //!
-//! [`MemoryDisk::crash_with`] lets the caller choose what survives: any of the 512-byte sectors, and the earliest
-//! changes of names. After a failed sync, the bytes are still in the cache, but count as *clean*. A later sync succeeds
-//! without writing them to disk, as on Linux.
+//! | fault | effect |
+//! |---|---|
+//! | the power fails | each unsynced 512-byte sector has its own [`Fate`]; the latest changes of names are lost first |
+//! | the machine goes off | the current operation fails, and so does every later change |
+//! | a write fails | its first bytes may be in the cache |
+//! | a sync fails | the cache keeps the bytes as *clean*: a later sync succeeds without writing them, as on Linux |
+//! | a write is misdirected | the cache has the bytes at the right place, the medium at a wrong place |
+//! | the medium decays | bytes change, or a sector becomes unreadable |
+//! | the disk is full | no file can grow; with copy-on-write, overwrites fail too |
+//!
+//! | file | content |
+//! |---|---|
+//! | `attached` | the operations of one process |
+//! | `faults` | decides which operations fail: by plan, or at random |
+//! | `file`, `pages`, `names` | the bytes and the names, each in the cache and on the medium |
+//! | `simulation` | the methods that only simulations need |
 
 mod attached;
+mod faults;
+mod file;
 mod names;
+mod pages;
+mod simulation;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use raftkv_base::Random;
 
 use self::attached::Attached;
-pub use self::names::NameTable;
+pub use self::faults::{DiskFault, DiskRates};
+use self::faults::{FaultInjector, PlannedFault};
+use self::file::MemoryFile;
+use self::names::NameTable;
 use super::disk::Disk;
-
-const SECTOR_BYTES: usize = super::sector::SECTOR_BYTES;
+use super::sector::SECTOR_BYTES;
 
 /// The operations that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,38 +101,17 @@ struct Shared {
 
 #[derive(Clone, Default)]
 struct DiskState {
-    files: Vec<FileState>,
+    files: Vec<MemoryFile>,
     names: NameTable,
     /// The number of the current process. The handles of earlier processes fail.
     process: u64,
-    /// How many operations of each kind the current process has performed.
-    performed: BTreeMap<DiskOperation, u64>,
-    faults: Vec<Fault>,
-    power_off_in: Option<u64>,
+    faults: FaultInjector,
     held: u64,
     waiting: u64,
     /// The limit for all files together, in bytes. `None`: there is always room.
     capacity: Option<u64>,
-}
-
-#[derive(Clone, Debug)]
-struct Fault {
-    operation: DiskOperation,
-    /// 1 is the next operation.
-    nth: u64,
-    /// How many bytes a write still writes before it fails.
-    written: usize,
-    kind: io::ErrorKind,
-}
-
-#[derive(Clone, Default)]
-struct FileState {
-    live: Vec<u8>,
-    durable: Vec<u8>,
-    /// The sectors that the next sync writes. A failed sync removes its sectors from this set.
-    unsynced: BTreeSet<u64>,
-    /// Sectors that are unreadable until they are written again.
-    broken: BTreeSet<u64>,
+    /// An overwrite takes new space before it frees the old space.
+    copies_on_write: bool,
 }
 
 impl MemoryDisk {
@@ -127,7 +127,10 @@ impl MemoryDisk {
 
     /// An independent copy.
     pub fn fork(&self) -> MemoryDisk {
-        let state = DiskState { held: 0, waiting: 0, ..self.shared.state.lock().clone() };
+        MemoryDisk::with_state(DiskState { held: 0, waiting: 0, ..self.shared.state.lock().clone() })
+    }
+
+    fn with_state(state: DiskState) -> MemoryDisk {
         MemoryDisk { shared: Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() }) }
     }
 
@@ -156,6 +159,12 @@ impl MemoryDisk {
         state.lose_sectors(crash.sector);
         let kept = (crash.names)(state.names.unsynced());
         state.names.lose_power(kept);
+        self.reboot(state);
+    }
+
+    /// Ends the process, and frees the memory of files without a name. All changes of names must be durable.
+    fn reboot(&self, mut state: MutexGuard<'_, DiskState>) {
+        state.drop_unnamed_files();
         state.end_process();
         self.shared.changed.notify_all();
     }
@@ -167,27 +176,27 @@ impl MemoryDisk {
 
     /// Like [`MemoryDisk::fail_nth`], with an error of this kind.
     pub fn fail_nth_with(&self, operation: DiskOperation, nth: u64, kind: io::ErrorKind) {
-        self.shared.state.lock().faults.push(Fault { operation, nth, written: 0, kind });
+        self.shared.state.lock().faults.plan([PlannedFault { operation, nth, written: 0, kind }]);
     }
 
     /// Refuses `count` writes for lack of room, beginning with the nth from now, even if the file does not grow. File
     /// systems that never overwrite in place do the same. Each refused write still writes its first `written` bytes.
     pub fn refuse_writes(&self, nth: u64, count: u64, written: usize) {
         let (operation, kind) = (DiskOperation::Write, io::ErrorKind::StorageFull);
-        let refused = (nth..nth + count).map(|nth| Fault { operation, nth, written, kind });
-        self.shared.state.lock().faults.extend(refused);
+        let refused = (nth..nth + count).map(|nth| PlannedFault { operation, nth, written, kind });
+        self.shared.state.lock().faults.plan(refused);
     }
 
     /// Makes the nth write from now on fail after `written` bytes.
     pub fn shorten_nth_write(&self, nth: u64, written: usize) {
         let (operation, kind) = (DiskOperation::Write, io::ErrorKind::Other);
-        self.shared.state.lock().faults.push(Fault { operation, nth, written, kind });
+        self.shared.state.lock().faults.plan([PlannedFault { operation, nth, written, kind }]);
     }
 
     /// Turns the machine off at the nth operation that changes something (1: the next). This operation and all later
     /// ones fail until [`MemoryDisk::crash`].
     pub fn power_off_at(&self, nth: u64) {
-        self.shared.state.lock().power_off_in = Some(nth);
+        self.shared.state.lock().faults.power_off_at(nth);
     }
 
     /// Limits the size of all files together. If they are larger already, no file can grow.
@@ -202,7 +211,7 @@ impl MemoryDisk {
 
     /// How many operations of this kind the process has performed.
     pub fn performed(&self, operation: DiskOperation) -> u64 {
-        self.shared.state.lock().performed.get(&operation).copied().unwrap_or(0)
+        self.shared.state.lock().faults.performed(operation)
     }
 
     /// Makes every sync of a file wait until the returned value is dropped.
@@ -220,29 +229,30 @@ impl MemoryDisk {
     /// A file's bytes as a process would read them.
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.shared.state.lock();
-        state.names.file(name).map(|file| state.files[file].live.clone())
+        let file = state.file(name)?;
+        let mut bytes = vec![0; file.length()];
+        file.read(0, &mut bytes).then_some(bytes)
     }
 
     /// The sectors of a file that were written but not synced.
     pub fn unsynced(&self, name: &str) -> Vec<u64> {
         let state = self.shared.state.lock();
-        state.names.file(name).map_or(Vec::new(), |file| state.files[file].unsynced.iter().copied().collect())
+        state.file(name).map_or(Vec::new(), |file| file.dirty_sectors().map(|sector| sector as u64).collect())
     }
 
     /// Damages a file: it now has these bytes on disk and in the cache. Without such a file, nothing happens.
     pub fn alter(&self, name: &str, offset: usize, bytes: &[u8]) {
         let mut state = self.shared.state.lock();
         let Some(file) = state.names.file(name) else { return };
-        let file = &mut state.files[file];
-        put(&mut file.live, offset, bytes);
-        put(&mut file.durable, offset, bytes);
+        state.files[file].alter(offset, bytes);
     }
 
     /// Makes a sector of a file unreadable until one write covers it completely.
     pub fn break_sector(&self, name: &str, sector: u64) {
         let mut state = self.shared.state.lock();
         let Some(file) = state.names.file(name) else { return };
-        state.files[file].broken.insert(sector);
+        state.files[file].break_sector(sector as usize);
+        state.faults.count(DiskFault::BrokenSector, name, 1);
     }
 
     /// Removes a file, durably, like an operator's mistake.
@@ -274,8 +284,12 @@ impl Drop for HeldSyncs {
 }
 
 impl DiskState {
+    fn file(&self, name: &str) -> Option<&MemoryFile> {
+        self.names.file(name).map(|file| &self.files[file])
+    }
+
     fn used_bytes(&self) -> u64 {
-        self.names.files().map(|(_, file)| self.files[file].live.len() as u64).sum()
+        self.names.files().map(|(_, file)| self.files[file].length() as u64).sum()
     }
 
     fn free_bytes(&self) -> u64 {
@@ -284,9 +298,8 @@ impl DiskState {
 
     fn end_process(&mut self) {
         self.process += 1;
-        self.performed.clear();
-        self.faults.clear();
-        self.power_off_in = None;
+        self.faults.end_process();
+        self.files.iter_mut().for_each(MemoryFile::end_process);
     }
 
     /// Loses everything that is not durable, unless `fate` says otherwise. The cache is empty after that.
@@ -294,62 +307,16 @@ impl DiskState {
         let named: BTreeMap<usize, &str> = self.names.files().map(|(name, file)| (file, name)).collect();
         for (i, file) in self.files.iter_mut().enumerate() {
             let name = named.get(&i).copied().unwrap_or_default();
-            for sector in std::mem::take(&mut file.unsynced) {
-                match fate(name, sector) {
-                    Fate::Lost => {}
-                    Fate::Written => file.bring_to_disk(sector),
-                    Fate::Garbled => {
-                        file.bring_to_disk(sector);
-                        let start = sector as usize * SECTOR_BYTES;
-                        let end = file.durable.len().min(start + SECTOR_BYTES);
-                        file.durable[start..end].iter_mut().for_each(|byte| *byte = !*byte);
-                    }
-                }
+            file.lose_power(|sector| fate(name, sector as u64));
+        }
+    }
+
+    fn drop_unnamed_files(&mut self) {
+        let named: BTreeSet<usize> = self.names.files().map(|(_, file)| file).collect();
+        for (i, file) in self.files.iter_mut().enumerate() {
+            if !named.contains(&i) {
+                *file = MemoryFile::default();
             }
-            file.live = file.durable.clone();
         }
     }
-}
-
-impl FileState {
-    fn bring_to_disk(&mut self, sector: u64) {
-        let start = sector as usize * SECTOR_BYTES;
-        let end = self.live.len().min(start + SECTOR_BYTES);
-        put(&mut self.durable, start, &self.live[start..end]);
-    }
-
-    fn write(&mut self, offset: u64, bytes: &[u8]) {
-        if bytes.is_empty() {
-            return;
-        }
-        put(&mut self.live, offset as usize, bytes);
-        let (sector_bytes, end) = (SECTOR_BYTES as u64, offset + bytes.len() as u64);
-        self.broken.retain(|sector| sector * sector_bytes < offset || (sector + 1) * sector_bytes > end);
-        for sector in offset / SECTOR_BYTES as u64..=(offset + bytes.len() as u64 - 1) / SECTOR_BYTES as u64 {
-            self.unsynced.insert(sector);
-        }
-    }
-
-    /// Whether a sector between two offsets is unreadable.
-    fn is_broken(&self, start: u64, end: u64) -> bool {
-        let sector_bytes = SECTOR_BYTES as u64;
-        start < end && self.broken.range(start / sector_bytes..end.div_ceil(sector_bytes)).next().is_some()
-    }
-
-    fn sync(&mut self) {
-        for sector in std::mem::take(&mut self.unsynced) {
-            self.bring_to_disk(sector);
-        }
-        let length = self.live.len();
-        if self.durable.len() < length {
-            self.durable.resize(length, 0);
-        }
-    }
-}
-
-fn put(target: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    if target.len() < offset + bytes.len() {
-        target.resize(offset + bytes.len(), 0);
-    }
-    target[offset..offset + bytes.len()].copy_from_slice(bytes);
 }

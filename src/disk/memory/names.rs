@@ -10,7 +10,7 @@ use crate::disk::folder_of;
 
 /// Maps names to the numbers of files. The owner of the table chooses the numbers.
 #[derive(Clone, Debug, Default)]
-pub struct NameTable {
+pub(super) struct NameTable {
     live: BTreeMap<String, NameTarget>,
     durable: BTreeMap<String, NameTarget>,
     /// Changes of `live` that are not in `durable` yet, in order.
@@ -64,12 +64,10 @@ impl NameTable {
 
     /// Ascending by name.
     pub fn files(&self) -> impl Iterator<Item = (&str, usize)> {
-        files(&self.live)
-    }
-
-    /// All files with a name, including those that a loss of power would bring back. A file can appear twice.
-    pub fn all_files(&self) -> impl Iterator<Item = usize> {
-        files(&self.live).chain(files(&self.durable)).map(|(_, file)| file)
+        self.live.iter().filter_map(|(name, target)| match target {
+            NameTarget::File(file) => Some((name.as_str(), *file)),
+            NameTarget::Folder => None,
+        })
     }
 
     /// Whether `name` is a folder; the root always is.
@@ -81,12 +79,11 @@ impl NameTable {
         }
     }
 
-    /// Gives `name` to `file`. Returns the file that had the name before.
-    pub fn create(&mut self, name: &str, file: usize) -> Result<Option<usize>, ErrorKind> {
+    /// Gives `name` to `file`.
+    pub fn create(&mut self, name: &str, file: usize) -> Result<(), ErrorKind> {
         self.check_folder(folder_of(name))?;
-        let replaced = self.file(name);
         self.change(NameChange::Set(name.to_string(), NameTarget::File(file)));
-        Ok(replaced)
+        Ok(())
     }
 
     pub fn create_folder(&mut self, name: &str) -> Result<(), ErrorKind> {
@@ -98,19 +95,16 @@ impl NameTable {
         Ok(())
     }
 
-    /// Returns the file that had the name `to` before.
-    pub fn rename(&mut self, from: &str, to: &str) -> Result<Option<usize>, ErrorKind> {
+    pub fn rename(&mut self, from: &str, to: &str) -> Result<(), ErrorKind> {
         self.file(from).ok_or(ErrorKind::NotFound)?;
-        let replaced = self.file(to);
         self.change(NameChange::Rename(from.to_string(), to.to_string()));
-        Ok(replaced)
+        Ok(())
     }
 
-    /// Returns the file that had the name.
-    pub fn remove(&mut self, name: &str) -> Result<usize, ErrorKind> {
-        let file = self.file(name).ok_or(ErrorKind::NotFound)?;
+    pub fn remove(&mut self, name: &str) -> Result<(), ErrorKind> {
+        self.file(name).ok_or(ErrorKind::NotFound)?;
         self.change(NameChange::Remove(name.to_string()));
-        Ok(file)
+        Ok(())
     }
 
     /// The names in a folder, ascending, without the path of the folder.
@@ -150,11 +144,4 @@ impl NameTable {
         self.live.remove(name);
         self.durable.remove(name);
     }
-}
-
-fn files(names: &BTreeMap<String, NameTarget>) -> impl Iterator<Item = (&str, usize)> {
-    names.iter().filter_map(|(name, target)| match target {
-        NameTarget::File(file) => Some((name.as_str(), *file)),
-        NameTarget::Folder => None,
-    })
 }

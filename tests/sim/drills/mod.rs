@@ -30,7 +30,7 @@ mod leases;
 use raftkv_base::{Role, Term};
 
 use super::chance::Chance;
-use super::disk::Place;
+use super::disk::{Place, reliable_copy};
 use super::faults::Fault;
 use super::nemesis::{Pairs, across};
 use super::plan::{MILLI, Nemesis, SECOND};
@@ -389,7 +389,7 @@ impl World {
 
     /// A place at the end of a node's log, if that is durable.
     fn last_written(&self, at: usize) -> Option<Place> {
-        let disk = self.nodes[at].disk.fork().attach();
+        let disk = reliable_copy(&self.nodes[at].disk).attach();
         for name in disk.list("wal").ok()?.into_iter().rev() {
             let name = format!("wal/{name}");
             let file = disk.open(&name).ok()?;

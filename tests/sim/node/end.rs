@@ -1,5 +1,7 @@
 //! How a process ends, by itself or killed, and what happens to its unfinished disk operations.
 
+use raftkv_disk::DiskFault;
+
 use super::super::chance::Chance;
 use super::super::faults::Fault;
 use super::super::plan::SECOND;
@@ -14,13 +16,13 @@ impl World {
         match self.nodes[at].life {
             Life::Up(_) => self.cut_short(at, operations),
             Life::Starting => {
-                self.nodes[at].disk.power_off_in(operations);
+                self.nodes[at].disk.power_off_at(operations);
                 let _ = self.open(at);
             }
             Life::Down | Life::Refused => {}
         }
         let node = &mut self.nodes[at];
-        node.disk.end_process();
+        node.disk.kill();
         node.epoch += 1;
         node.end_pause();
         if !matches!(node.life, Life::Refused) {
@@ -36,14 +38,14 @@ impl World {
         let mut cut_installs = 0;
         let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return };
         if actors.wal_busy_until.is_some() {
-            disk.power_off_in(operations);
+            disk.power_off_at(operations);
             let installs = actors.wal.persists().iter().any(|persist| persist.install.is_some());
-            let before = disk.faults().cut_operations;
+            let before = disk.faults(DiskFault::InterruptedOperation);
             let _ = actors.wal.persist(&mut exits);
-            cut_installs = u64::from(installs && disk.faults().cut_operations > before);
+            cut_installs = u64::from(installs && disk.faults(DiskFault::InterruptedOperation) > before);
         }
         if let Some((_, event)) = actors.background_busy.take() {
-            disk.power_off_in(operations.div_ceil(3)); // a step has few operations
+            disk.power_off_at(operations.div_ceil(3)); // a step has few operations
             let _ = match event {
                 Some(event) => actors.background.on_event(now, event, &mut exits),
                 None => actors.background.on_time(now, &mut exits),
@@ -57,7 +59,7 @@ impl World {
         self.trace.note(self.now, at + 1, Kind::End, 0, format_args!("{why}"));
         let node = &mut self.nodes[at];
         node.life = Life::Down;
-        node.disk.end_process();
+        node.disk.kill();
         node.epoch += 1;
         let epoch = node.epoch;
         self.break_all_of(at);

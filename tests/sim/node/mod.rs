@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
+use raftkv_disk::MemoryDisk;
 use raftkv_replica::Replica;
 use raftkv_replica::script_work::ScriptWork;
 use raftkv_server::node::background::{Background, BackgroundEvent};
@@ -35,7 +36,6 @@ pub use self::lanes::{Lanes, SimExits};
 use super::chance::Chance;
 use super::checkers::commit::Commit;
 use super::clock::Clock;
-use super::disk::SimDisk;
 use super::network::NodeNet;
 use super::plan::SECOND;
 use super::world::{Time, World};
@@ -59,7 +59,7 @@ pub struct Node {
     pub id: NodeId,
     /// All addresses that the node has had. The last one is the current one.
     pub addresses: Vec<Arc<str>>,
-    pub disk: SimDisk,
+    pub disk: MemoryDisk,
     pub clock: Clock,
     /// Counts the processes of this node. Events for an earlier process are dropped.
     pub epoch: u32,
@@ -155,7 +155,7 @@ impl Node {
         Node {
             id: NodeId::new(at as u32 + 1).expect("it is not 0"),
             addresses: vec![format!("sim:{}", at + 1).into()],
-            disk: SimDisk::new(random.split(), u64::MAX),
+            disk: MemoryDisk::seeded(random.split()),
             clock: Clock::new(random.below(1000 * SECOND)),
             epoch: 0,
             life: Life::Down,

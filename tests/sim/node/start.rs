@@ -162,7 +162,7 @@ impl World {
 
     fn on_start_failed(&mut self, at: usize, error: OpenError) -> Verdict {
         let node = &mut self.nodes[at];
-        node.disk.end_process();
+        node.disk.kill();
         node.epoch += 1;
         self.trace.note(self.now, at + 1, Kind::Refuse, 0, format_args!("{error}"));
         match error {
@@ -189,7 +189,7 @@ impl World {
     fn refuse_start(&mut self, at: usize, why: &str) -> Verdict {
         self.trace.note(self.now, at + 1, Kind::Refuse, 1, format_args!("{why}"));
         let node = &mut self.nodes[at];
-        node.disk.end_process();
+        node.disk.kill();
         node.epoch += 1;
         node.life = Life::Refused;
         self.tally.count(Fault::StartRefused);

@@ -9,6 +9,7 @@ use raftkv_server::node::end::End;
 
 use super::super::chance::{Chance, PerMillion};
 use super::super::checkers::{Verdict, Violation, durable, ensure};
+use super::super::disk::{has_unfinished_snapshot, unsynced_log};
 use super::super::faults::Fault;
 use super::super::plan::SnapshotPlan;
 use super::super::trace::Kind;
@@ -195,7 +196,7 @@ impl World {
                 let hard_state = persists.iter().rev().find_map(|(.., hard_state)| *hard_state);
                 let entries = persists.iter().map(|(_, entries, _)| entries).sum();
                 let node = &self.nodes[at];
-                durable::on_persisted(node.id, node.disk.unsynced_log())?;
+                durable::on_persisted(node.id, unsynced_log(&node.disk))?;
                 self.checks.shadows[at].on_persisted(entries, hard_state);
                 self.trace.note(self.now, at + 1, Kind::Persist, seq, format_args!("{seq}, {entries} entries"));
                 Ok(true)
@@ -285,7 +286,7 @@ impl World {
         let SnapshotPlan { dies_saving, dies_installing, .. } = self.plan.snapshots;
         if matches!(begun, Some(Fault::SnapshotPart | Fault::SnapshotInstalled)) {
             self.maybe_shoot_saving(at, until, dies_installing);
-        } else if dies_saving > 0 && (begun.is_some() || self.nodes[at].disk.has_unfinished_snapshot()) {
+        } else if dies_saving > 0 && (begun.is_some() || has_unfinished_snapshot(&self.nodes[at].disk)) {
             self.maybe_shoot_saving(at, until, dies_saving);
         }
     }

@@ -1,0 +1,101 @@
+//! The simulator's knowledge of a node's files: where damage matters, and which faults have hit which kind of file.
+//! [`MemoryDisk`] injects the faults.
+
+use raftkv_base::Random;
+use raftkv_disk::{DiskFault, DiskRates, MemoryDisk};
+
+use super::chance::Chance;
+use super::faults::Fault;
+
+const SECTOR_BYTES: usize = 512;
+/// Most of a new segment is empty, so a random byte often holds no data.
+const DRAWS_MAX: usize = 20;
+
+/// A bit of a file.
+#[derive(Clone, Debug)]
+pub struct Place {
+    pub name: String,
+    pub byte: usize,
+    pub bit: u8,
+}
+
+impl Place {
+    /// A random place in the log, a snapshot or the term file that was written and is durable.
+    pub fn draw(disk: &MemoryDisk, random: &mut Random) -> Option<Place> {
+        let mut names = disk.files();
+        names.retain(|name| holds_acknowledged_data(name) && disk.file_bytes(name) > 0);
+        if names.is_empty() {
+            return None;
+        }
+        (0..DRAWS_MAX).find_map(|_| Place::draw_in(disk, &names[random.index(names.len())], random))
+    }
+
+    /// A random place in each snapshot, the newest last.
+    pub fn draw_in_snapshots(disk: &MemoryDisk, random: &mut Random) -> Vec<Place> {
+        let snapshots = disk.files().into_iter().filter(|name| name.ends_with(".snap"));
+        snapshots.filter_map(|name| (0..DRAWS_MAX).find_map(|_| Place::draw_in(disk, &name, random))).collect()
+    }
+
+    fn draw_in(disk: &MemoryDisk, name: &str, random: &mut Random) -> Option<Place> {
+        let byte = random.index(disk.file_bytes(name));
+        disk.holds_durably(name, byte).then(|| Place { name: name.to_string(), byte, bit: random.below(8) as u8 })
+    }
+
+    pub fn sector(&self) -> u64 {
+        (self.byte / SECTOR_BYTES) as u64
+    }
+}
+
+/// A copy of the disk, as the next process would find it. The copy injects no further faults.
+pub fn reliable_copy(disk: &MemoryDisk) -> MemoryDisk {
+    let copy = disk.fork();
+    copy.kill();
+    copy.set_rates(DiskRates::default());
+    copy.set_capacity(u64::MAX);
+    copy
+}
+
+/// A file with acknowledged data that still awaits a sync. After an acknowledgement, there must be none.
+pub fn unsynced_log(disk: &MemoryDisk) -> Option<String> {
+    disk.awaiting_sync(holds_acknowledged_data)
+}
+
+/// Whether a snapshot is being written or received.
+pub fn has_unfinished_snapshot(disk: &MemoryDisk) -> bool {
+    disk.files().iter().any(|name| is_snapshot_being_written(name) || is_snapshot_being_received(name))
+}
+
+/// The faults so far, for the tally.
+pub fn fault_counts(disk: &MemoryDisk) -> impl IntoIterator<Item = (Fault, u64)> {
+    [
+        (Fault::CacheOutlived, disk.faults(DiskFault::InheritedCache)),
+        (Fault::Vanished, disk.faults(DiskFault::LostSector)),
+        (Fault::Torn, disk.faults(DiskFault::TornWrite)),
+        (Fault::NameLost, disk.faults(DiskFault::LostNameChange)),
+        (Fault::CutShort, disk.faults(DiskFault::InterruptedOperation)),
+        (Fault::SnapshotCut, disk.faults_in(DiskFault::InterruptedOperation, is_snapshot_being_written)),
+        (Fault::SnapshotRefused, disk.faults_in(DiskFault::RefusedGrowth, is_snapshot_being_written)),
+        (Fault::ReceiptCut, disk.faults_in(DiskFault::InterruptedOperation, is_snapshot_being_received)),
+        (Fault::ReceiptRefused, disk.faults_in(DiskFault::RefusedGrowth, is_snapshot_being_received)),
+        (Fault::SyncFailed, disk.faults(DiskFault::SyncError)),
+        (Fault::Full, disk.faults(DiskFault::RefusedGrowth) + disk.faults(DiskFault::ReportedLimit)),
+        (Fault::FullForSmall, disk.faults_in(DiskFault::RefusedGrowth, |name| !name.starts_with("wal/"))),
+        (Fault::FullForOverwrite, disk.faults(DiskFault::RefusedOverwrite)),
+        (Fault::BitFlipped, disk.faults(DiskFault::FlippedBit)),
+        (Fault::SectorBroken, disk.faults(DiskFault::BrokenSector)),
+        (Fault::WentAstray, disk.faults(DiskFault::MisdirectedWrite)),
+        (Fault::ReadFailed, disk.faults(DiskFault::ReadError)),
+    ]
+}
+
+fn holds_acknowledged_data(name: &str) -> bool {
+    name == "term" || name.ends_with(".seg") || name.ends_with(".snap")
+}
+
+fn is_snapshot_being_written(name: &str) -> bool {
+    name.ends_with(".snap.new")
+}
+
+fn is_snapshot_being_received(name: &str) -> bool {
+    name.ends_with(".received.new")
+}
