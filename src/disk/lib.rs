@@ -43,6 +43,7 @@
 //! | `reader` | reads entries that memory no longer holds, on another thread |
 //! | `identity`, `lock`, `data_dir` | the owner of the data; the lock of a running node; the directory and its mode |
 //! | `error` | why storage does not open, and why it stops |
+//! | `mutants` | planted bugs, only with the feature `mutants` |
 //!
 //! The wal runs on the `wal` thread. [`SegmentJob`], [`LogReader`], [`Repairer`], [`Scrub`] and [`Snapshots`] run on a
 //! background thread at the same time.
@@ -67,6 +68,8 @@ mod lock;
 mod map;
 mod mark;
 mod memory;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod new_directory;
 mod obsolete;
 mod prepare;

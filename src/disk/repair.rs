@@ -294,10 +294,9 @@ fn is_lost_in(entry: &Entry, batch: &DamagedBatch) -> bool {
         Some(header) => header.kind == RecordKind::Entry(entry.kind) && header.checksum == crc32fast::hash(&entry.data),
         None => true,
     };
-    if !holds(Guard::RefillChecked) {
-        return batch.live().any(|lost| lost.index == entry.index);
-    }
-    entry.term == batch.written.run.term && batch.live().any(|lost| lost.index == entry.index && is_it(lost))
+    let is_unchecked = !holds(Guard::RefillChecked);
+    (entry.term == batch.written.run.term || is_unchecked)
+        && batch.live().any(|lost| lost.index == entry.index && (is_it(lost) || is_unchecked))
 }
 
 /// One sentence for the operator.

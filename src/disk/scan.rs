@@ -265,13 +265,12 @@ impl Survey {
     pub fn tail_state(self) -> TailState {
         let complete = self.own.map(|own| (sectors_of(own.header.run.length) * SECTOR_BYTES) as u64);
         match self.corruption {
-            Some(_) if !holds(Guard::DamageToldFromTorn) => TailState::Torn(self.torn),
-            Some(corruption) => TailState::Damaged(corruption),
+            Some(corruption) if holds(Guard::DamageToldFromTorn) => TailState::Damaged(corruption),
             None if self.torn.bytes == 0 => TailState::Nothing,
             None if complete == Some(self.torn.bytes) && !self.half_written => {
                 TailState::Damaged(Corruption { place: self.origin, what: "a record fails its checksum".into() })
             }
-            None => TailState::Torn(self.torn),
+            _ => TailState::Torn(self.torn),
         }
     }
 }

@@ -209,11 +209,22 @@ fn decode(block: &[u8]) -> Result<Result<Content, String>, OpenError> {
     Ok(Ok(Content { counter, state }))
 }
 
+/// Forgets the term and the vote if both slots are damaged.
+#[cfg(feature = "mutants")]
+fn mutant_reset_damaged_slots(slots: [Result<Content, String>; 2]) -> [Result<Content, String>; 2] {
+    if holds(Guard::BadSlotsStop) || slots.iter().any(Result::is_ok) {
+        return slots;
+    }
+    [Content { counter: 1, state: HardState::default() }; 2].map(Ok)
+}
+
 /// Returns the valid content, the slot to rewrite first, and a warning for the operator.
 fn choose(
     a: Result<Content, String>,
     b: Result<Content, String>,
 ) -> Result<(Content, usize, Option<String>), OpenError> {
+    #[cfg(feature = "mutants")]
+    let [a, b] = mutant_reset_damaged_slots([a, b]);
     let warn = |slot: &str, what: &str| Some(format!("slot {slot} of the term file was rewritten: {what}"));
     match (a, b) {
         (Ok(a), Ok(b)) if a == b => Ok((a, 0, None)),
@@ -230,9 +241,6 @@ fn choose(
         }
         (Ok(a), Err(what)) => Ok((a, 1, warn("B", &what))),
         (Err(what), Ok(b)) => Ok((b, 0, warn("A", &what))),
-        (Err(_), Err(_)) if !holds(Guard::BadSlotsStop) => {
-            Ok((Content { counter: 1, state: HardState::default() }, 0, None))
-        }
         (Err(a), Err(_)) => {
             let what = format!("neither slot is sound ({a}), so it is not known in which term this node voted");
             Err(Damage::at(TERM_FILE, 0, what).into())

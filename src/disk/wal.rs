@@ -34,7 +34,7 @@ use super::disk::{Disk, may_write_again};
 use super::error::{OpenError, WalError};
 use super::identity::IdentityFile;
 use super::map::{BatchPlace, LogMap};
-use super::prepare::{PreparedSegment, SegmentJob, check_room};
+use super::prepare::{PreparedSegment, SegmentJob};
 use super::reader::LogReader;
 use super::record::{
     BATCH_HEADER_BYTES, BatchEncoder, BatchHeader, BatchSummary, RECORD_HEADER_BYTES, RecordRef, Run, extent_of,
@@ -172,9 +172,8 @@ impl Wal {
         let reader = LogReader::new(disk.clone(), map.clone());
         let repairer = Repairer::new(disk.clone(), map.clone(), found.mark, found.stamp.incarnation);
         let snapshots = Snapshots::new(disk.clone(), map.clone(), &found.snapshots, found.recovered.lacks_state());
-        if !holds(Guard::StartWithoutRoom) {
-            check_room(&*disk, settings.segment_bytes)?;
-        }
+        #[cfg(feature = "mutants")]
+        crate::mutants::demand_space_at_start(&*disk, settings.segment_bytes)?;
         let allocator =
             SegmentAllocator::new(disk.clone(), settings.segment_bytes, (found.active, found.offset), found.ready);
         let wal = Wal {
@@ -396,10 +395,9 @@ impl Wal {
             whole?;
         }
         if holds(Guard::LogSynced) {
-            let mut synced = segment.file.sync_data();
-            if synced.is_err() && !holds(Guard::SyncTriedOnce) {
-                synced = segment.file.sync_data();
-            }
+            let synced = segment.file.sync_data();
+            #[cfg(feature = "mutants")]
+            let synced = crate::mutants::retry_failed_sync(synced, &*segment.file);
             if holds(Guard::SyncErrorStops) {
                 synced?;
             }

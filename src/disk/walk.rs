@@ -22,8 +22,6 @@
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
-
 use super::disk::Disk;
 use super::error::{Damage, OpenError};
 use super::map::{BatchPlace, LogOrigin};
@@ -181,10 +179,11 @@ impl Walk {
             (Some(next), None) => Err(self.unidentified(&next)),
             (None, own) => match (survey.tail_state(), own) {
                 (TailState::Nothing, _) => Ok(WalkStep::End(LogEnd::Clean)),
-                (TailState::Torn(_), _) if !holds(Guard::TornTailAccepted) => {
-                    Err(Damage::at(segment_name(origin.segment), origin.offset, "a write did not finish").into())
+                (TailState::Torn(torn), _) => {
+                    #[cfg(feature = "mutants")]
+                    crate::mutants::refuse_torn_tail(origin)?;
+                    Ok(WalkStep::End(LogEnd::Torn { place: origin, torn }))
                 }
-                (TailState::Torn(torn), _) => Ok(WalkStep::End(LogEnd::Torn { place: origin, torn })),
                 (TailState::Damaged(_), Some((place, written))) => self.damaged(place, written),
                 (TailState::Damaged(corruption), None) => Ok(WalkStep::End(LogEnd::Uncertain(corruption))),
             },

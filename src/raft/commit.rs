@@ -60,7 +60,9 @@ impl Raft {
     /// Counting copies never commits an entry of an earlier term (paper, section 5.4.2 and figure 8).
     pub(super) fn maybe_advance_commit(&mut self, out: &mut Outputs) {
         let RoleState::Leader(leading) = &self.state else { return };
-        let own = if !holds(Guard::LeaderCountsSynced) { self.log.last_index() } else { self.held_index() };
+        let own = self.held_index();
+        #[cfg(feature = "mutants")]
+        let own = self.mutant_end_of_log(Guard::LeaderCountsSynced, own);
         if let Some(durable) = self.held_by_majority(leading, own)
             && durable > self.commit
             && (self.log.matches(durable, self.hard_state.term) || !holds(Guard::CommitOwnTermOnly))

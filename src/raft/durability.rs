@@ -87,7 +87,8 @@ impl Durability {
     }
 
     pub fn on_persisted(&mut self, seq: PersistSeq, now: Moment) {
-        let seq = if !holds(Guard::CompletionCoversItsPart) { self.last_seq } else { seq };
+        #[cfg(feature = "mutants")]
+        let seq = crate::mutants::complete_all_persists(seq, self.last_seq);
         // A batch that only holds messages says nothing about the disk.
         let mut completed = self.in_flight.iter().take_while(|batch| batch.seq <= seq);
         if let Some(oldest) = completed.find(|batch| !self.covers(batch.end, batch.hard_state)) {

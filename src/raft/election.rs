@@ -167,10 +167,11 @@ impl Raft {
         let silence = self.describe_silence(now);
         if !self.may_campaign(now) || self.is_voting(now) {
             self.become_follower(now, self.hard_state.term, None, silence, out);
-        } else if !holds(Guard::PreVoteFirst) {
-            self.leader = None;
-            self.start_vote(now, Call::Silence, out);
         } else {
+            #[cfg(feature = "mutants")]
+            if self.mutant_skip_pre_vote(now, out) {
+                return;
+            }
             self.start_pre_vote(now, silence, out);
         }
     }
@@ -239,9 +240,8 @@ impl Raft {
         for peer in self.membership.voting_peers() {
             self.send_when_durable(now, LogIndex::ZERO, header.message(peer, body.clone()), out);
         }
-        if !holds(Guard::VoteRequestAfterDurable) {
-            self.count_own_vote(now, out);
-        }
+        #[cfg(feature = "mutants")]
+        self.mutant_count_unsynced_vote(now, out);
     }
 
     /// The wal has made something durable. If this includes the candidate's vote for itself, that vote counts now.
@@ -256,7 +256,7 @@ impl Raft {
         }
     }
 
-    fn count_own_vote(&mut self, now: Moment, out: &mut Outputs) {
+    pub(super) fn count_own_vote(&mut self, now: Moment, out: &mut Outputs) {
         let (instance, log_is_empty) = (self.config.instance, self.log.is_empty());
         let reply = VoteResponse { granted: true, instance, log_is_empty, suspect: self.repair.is_suspect() };
         self.count_vote(now, self.config.id, reply, out);
@@ -368,10 +368,9 @@ impl Raft {
         }
         let (log_is_empty, suspect) = (self.log.is_empty(), self.repair.is_suspect());
         let body = Body::PreVoteReply { proposed, granted, log_is_empty, suspect, wait_ms };
-        let mut header = self.header();
-        if !holds(Guard::PreVoteTermNamed) {
-            header.term = header.term.min(Term(proposed.0.saturating_sub(1)));
-        }
+        let header = self.header();
+        #[cfg(feature = "mutants")]
+        let header = crate::mutants::hide_later_term(header, proposed);
         out.send.push(header.message(from, body));
     }
 

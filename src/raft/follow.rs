@@ -85,7 +85,9 @@ impl Raft {
         }
         // The leader's commit index may refer to an earlier data directory of this node. So it counts only up to where
         // this leader's appends have verified the log.
-        let shown = if !holds(Guard::HeartbeatCommitVerified) { self.log.last_index() } else { self.verified };
+        let shown = self.verified;
+        #[cfg(feature = "mutants")]
+        let shown = self.mutant_end_of_log(Guard::HeartbeatCommitVerified, shown);
         self.commit = self.commit.max(commit.min(shown));
         let digest = self.on_check(check);
         let promise_ms = self.promise(now, promise_ms);
@@ -108,17 +110,18 @@ impl Raft {
         }
         let sent = entries.len();
         let taken = self.append_unknown(now, entries, out);
-        let mut matched = LogIndex(prev_index.0 + taken as u64);
+        let matched = LogIndex(prev_index.0 + taken as u64);
         self.verified = self.verified.max(matched);
-        let shown = if !holds(Guard::CommitWithinVerified) { self.log.last_index() } else { matched };
+        let shown = matched;
+        #[cfg(feature = "mutants")]
+        let shown = self.mutant_end_of_log(Guard::CommitWithinVerified, shown);
         let commit = commit.max(self.read_index_requests.named_in(self.hard_state.term));
         self.commit = self.commit.max(commit.min(shown));
         if taken < sent {
             return; // the disk is full; the leader sends the rest again later
         }
-        if !holds(Guard::MatchIsVerified) {
-            matched = self.log.last_index();
-        }
+        #[cfg(feature = "mutants")]
+        let matched = self.mutant_end_of_log(Guard::MatchIsVerified, matched);
         // Missing entries are verified, too, but this node does not hold them and must not acknowledge them.
         let matched = self.acknowledged_until().map_or(matched, |until| matched.min(until));
         let accepted = header.message(from, Body::AppendAccepted { matched, round });
@@ -130,10 +133,8 @@ impl Raft {
     /// then has. These are all of them, unless the disk is full.
     fn append_unknown(&mut self, now: Moment, mut entries: Vec<Entry>, out: &mut Outputs) -> usize {
         let sent = entries.len();
-        let mut known = entries.iter().take_while(|entry| self.log.matches(entry.index, entry.term)).count();
-        if !holds(Guard::LateAppendKeepsLog) {
-            known = 0;
-        }
+        let is_known = |entry: &&Entry| self.log.matches(entry.index, entry.term) && holds(Guard::LateAppendKeepsLog);
+        let known = entries.iter().take_while(is_known).count();
         let unknown = entries.split_off(known);
         entries.iter().for_each(|entry| self.offer(entry, out));
         let entries = unknown;

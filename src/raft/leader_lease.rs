@@ -126,14 +126,16 @@ impl Raft {
     }
 
     /// A peer has promised `granted_ms` in its answer to the heartbeat of `round`.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables, reason = "only a mutant uses `now`"))]
     pub(super) fn on_promised(&mut self, now: Moment, from: NodeId, round: u64, granted_ms: u32) {
         let (RoleState::Leader(leading), Some(lease)) = (&mut self.state, self.config.lease) else { return };
-        let granted_ms = if !holds(Guard::GivenPromiseBelieved) { lease.promise_ms() } else { granted_ms };
-        let sent_at = match leading.lease_rounds.opened_at(round) {
-            Some(_) if !holds(Guard::LeaseFromRequest) => now,
-            Some(opened_at) if round <= leading.round && granted_ms > 0 => opened_at,
-            _ => return,
-        };
+        #[cfg(feature = "mutants")]
+        let granted_ms = crate::mutants::assume_full_promise(granted_ms, lease);
+        let Some(opened_at) = leading.lease_rounds.opened_at(round) else { return };
+        let sent_at = (round <= leading.round && granted_ms > 0).then_some(opened_at);
+        #[cfg(feature = "mutants")]
+        let sent_at = crate::mutants::start_lease_at_reply(sent_at, now);
+        let Some(sent_at) = sent_at else { return };
         let granted = Duration::from_millis(granted_ms.into()).min(self.config.promise_max);
         if let Some(progress) = leading.peers.get_mut(&from) {
             let until = sent_at + lease.less_drift(granted);

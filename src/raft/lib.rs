@@ -54,6 +54,7 @@
 //! | `membership.rs`, `quorum.rs` | the members; what a majority is |
 //! | `changes.rs` | how the members change |
 //! | `invariants.rs` | assertions after every step in debug builds |
+//! | `mutants.rs` | planted bugs, only with the feature `mutants` |
 //!
 //! # Differences from the paper
 //!
@@ -88,6 +89,8 @@ mod leader_lease;
 mod log;
 mod membership;
 pub mod message;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod persists;
 mod progress;
 mod quorum;
@@ -117,7 +120,7 @@ use log::Log;
 use membership::Membership;
 pub use message::{Body, Message};
 pub use raftkv_base::EntryId;
-use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::guard::asserting;
 use raftkv_base::{HardState, InstanceId, LogIndex, Members, Moment, NodeId, Random, Role, Space, Term};
 use read_index::ReadIndexRequests;
 use repair::Repair;
@@ -261,9 +264,8 @@ impl Raft {
             memory: Space::Plenty,
             handed_over_at: None,
         };
-        if !holds(Guard::RestartCommitsNothing) {
-            raft.commit = raft.log.last_index();
-        }
+        #[cfg(feature = "mutants")]
+        raft.mutant_commit_recovered_log();
         raft.remember_promise(now);
         if !raft.membership.is_alone() {
             raft.reset_election_deadline(now);

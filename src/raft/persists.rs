@@ -1,6 +1,5 @@
 //! Queues entries, terms and votes for the wal, and holds back the messages that promise them.
 
-use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Entry, HardState, LogIndex, Moment, PersistSeq};
 
 use super::{Body, Install, Message, Outputs, Persist, Raft, RoleState};
@@ -66,9 +65,8 @@ impl Raft {
     pub(super) fn queue_install(&mut self, now: Moment, install: Install, out: &mut Outputs) -> PersistSeq {
         let accepted = Body::AppendAccepted { matched: install.last.index, round: 0 };
         let message = self.other_leader().map(|leader| self.header().message(leader, accepted));
-        if !holds(Guard::InstallDurable) {
-            out.send.extend(message.clone());
-        }
+        #[cfg(feature = "mutants")]
+        crate::mutants::acknowledge_unsynced_install(message.as_ref(), out);
         let hard_state = self.unqueued_hard_state();
         let seq = self.durability.queue(self.log.last_index(), self.hard_state, now);
         let messages = message.into_iter().collect();
@@ -79,12 +77,10 @@ impl Raft {
     /// Sends a message that promises a durable log up to `up_to`, and a durable term and vote. It leaves at once if the
     /// promise is true, otherwise with the persist that makes it true.
     pub(super) fn send_when_durable(&mut self, now: Moment, up_to: LogIndex, message: Message, out: &mut Outputs) {
-        let waits_in_vain = match message.body {
-            Body::Vote { .. } => !holds(Guard::VoteRequestAfterDurable),
-            Body::VoteReply { .. } => !holds(Guard::VoteAfterDurable),
-            _ => !holds(Guard::AckAfterDurable),
-        };
-        if waits_in_vain || self.durability.covers(up_to, self.hard_state) {
+        let is_durable = self.durability.covers(up_to, self.hard_state);
+        #[cfg(feature = "mutants")]
+        let is_durable = is_durable || crate::mutants::leaves_before_sync(&message);
+        if is_durable {
             out.send.push(message);
         } else {
             self.queue_persist(now, Vec::new(), Some(message), out);

@@ -110,9 +110,19 @@ impl Raft {
 
     /// A read that this node must answer even if it does not lead.
     pub(super) fn on_read_here(&mut self, id: ReadId) {
-        match &mut self.read_index_requests.asked {
-            Some(request) if !holds(Guard::ReadAsksAnew) => request.reads.push(id),
-            _ => self.read_index_requests.waiting.push(id),
+        self.read_index_requests.waiting.push(id);
+        #[cfg(feature = "mutants")]
+        self.mutant_join_earlier_request();
+    }
+
+    /// Lets the newest read use a request that was sent before the read arrived.
+    #[cfg(feature = "mutants")]
+    fn mutant_join_earlier_request(&mut self) {
+        let requests = &mut self.read_index_requests;
+        if let Some(request) = &mut requests.asked
+            && !holds(Guard::ReadAsksAnew)
+        {
+            request.reads.extend(requests.waiting.pop());
         }
     }
 
@@ -198,7 +208,8 @@ impl Raft {
         }
         let Some(request) = requests.close() else { return };
         self.on_commit_named(term, index);
-        let index = if !holds(Guard::FollowerReadsApplied) { LogIndex::ZERO } else { index };
+        #[cfg(feature = "mutants")]
+        let index = crate::mutants::ignore_read_index(index);
         out.reads_ready.extend(request.reads.into_iter().map(|id| ReadReady { id, index }));
     }
 }

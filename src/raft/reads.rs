@@ -110,7 +110,8 @@ impl Raft {
             }
             leading.peers.get(&member.id).filter(|progress| progress.counts(member)).map(|progress| progress.round)
         });
-        let echoed = if !holds(Guard::ReadWithQuorum) { Some(leading.round) } else { echoed };
+        #[cfg(feature = "mutants")]
+        let echoed = crate::mutants::assume_quorum(echoed, leading.round);
         let Some(echoed) = echoed else { return };
         while leading.reads.front().is_some_and(|read| read.round <= echoed) {
             let read = leading.reads.pop_front().expect("there is a first read");

@@ -459,8 +459,9 @@ impl Raft {
             return; // a leader never shortens its log
         }
         let never = |(index, missing): &(&LogIndex, &Missing)| {
-            let is_lost = || !holds(Guard::LostEntryKept) && self.is_lost(**index, missing);
-            let cut = !self.may_be_committed(**index, missing) || is_lost();
+            let cut = !self.may_be_committed(**index, missing);
+            #[cfg(feature = "mutants")]
+            let cut = cut || self.mutant_cuts_lost_entry(**index, missing);
             **index > self.commit && missing.offered.is_none() && cut
         };
         let Some(from) = self.repair.missing.iter().find(never).map(|(index, _)| *index) else { return };
@@ -468,6 +469,12 @@ impl Raft {
         self.repair.forget_barrier();
         self.truncate(from, out);
         self.queue_cut(now, out);
+    }
+
+    /// Gives up an entry that no node has, although it may be committed.
+    #[cfg(feature = "mutants")]
+    fn mutant_cuts_lost_entry(&self, index: LogIndex, missing: &Missing) -> bool {
+        !holds(Guard::LostEntryKept) && self.is_lost(index, missing)
     }
 
     /// Whether a majority may have held the entry. This node held it, and so may all members that have not denied it.

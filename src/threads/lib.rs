@@ -17,6 +17,7 @@ pub mod wake_cost;
 use std::sync::atomic;
 
 pub use inbox::{Gone, Inbox, InboxSender, Parked, Wake, WokenBy, inbox, inbox_with};
+#[cfg(feature = "mutants")]
 use raftkv_base::guard;
 pub use raftkv_clock as clock;
 pub use sleeper::Sleeper;

@@ -18,6 +18,7 @@
 //! pending until the thread sleeps.
 
 use super::atomic::{AtomicBool, Ordering, fence};
+#[cfg(feature = "mutants")]
 use super::guard::{Guard, holds};
 
 #[derive(Debug, Default)]
@@ -26,10 +27,9 @@ pub struct Sleeper(AtomicBool);
 impl Sleeper {
     /// Steps 1 to 3. `is_empty` checks the channel. Returns whether the thread may sleep.
     pub fn may_sleep(&self, is_empty: impl FnOnce() -> bool) -> bool {
+        #[cfg(feature = "mutants")]
         if !holds(Guard::FlagBeforeLook) {
-            let is_empty = is_empty();
-            self.0.swap(true, Ordering::AcqRel);
-            return is_empty;
+            return self.mutant_check_before_flag(is_empty);
         }
         // A store would be enough, since the swap of a sender directly follows the value that it has read. But loom
         // does not know this rule. It would let an old swap, which has read an earlier value, overwrite the flag. A
@@ -37,6 +37,14 @@ impl Sleeper {
         self.0.swap(true, Ordering::AcqRel);
         fence(Ordering::SeqCst);
         is_empty()
+    }
+
+    /// A planted bug: step 3 comes before step 1.
+    #[cfg(feature = "mutants")]
+    fn mutant_check_before_flag(&self, is_empty: impl FnOnce() -> bool) -> bool {
+        let is_empty = is_empty();
+        self.0.swap(true, Ordering::AcqRel);
+        is_empty
     }
 
     /// Step 5.

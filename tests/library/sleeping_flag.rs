@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use loom::sync::Notify;
 use loom::sync::atomic::{self, AtomicUsize};
 use loom::thread;
+#[cfg(feature = "mutants")]
 use raftkv::guard;
 
 #[path = "../../src/threads/sleeper.rs"]

@@ -41,7 +41,7 @@ use crate::scan::Corruption;
 use crate::sector::Stamp;
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name, write_zeros};
 use crate::slots::SlotsFound;
-use crate::snapshot::{FoundSnapshots, LoadedState, SnapshotAbout};
+use crate::snapshot::{FoundSnapshots, LoadedState};
 use crate::wal::WalSettings;
 
 /// The index of a Members entry, and its content.
@@ -107,7 +107,10 @@ impl Judged {
         let damage = log_damage(mark.as_ref(), &map);
         let (applied, members) = match &state {
             Some(LoadedState { about, .. }) => {
-                (last_applied(about, &log), with_earlier(Some(about.members.clone()), members))
+                let applied = about.last.index;
+                #[cfg(feature = "mutants")]
+                let applied = crate::mutants::replay_whole_log(applied, &log);
+                (applied, with_earlier(Some(about.members.clone()), members))
             }
             None => (LogIndex::ZERO, with_earlier(snapshots.members.clone(), members)),
         };
@@ -261,11 +264,6 @@ fn log_damage(mark: Option<&Mark>, map: &LogMap) -> raftkv_raft::LogDamage {
         end_uncertain: mark.is_some_and(|mark| mark.end_uncertain),
         missing: map.missing(),
     }
-}
-
-/// The last entry that the loaded state includes.
-fn last_applied(about: &SnapshotAbout, log: &LogTail) -> LogIndex {
-    if holds(Guard::AppliedIsLoaded) { about.last.index } else { log.start.index }
 }
 
 /// The members that a snapshot names, and the later ones in the log.

@@ -1,0 +1,36 @@
+//! Planted bugs, which only the feature `mutants` compiles. Each function changes nothing while its guard holds.
+//! `tests/MUTANTS.md` names the test that finds each bug.
+//!
+//! A bug that needs the private items of a module stays there, in a function whose name begins with `mutant_`.
+
+use std::io;
+
+use raftkv_base::LogIndex;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_raft::LogTail;
+
+use super::disk::{Disk, DiskFile};
+use super::error::{Damage, OpenError};
+use super::prepare::check_room;
+use super::sector::SectorPlace;
+use super::segment::segment_name;
+
+pub(super) fn demand_space_at_start(disk: &dyn Disk, segment_bytes: u64) -> io::Result<()> {
+    if holds(Guard::StartWithoutRoom) { Ok(()) } else { check_room(disk, segment_bytes) }
+}
+
+pub(super) fn retry_failed_sync(synced: io::Result<()>, file: &dyn DiskFile) -> io::Result<()> {
+    if holds(Guard::SyncTriedOnce) { synced } else { synced.or_else(|_| file.sync_data()) }
+}
+
+pub(super) fn refuse_torn_tail(place: SectorPlace) -> Result<(), OpenError> {
+    if holds(Guard::TornTailAccepted) {
+        return Ok(());
+    }
+    Err(Damage::at(segment_name(place.segment), place.offset, "a write did not finish").into())
+}
+
+/// Applies entries again that the loaded snapshot includes.
+pub(super) fn replay_whole_log(applied: LogIndex, log: &LogTail) -> LogIndex {
+    if holds(Guard::AppliedIsLoaded) { applied } else { log.start.index }
+}
