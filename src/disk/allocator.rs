@@ -164,7 +164,7 @@ impl SegmentAllocator {
     /// segments are ready, or a job is under way.
     pub fn wants_segment(&mut self) -> Option<SegmentJob> {
         let job = self.next_job();
-        if self.is_pressed()
+        if self.needs_segment_soon()
             && let Some(preparation) = &self.preparation
         {
             preparation.hurry();
@@ -187,7 +187,7 @@ impl SegmentAllocator {
 
     /// The active segment is more than half full, and no other is ready: entries arrive faster than a job that rests
     /// prepares segments. With this rule, writes of 64 KiB never wait for the wal to prepare a segment itself.
-    fn is_pressed(&self) -> bool {
+    fn needs_segment_soon(&self) -> bool {
         self.ready.is_empty() && self.is_half_full()
     }
 

@@ -51,14 +51,14 @@ impl Pace {
 /// began a segment of its own instead, writes would wait for a whole segment each time.
 #[derive(Debug, Default)]
 pub(super) struct SegmentPreparation {
-    standing: Mutex<Standing>,
+    status: Mutex<PreparationStatus>,
     /// Notified when the job is no longer under way.
     ended: Condvar,
     is_hurried: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Standing {
+struct PreparationStatus {
     state: PreparationState,
     is_under_way: bool,
 }
@@ -89,7 +89,7 @@ impl SegmentPreparation {
 
     fn at(state: PreparationState) -> SegmentPreparation {
         SegmentPreparation {
-            standing: Mutex::new(Standing { state, is_under_way: false }),
+            status: Mutex::new(PreparationStatus { state, is_under_way: false }),
             ..SegmentPreparation::default()
         }
     }
@@ -106,49 +106,49 @@ impl SegmentPreparation {
     /// The wal needs the segment now. If the job is under way, this waits for it, because a new attempt would take
     /// longer. After `Made`, the wal must use the job's segment.
     pub fn take_over(&self) -> TakenOver {
-        let mut standing = self.standing.lock();
+        let mut status = self.status.lock();
         self.hurry();
-        while standing.is_under_way {
-            self.ended.wait(&mut standing);
+        while status.is_under_way {
+            self.ended.wait(&mut status);
         }
-        if standing.state == PreparationState::Made {
+        if status.state == PreparationState::Made {
             return TakenOver::Made;
         }
-        standing.state = PreparationState::Placeholder;
+        status.state = PreparationState::Placeholder;
         TakenOver::Nothing
     }
 
     pub fn is_placeholder(&self) -> bool {
-        self.standing.lock().state == PreparationState::Placeholder
+        self.status.lock().state == PreparationState::Placeholder
     }
 
     /// Whether the next segment could not be made so far.
     pub fn is_failing(&self) -> bool {
-        matches!(self.standing.lock().state, PreparationState::Failing | PreparationState::Placeholder)
+        matches!(self.status.lock().state, PreparationState::Failing | PreparationState::Placeholder)
     }
 
     /// Returns false if the wal makes the segment itself.
     fn begin(&self) -> bool {
-        let mut standing = self.standing.lock();
-        standing.is_under_way = standing.state != PreparationState::Placeholder;
-        standing.is_under_way
+        let mut status = self.status.lock();
+        status.is_under_way = status.state != PreparationState::Placeholder;
+        status.is_under_way
     }
 
     fn end(&self, has_failed: bool) {
-        let mut standing = self.standing.lock();
-        standing.is_under_way = false;
-        if has_failed && standing.state == PreparationState::Open {
-            standing.state = PreparationState::Failing;
+        let mut status = self.status.lock();
+        status.is_under_way = false;
+        if has_failed && status.state == PreparationState::Open {
+            status.state = PreparationState::Failing;
         }
         self.ended.notify_all();
     }
 
     /// Ends the wait for a job that is dropped, also by a panic.
     fn give_up(&self) {
-        let mut standing = self.standing.lock();
-        standing.is_under_way = false;
-        if standing.state != PreparationState::Made {
-            standing.state = PreparationState::Placeholder;
+        let mut status = self.status.lock();
+        status.is_under_way = false;
+        if status.state != PreparationState::Made {
+            status.state = PreparationState::Placeholder;
         }
         self.ended.notify_all();
     }
@@ -224,9 +224,9 @@ impl SegmentJob {
             return Ok(None);
         }
         file.sync_data()?;
-        let mut standing = self.preparation.standing.lock();
+        let mut status = self.preparation.status.lock();
         let file = publish(disk, &self.draft_name(), self.sequence)?;
-        standing.state = PreparationState::Made;
+        status.state = PreparationState::Made;
         self.draft = None;
         Ok(Some(PreparedSegment { segment: Some(Segment::new(file, self.sequence, self.bytes)) }))
     }
@@ -320,9 +320,9 @@ mod tests {
             std::thread::yield_now();
         }
         {
-            let mut standing = preparation.standing.lock();
-            assert_eq!(standing.state, PreparationState::Open, "the job keeps its preparation");
-            standing.state = PreparationState::Made;
+            let mut status = preparation.status.lock();
+            assert_eq!(status.state, PreparationState::Open, "the job keeps its preparation");
+            status.state = PreparationState::Made;
         }
         preparation.end(false);
         assert!(matches!(wal.join().unwrap(), TakenOver::Made));
@@ -351,7 +351,7 @@ mod tests {
         let job = SegmentJob { sequence: 1, bytes: 1 << 20, preparation: Arc::clone(&preparation), draft: None };
         preparation.begin();
         drop(job);
-        assert!(!preparation.standing.lock().is_under_way);
+        assert!(!preparation.status.lock().is_under_way);
         assert!(matches!(preparation.take_over(), TakenOver::Nothing));
     }
 

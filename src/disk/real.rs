@@ -28,7 +28,7 @@ use super::sector::{AlignedBuffer, BLOCK_BYTES};
 /// An existing directory. [`super::DataDir`] makes and locks it.
 pub struct RealDisk {
     root: PathBuf,
-    around_cache: Arc<AroundCache>,
+    direct_io: Arc<DirectIo>,
     /// The file system can't sync directories.
     has_unsynced_names: AtomicBool,
 }
@@ -40,7 +40,7 @@ impl RealDisk {
             let error = io::Error::new(io::ErrorKind::NotADirectory, "it is not a directory");
             return Err(shown("open", &root, error));
         }
-        Ok(RealDisk { root, around_cache: Arc::default(), has_unsynced_names: AtomicBool::new(false) })
+        Ok(RealDisk { root, direct_io: Arc::default(), has_unsynced_names: AtomicBool::new(false) })
     }
 
     /// Whether `sync_dir` has found that the file system can't make names durable.
@@ -61,7 +61,7 @@ impl RealDisk {
         let path = self.path(name);
         let file =
             options.read(true).write(true).mode(0o600).open(&path).map_err(|error| shown(doing, &path, error))?;
-        Ok(RealFile { file, path, direct: OnceLock::new(), around_cache: Arc::clone(&self.around_cache) })
+        Ok(RealFile { file, path, direct: OnceLock::new(), direct_io: Arc::clone(&self.direct_io) })
     }
 }
 
@@ -185,18 +185,18 @@ struct RealFile {
     path: PathBuf,
     /// The same file, opened for writes around the page cache. `None`: the system does not allow such writes.
     direct: OnceLock<Option<File>>,
-    around_cache: Arc<AroundCache>,
+    direct_io: Arc<DirectIo>,
 }
 
-/// The state that all files of a disk share for writes around the page cache.
+/// The state that all files of a disk share for direct I/O, which bypasses the page cache.
 #[derive(Default)]
-struct AroundCache {
+struct DirectIo {
     /// The system refused such a write once. No file tries it again.
     is_refused: AtomicBool,
     copy: Mutex<AlignedBuffer>,
 }
 
-impl AroundCache {
+impl DirectIo {
     /// Aligned bytes need neither the copy nor its lock. So the wal never waits for the background thread, whose zeros
     /// are aligned.
     fn write(&self, file: &File, offset: u64, blocks: &[u8]) -> io::Result<()> {
@@ -218,16 +218,16 @@ impl AroundCache {
 impl RealFile {
     /// Returns false if the system refuses writes around the page cache. The caller must then write all `blocks`
     /// through it.
-    fn write_around_cache(&self, offset: u64, blocks: &[u8]) -> io::Result<bool> {
-        if self.around_cache.is_refused.load(Ordering::Relaxed) {
+    fn write_direct(&self, offset: u64, blocks: &[u8]) -> io::Result<bool> {
+        if self.direct_io.is_refused.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        let direct = self.direct.get_or_init(|| open_around_cache(&self.file));
-        match direct.as_ref().map(|direct| self.around_cache.write(direct, offset, blocks)) {
+        let direct = self.direct.get_or_init(|| open_direct(&self.file));
+        match direct.as_ref().map(|direct| self.direct_io.write(direct, offset, blocks)) {
             Some(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
             Some(Ok(())) => Ok(true),
             None | Some(Err(_)) => {
-                self.around_cache.note_refusal(&self.path);
+                self.direct_io.note_refusal(&self.path);
                 Ok(false)
             }
         }
@@ -236,7 +236,7 @@ impl RealFile {
 
 /// Opens the file by its descriptor, because the file may have another name by now.
 #[cfg(target_os = "linux")]
-fn open_around_cache(file: &File) -> Option<File> {
+fn open_direct(file: &File) -> Option<File> {
     use std::os::fd::AsRawFd;
     let flags = rustix::fs::OFlags::DIRECT.bits() as i32;
     let same = format!("/proc/self/fd/{}", file.as_raw_fd());
@@ -244,7 +244,7 @@ fn open_around_cache(file: &File) -> Option<File> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn open_around_cache(_: &File) -> Option<File> {
+fn open_direct(_: &File) -> Option<File> {
     None
 }
 
@@ -259,7 +259,7 @@ impl DiskFile for RealFile {
 
     fn write_blocks(&self, offset: u64, blocks: &[u8]) -> io::Result<()> {
         check_blocks(offset, blocks);
-        match self.write_around_cache(offset, blocks) {
+        match self.write_direct(offset, blocks) {
             Ok(true) => Ok(()),
             Ok(false) => self.write_at(offset, blocks),
             Err(error) => Err(shown("write", &self.path, error)),
@@ -302,8 +302,8 @@ mod tests {
         file
     }
 
-    fn went_around(file: &RealFile) -> bool {
-        file.direct.get().is_some_and(Option::is_some) && !file.around_cache.is_refused.load(Ordering::Relaxed)
+    fn used_direct_io(file: &RealFile) -> bool {
+        file.direct.get().is_some_and(Option::is_some) && !file.direct_io.is_refused.load(Ordering::Relaxed)
     }
 
     #[test]
@@ -332,7 +332,7 @@ mod tests {
             file.read_at(0, &mut read).unwrap();
             assert!(read == expected, "write {i}");
         }
-        assert_eq!(went_around(&file), open_around_cache(&file.file).is_some());
+        assert_eq!(used_direct_io(&file), open_direct(&file.file).is_some());
     }
 
     #[test]
@@ -343,7 +343,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = file_of_zeros(&folder, BLOCK);
         let behind_the_end = BLOCK as u64;
-        let held = file.around_cache.copy.lock();
+        let held = file.direct_io.copy.lock();
         std::thread::scope(|scope| {
             let written = scope.spawn(|| file.write_blocks(behind_the_end, &SEVENS.0));
             let deadline = Instant::now() + Duration::from_secs(20);
@@ -354,7 +354,7 @@ mod tests {
             drop(held);
             written.join().unwrap().unwrap();
         });
-        assert_eq!(went_around(&file), open_around_cache(&file.file).is_some());
+        assert_eq!(used_direct_io(&file), open_direct(&file.file).is_some());
         let mut read = [1; 4 * BLOCK];
         file.read_at(0, &mut read).unwrap();
         assert!(read[..BLOCK] == [0; BLOCK] && read[BLOCK..] == SEVENS.0);
@@ -374,7 +374,7 @@ mod tests {
             file.write_blocks((at * BLOCK) as u64, &blocks).unwrap();
             let mut read = vec![0; BLOCK];
             file.read_at((at * BLOCK) as u64, &mut read).unwrap();
-            assert!(read == blocks && file.around_cache.is_refused.load(Ordering::Relaxed), "block {at}");
+            assert!(read == blocks && file.direct_io.is_refused.load(Ordering::Relaxed), "block {at}");
         }
     }
 

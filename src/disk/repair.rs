@@ -9,7 +9,7 @@
 //! Only blocks that differ are written. An interrupted repair leaves damage of the same kind: the records' checksums
 //! protect the mixture of old and new blocks, and a sound live record never moves.
 //!
-//! A batch that must stay damaged for a while is *branded*. If its first sector is lost, the node makes a new one,
+//! A batch that must stay damaged for a while is *labelled*. If its first sector is lost, the node makes a new one,
 //! which describes the batch. Sectors that read as never written or half written get a pattern that no write leaves. So
 //! the batch never passes for a torn write.
 //!
@@ -73,12 +73,12 @@ pub struct Repairer {
     /// Offered entries by batch and index, for batches that are not complete yet.
     kept: BTreeMap<u64, BTreeMap<LogIndex, Entry>>,
     repaired: u64,
-    /// Damaged batches that are not branded yet, by number.
-    unbranded: BTreeSet<u64>,
+    /// Damaged batches that are not labelled yet, by number.
+    unlabelled: BTreeSet<u64>,
     /// Segments whose header must be remade.
     headers: Vec<Segment>,
     /// Segments that must be zeroed from an offset on.
-    litter: Vec<(Segment, u64)>,
+    stray_bytes: Vec<(Segment, u64)>,
     /// The mark must be removed, but still exists.
     clears_mark: bool,
     /// The full disk refused a write.
@@ -94,9 +94,9 @@ impl Repairer {
             incarnation,
             kept: BTreeMap::new(),
             repaired: 0,
-            unbranded: BTreeSet::new(),
+            unlabelled: BTreeSet::new(),
             headers: Vec::new(),
-            litter: Vec::new(),
+            stray_bytes: Vec::new(),
             clears_mark: false,
             has_no_room: false,
         }
@@ -140,7 +140,7 @@ impl Repairer {
     }
 
     /// Remakes batches whose lost records the wal has replaced since.
-    fn mend_replaced(&mut self) -> io::Result<()> {
+    fn repair_replaced(&mut self) -> io::Result<()> {
         let complete: Vec<u64> = {
             let map = self.map.lock();
             map.damaged()
@@ -173,7 +173,7 @@ impl Repairer {
     /// Continues the repair that the full disk interrupted. Returns the entries that are durable again.
     pub fn go_on(&mut self) -> io::Result<Vec<LogIndex>> {
         self.has_no_room = false;
-        self.mend_found()?;
+        self.repair_found()?;
         let repaired = self.mend_given_up()?;
         if self.clears_mark && self.missing().is_empty() {
             self.clear_mark()?;
@@ -190,7 +190,7 @@ impl Repairer {
         let missing = self.missing();
         assert!(missing.is_empty(), "the mark can't be cleared while {missing:?} are missing");
         self.clears_mark = true;
-        self.mend_found()?;
+        self.repair_found()?;
         if self.has_no_room {
             return Ok(()); // some damage is still there
         }
@@ -223,42 +223,42 @@ impl Repairer {
         &mut self,
         batches: Vec<DamagedBatch>,
         headers: Vec<Segment>,
-        litter: Vec<(Segment, u64)>,
+        stray_bytes: Vec<(Segment, u64)>,
     ) -> io::Result<()> {
         for mut batch in batches {
             let mut map = self.map.lock();
             // The wal has continued since the batch was read, and may have replaced some of its entries.
             batch.live_until = batch.live_until.min(map.live_until(&batch.written.run));
-            self.unbranded.insert(batch.place.batch);
+            self.unlabelled.insert(batch.place.batch);
             map.note_damage(batch);
         }
         self.headers.extend(headers);
-        self.litter.extend(litter);
-        self.mend_found()
+        self.stray_bytes.extend(stray_bytes);
+        self.repair_found()
     }
 
     /// Repairs everything that needs no entry from a peer, as far as the disk has room.
-    fn mend_found(&mut self) -> io::Result<()> {
-        match self.try_mend_found() {
+    fn repair_found(&mut self) -> io::Result<()> {
+        match self.try_repair_found() {
             Err(error) if may_write_again(&error) => self.has_no_room = true,
-            mended => mended?,
+            repaired => repaired?,
         }
-        self.mend_replaced()
+        self.repair_replaced()
     }
 
-    fn try_mend_found(&mut self) -> io::Result<()> {
-        while let Some(number) = self.unbranded.first().copied() {
+    fn try_repair_found(&mut self) -> io::Result<()> {
+        while let Some(number) = self.unlabelled.first().copied() {
             let batch = self.map.lock().damaged().get(&number).cloned();
-            batch.iter().try_for_each(|batch| brand(&*self.disk, batch))?;
-            self.unbranded.remove(&number);
+            batch.iter().try_for_each(|batch| label(&*self.disk, batch))?;
+            self.unlabelled.remove(&number);
         }
         while let Some(segment) = self.headers.last() {
             segment.remake_header()?;
             self.headers.pop();
         }
-        while let Some((segment, offset)) = self.litter.last() {
+        while let Some((segment, offset)) = self.stray_bytes.last() {
             segment.clear_from(*offset)?;
-            self.litter.pop();
+            self.stray_bytes.pop();
         }
         Ok(())
     }
@@ -346,7 +346,7 @@ fn read_blocks(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<(Window, Vec
 /// Makes sure that the batch describes itself, and never passes for an unfinished write. It is durable when this
 /// returns. If the batch has lost more than `batch` says, this writes nothing, because the other records would be lost
 /// for good.
-pub(super) fn brand(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
+pub(super) fn label(disk: &dyn Disk, batch: &DamagedBatch) -> io::Result<()> {
     let (mut window, mut blocks) = read_blocks(disk, batch)?;
     let head = read_head(&mut window, batch.place.offset)?;
     let payload = read_payload(&mut window, batch.place.offset, &batch.written.run, stamp_of(batch))?;

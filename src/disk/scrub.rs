@@ -92,7 +92,9 @@ impl Scrub {
         {
             let step = walk.next();
             found.headers.append(&mut walk.headers);
-            found.litter.extend(walk.litter.drain(..).map(|(segment, corruption)| (segment, corruption.place.offset)));
+            found
+                .stray_bytes
+                .extend(walk.stray_bytes.drain(..).map(|(segment, corruption)| (segment, corruption.place.offset)));
             match step {
                 Err(OpenError::Damaged(damage)) => {
                     beyond_repair = Some(damage.place_and_what());
@@ -121,7 +123,7 @@ impl Scrub {
             }
             let before = repairer.missing();
             step.damaged = found.describe();
-            found.mend(repairer)?;
+            found.repair(repairer)?;
             step.missing = repairer.missing();
             step.missing.retain(|missing| !before.contains(missing));
         }
@@ -151,36 +153,36 @@ struct Damages {
     batches: Vec<DamagedBatch>,
     headers: Vec<Segment>,
     /// Segments, and the offset from which on each holds bytes that belong to no batch.
-    litter: Vec<(Segment, u64)>,
+    stray_bytes: Vec<(Segment, u64)>,
 }
 
 impl Damages {
     fn is_empty(&self) -> bool {
-        self.batches.is_empty() && self.headers.is_empty() && self.litter.is_empty()
+        self.batches.is_empty() && self.headers.is_empty() && self.stray_bytes.is_empty()
     }
 
     fn describe(&self) -> Vec<String> {
         let headers = self.headers.iter().map(|segment| {
             format!("{}, byte 0: its header is damaged; it is remade, and no entry is lost", segment.name())
         });
-        let litter = self.litter.iter().map(|(segment, offset)| {
+        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| {
             format!(
                 "{}, byte {offset}: bytes after the segment's last batch belong to no batch; they are zeroed",
                 segment.name()
             )
         });
-        headers.chain(litter).chain(self.batches.iter().map(describe)).collect()
+        headers.chain(stray_bytes).chain(self.batches.iter().map(describe)).collect()
     }
 
     fn places(&self) -> Vec<MarkedPlace> {
         let headers = self.headers.iter().map(MarkedPlace::of_header);
-        let litter = self.litter.iter().map(|(segment, offset)| MarkedPlace::of_rest(segment, *offset));
+        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| MarkedPlace::of_rest(segment, *offset));
         let batches = self.batches.iter().map(|batch| MarkedPlace::of_batch(&batch.place));
-        headers.chain(litter).chain(batches).collect()
+        headers.chain(stray_bytes).chain(batches).collect()
     }
 
     /// Repairs damage that is marked already.
-    fn mend(self, repairer: &mut Repairer) -> io::Result<()> {
-        repairer.take(self.batches, self.headers, self.litter)
+    fn repair(self, repairer: &mut Repairer) -> io::Result<()> {
+        repairer.take(self.batches, self.headers, self.stray_bytes)
     }
 }

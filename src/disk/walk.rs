@@ -79,7 +79,7 @@ pub(super) struct Walk {
     pub headers: Vec<Segment>,
     /// Bytes after a segment's last batch that belong to no batch, although the log continues in the next segment. They
     /// extend from the given place to the segment's end.
-    pub litter: Vec<(Segment, Corruption)>,
+    pub stray_bytes: Vec<(Segment, Corruption)>,
     /// The last batch to read, if it is known. The walk reads nothing after it.
     limit: Option<(BatchPlace, BatchSummary)>,
 }
@@ -98,7 +98,7 @@ impl Walk {
             incarnation: origin.previous.map_or(0, |previous| previous.incarnation),
             claims: MisplacedBatches::default(),
             headers: Vec::new(),
-            litter: Vec::new(),
+            stray_bytes: Vec::new(),
             limit,
         }
     }
@@ -173,7 +173,7 @@ impl Walk {
         let own =
             own.map(|head| (head.place, BatchSummary { run: head.header.run, incarnation: head.stamp.incarnation }));
         match (next, own) {
-            (Some(next), _) if next.batch == self.batch => self.skip_litter(&next, survey.tail_state()),
+            (Some(next), _) if next.batch == self.batch => self.skip_stray_bytes(&next, survey.tail_state()),
             (Some(next), own) if next.batch == self.batch + 1 => self.identified_by(&next, own),
             (Some(_), Some((place, written))) => self.damaged(place, written),
             (Some(next), None) => Err(self.unidentified(&next)),
@@ -213,7 +213,7 @@ impl Walk {
     }
 
     /// The expected batch begins the next segment. The bytes here belong to no batch.
-    fn skip_litter(&mut self, next: &NextBatch, tail_state: TailState) -> Result<WalkStep, OpenError> {
+    fn skip_stray_bytes(&mut self, next: &NextBatch, tail_state: TailState) -> Result<WalkStep, OpenError> {
         if next.place != segment_start(self.at.segment + 1) {
             let what = format!("batch {} is here, but should begin where the batch before it ends", next.batch);
             return Err(Damage::at(segment_name(next.place.segment), next.place.offset, what).into());
@@ -223,7 +223,7 @@ impl Walk {
             _ => Corruption { place: self.at, what: "a part of a batch lies after the segment's last batch".into() },
         };
         let segment = self.window()?.segment.clone();
-        self.litter.push((segment, corruption));
+        self.stray_bytes.push((segment, corruption));
         let window = self.open(next.place.segment)?;
         self.move_to(window)?;
         self.next()

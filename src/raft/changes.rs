@@ -25,16 +25,16 @@ use super::{Outputs, ProposeRefused, Proposed, Raft, RoleState};
 
 /// How far a learner is behind. The leader notes the end of its log, and measures how long the learner needs to get there.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Race {
+pub(super) struct CatchUpRound {
     goal: LogIndex,
     since: Moment,
     /// The learner has reached the last goal in time.
     pub keeps_up: bool,
 }
 
-impl Race {
-    fn begin(now: Moment, goal: LogIndex, keeps_up: bool) -> Race {
-        Race { goal, since: now, keeps_up }
+impl CatchUpRound {
+    fn begin(now: Moment, goal: LogIndex, keeps_up: bool) -> CatchUpRound {
+        CatchUpRound { goal, since: now, keeps_up }
     }
 }
 
@@ -81,8 +81,8 @@ impl Raft {
     /// Whether this node leads, and may begin a change of the members now.
     pub fn may_change_members(&self, now: Moment) -> bool {
         let is_done = !self.is_changing() || !holds(Guard::OneChangeAtOnce);
-        let is_opened = !self.is_unopened() || !holds(Guard::ChangeAfterOwnEntry);
-        self.may_propose(now).is_ok() && is_done && is_opened
+        let has_committed_in_term = !self.is_unopened() || !holds(Guard::ChangeAfterOwnEntry);
+        self.may_propose(now).is_ok() && is_done && has_committed_in_term
     }
 
     /// Begins the change to `wanted`, which is not joint.
@@ -147,13 +147,14 @@ impl Raft {
         for learner in &self.membership.current().learners {
             let Some(progress) = leading.peers.get_mut(&learner.id) else { continue };
             let is_silent = progress.heard_at.is_none_or(|at| now.since(at) > silence);
-            let is_late = |race: &Race| is_silent || now.since(race.since) > patience;
-            match &mut progress.race {
-                Some(race) if progress.matched >= race.goal => {
-                    progress.race = Some(Race::begin(now, last, !is_late(race) && progress.matched > LogIndex::ZERO));
+            let is_late = |catch_up: &CatchUpRound| is_silent || now.since(catch_up.since) > patience;
+            match &mut progress.catch_up {
+                Some(catch_up) if progress.matched >= catch_up.goal => {
+                    progress.catch_up =
+                        Some(CatchUpRound::begin(now, last, !is_late(catch_up) && progress.matched > LogIndex::ZERO));
                 }
-                Some(race) => race.keeps_up &= !is_late(race),
-                None => progress.race = Some(Race::begin(now, last, false)),
+                Some(catch_up) => catch_up.keeps_up &= !is_late(catch_up),
+                None => progress.catch_up = Some(CatchUpRound::begin(now, last, false)),
             }
         }
     }
@@ -161,7 +162,7 @@ impl Raft {
     /// Whether the learner gets the log as fast as it grows, according to this leader.
     pub fn keeps_up(&self, learner: NodeId) -> bool {
         let RoleState::Leader(leading) = &self.state else { return false };
-        let race = leading.peers.get(&learner).and_then(|progress| progress.race);
-        race.is_some_and(|race| race.keeps_up) || !holds(Guard::PromotedWhenCurrent)
+        let catch_up = leading.peers.get(&learner).and_then(|progress| progress.catch_up);
+        catch_up.is_some_and(|catch_up| catch_up.keeps_up) || !holds(Guard::PromotedWhenCurrent)
     }
 }

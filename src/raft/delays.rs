@@ -1,4 +1,4 @@
-//! How long a node may be silent before the others act: a time that each node learns from what it has seen.
+//! How long a node may be silent before the others act. Each node learns this time from the delays that it has seen.
 //!
 //! Silence alone is weak evidence. On a busy machine a heartbeat is late because the leader, the network or this node's own
 //! thread has to wait. So each node remembers how late the others were at worst, and waits longer by [`DELAY_FACTOR`] times as

@@ -10,7 +10,8 @@
 //!
 //! - A node that stores or has just sent its vote neither campaigns nor grants pre-votes. So no new term begins meanwhile.
 //! - A candidate whose timeout has passed asks for pre-votes again, but still counts the votes of its term.
-//! - A candidate that loses a vote to a rival waits for a random number of round trips, so that the votes don't split again.
+//! - A candidate that loses a vote to another candidate waits for a random number of round trips, so that the votes
+//!   don't split again.
 //! - If an election takes long, or a disk is slow, a node leaves the first attempt in each term to a lower id.
 //! - A new leader waits for the first answers longer than it has waited for its votes.
 
@@ -22,7 +23,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CAMPAIGN_STAGGER, PATIENCE_MAX};
 use raftkv_base::{HardState, InstanceId, LogIndex, Member, Moment, NodeId, Term};
 
-use super::transfer::Call;
+use super::transfer::CampaignReason;
 use super::{Body, COUNTER_MAX, Outputs, Raft, RoleState, quorum};
 
 /// A candidate that has lost a vote waits for up to this many round trips.
@@ -58,18 +59,18 @@ impl Ballot {
 }
 
 /// The kind of majority that elected a leader.
-pub(super) enum Won {
+pub(super) enum ElectionQuorum {
     /// A majority of nodes that are sure of their logs. A new cluster needs all nodes.
-    BySoundVotes,
+    SoundMajority,
     /// All voters, although no majority is sure of its log. Acknowledged entries may be gone without a trace if only
     /// the suspect nodes held them.
-    ByEveryVote { suspect: Vec<NodeId> },
+    AllVoters { suspect: Vec<NodeId> },
 }
 
 /// Continues the sentence "it was elected in term 7".
-impl fmt::Display for Won {
+impl fmt::Display for ElectionQuorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Won::ByEveryVote { suspect } = self else { return Ok(()) };
+        let ElectionQuorum::AllVoters { suspect } = self else { return Ok(()) };
         let suspect: Vec<String> = suspect.iter().map(NodeId::to_string).collect();
         write!(
             f,
@@ -178,7 +179,10 @@ impl Raft {
 
     pub(super) fn may_campaign(&self, now: Moment) -> bool {
         let disk_hangs = self.durability.stall(now, self.config.persist_stall).is_some();
-        self.membership.may_lead(self.commit) && self.may_stand() && !disk_hangs && self.hard_state.term.0 < COUNTER_MAX
+        self.membership.may_lead(self.commit)
+            && self.is_electable()
+            && !disk_hangs
+            && self.hard_state.term.0 < COUNTER_MAX
     }
 
     /// Whether the election of this term still waits for this node's disk, or for the vote that it has just sent.
@@ -224,18 +228,18 @@ impl Raft {
         self.count_own_vote(now, out);
     }
 
-    pub(super) fn start_vote(&mut self, now: Moment, call: Call, out: &mut Outputs) {
+    pub(super) fn start_vote(&mut self, now: Moment, reason: CampaignReason, out: &mut Outputs) {
         self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(self.config.id) };
         self.verified = LogIndex::ZERO;
         self.state = RoleState::Candidate(Ballot::default());
         self.reset_election_deadline(now);
-        let why = match call {
-            Call::Silence => "a majority would vote for it",
-            Call::Leader => "the leader hands over to it",
+        let why = match reason {
+            CampaignReason::Silence => "a majority would vote for it",
+            CampaignReason::Transfer => "the leader hands over to it",
         };
         self.announce(why.to_string(), out);
         let (last_index, last_term) = (self.log.last_index(), self.log.last_term());
-        let body = Body::Vote { last_index, last_term, transfer: call == Call::Leader };
+        let body = Body::Vote { last_index, last_term, transfer: reason == CampaignReason::Transfer };
         let header = self.header();
         for peer in self.membership.voting_peers() {
             self.send_when_durable(now, LogIndex::ZERO, header.message(peer, body.clone()), out);
@@ -273,7 +277,7 @@ impl Raft {
         ballot.granted.insert(from, Grant { instance, log_is_empty, suspect });
         match &self.state {
             RoleState::PreCandidate { pre_votes: ballot, .. } if self.won(ballot).is_some() => {
-                self.start_vote(now, Call::Silence, out);
+                self.start_vote(now, CampaignReason::Silence, out);
             }
             // No voter is sure of the end of its log.
             RoleState::PreCandidate { pre_votes: ballot, .. } if self.has_every_vote(ballot) => {
@@ -294,11 +298,11 @@ impl Raft {
     /// each with the data directory that the log has recorded. A candidate with an empty log forms a new cluster: it
     /// needs the votes of all members, and all their logs must be empty. Votes of suspect nodes count only if all
     /// members vote for the candidate (see `repair`).
-    fn won(&self, ballot: &Ballot) -> Option<Won> {
+    fn won(&self, ballot: &Ballot) -> Option<ElectionQuorum> {
         let members = self.membership.current();
         if self.log.is_empty() && holds(Guard::FormationByAll) {
             let all = |id| ballot.granted.get(&id).is_some_and(|grant| grant.log_is_empty && !grant.suspect);
-            return members.voters.iter().all(|member| all(member.id)).then_some(Won::BySoundVotes);
+            return members.voters.iter().all(|member| all(member.id)).then_some(ElectionQuorum::SoundMajority);
         }
         let granted = |member: &Member| {
             let counts = |grant: &&Grant| member.instance == Some(grant.instance) || !holds(Guard::FormationByAll);
@@ -307,13 +311,13 @@ impl Raft {
         let is_sound = |grant: &&Grant| !grant.suspect || !holds(Guard::SuspectVoteApart);
         let sound = |member: &Member| granted(member).filter(is_sound).map(|_| ());
         if quorum::reached(members, sound).is_some() {
-            return Some(Won::BySoundVotes);
+            return Some(ElectionQuorum::SoundMajority);
         }
         let suspect = members.voters.iter().filter(|member| sound(member).is_none()).map(|member| member.id);
         let suspect: Vec<NodeId> = suspect.collect();
         let one_is_sound = suspect.len() < members.voters.len() || !holds(Guard::SoundNodeElects);
         let by_every_vote = self.has_every_vote(ballot) && one_is_sound && holds(Guard::EveryVoteElects);
-        by_every_vote.then_some(Won::ByEveryVote { suspect })
+        by_every_vote.then_some(ElectionQuorum::AllVoters { suspect })
     }
 
     /// Whether all voters have voted for this node, including suspect ones.
@@ -361,7 +365,7 @@ impl Raft {
         let wait = if would_grant { self.promised_until.since(now) } else { Duration::ZERO };
         let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
         if self.leader_is_gone {
-            self.give_way(now, from, is_covered, out);
+            self.avoid_split_vote(now, from, is_covered, out);
         }
         if granted && from < self.config.id {
             self.maybe_defer_to(now, from, out);
@@ -376,7 +380,7 @@ impl Raft {
 
     /// Node `from` campaigns after the leader's process has ended. This node should not campaign at the same time, unless it
     /// has entries that the other one lacks. `is_covered`: it has none.
-    fn give_way(&mut self, now: Moment, from: NodeId, is_covered: bool, out: &mut Outputs) {
+    fn avoid_split_vote(&mut self, now: Moment, from: NodeId, is_covered: bool, out: &mut Outputs) {
         if !is_covered {
             self.election_deadline = self.election_deadline.min(self.free_at(now));
             return;
@@ -390,8 +394,8 @@ impl Raft {
     }
 
     /// Postpones this node's campaign by the time of a slow election, because the random timeouts are too short to prevent
-    /// a split vote. It does so once in a term, because `rival` may be unable to win.
-    fn maybe_defer_to(&mut self, now: Moment, rival: NodeId, out: &mut Outputs) {
+    /// a split vote. It does so once in a term, because `candidate` may be unable to win.
+    fn maybe_defer_to(&mut self, now: Moment, candidate: NodeId, out: &mut Outputs) {
         let election_time = now.since(self.leader_heard_at).max(self.durability.write_time() * ELECTION_WRITES);
         if election_time <= 2 * self.config.election_timeout_max || self.deferred_term > self.hard_state.term {
             return;
@@ -400,7 +404,7 @@ impl Raft {
         self.election_deadline = self.election_deadline.max(now + election_time.min(DEFERRAL_MAX));
         if let RoleState::PreCandidate { votes, .. } = &mut self.state {
             self.state = votes.take().map_or(RoleState::Follower, RoleState::Candidate);
-            self.announce(format!("node {rival} campaigns, too"), out);
+            self.announce(format!("node {candidate} campaigns, too"), out);
         }
     }
 
@@ -451,7 +455,7 @@ impl Raft {
     /// ends with `last`, is later than this one. Then the id may have returned with a new directory, and perhaps only this
     /// candidate can lead.
     fn ignores(&self, (from, instance): (NodeId, InstanceId), last: (Term, LogIndex)) -> bool {
-        self.membership.is_stranger(from, instance) && last <= (self.log.last_term(), self.log.last_index())
+        self.membership.is_foreign_instance(from, instance) && last <= (self.log.last_term(), self.log.last_index())
     }
 
     /// Whether this node may vote. A node can be a voter without knowing it, because its log may lack the latest members. The

@@ -150,7 +150,7 @@ impl Raft {
             self.membership.on_appended(entry);
         }
         self.queue_persist(now, entries, None, out);
-        self.announce_standing(out);
+        self.announce_membership(out);
         sent
     }
 
@@ -170,7 +170,7 @@ impl Raft {
     }
 
     /// Reports whether this node still counts, because new entries may have changed the members.
-    fn announce_standing(&mut self, out: &mut Outputs) {
+    fn announce_membership(&mut self, out: &mut Outputs) {
         let why = match self.role() {
             Role::Uncounted => {
                 self.why_uncounted().unwrap_or_else(|| "it has not caught up with the log yet".to_string())

@@ -49,14 +49,14 @@ const LENDS_FOR_MAX: Duration = Duration::from_secs(10);
 /// The pause between two times grows up to 2 to this power times the first one, which is about 10 minutes.
 const LENT_MAX: u32 = 6;
 
-/// What this node needs of other nodes' snapshots, and what it holds back of its own.
+/// The snapshot that this node needs from a peer, and how often the node has withheld its own snapshot.
 #[derive(Default)]
 pub(super) struct StateNeed {
     /// `None`: this node needs no snapshot.
     needed: Option<Needed>,
     /// The state waits for a snapshot, or is being loaded from the one that this node has adopted.
     lacks_state: bool,
-    /// ReadIndexRequests that this node did not answer, because no majority has confirmed its snapshot.
+    /// Requests that this node did not answer, because no majority has confirmed its snapshot.
     held_back: u32,
     /// The number of the latest transfer. Reports of the background thread about earlier ones don't count.
     transfer: u64,
@@ -126,8 +126,8 @@ impl Raft {
         !self.lacks_state() && self.agreement.diverged().is_none()
     }
 
-    /// Whether this node has waited for the right state in vain. Perhaps only its log can help the others.
-    pub(super) fn waits_in_vain(&self) -> bool {
+    /// Whether this node has asked for a snapshot too often without an answer. Perhaps only its log can help the others.
+    pub(super) fn is_snapshot_overdue(&self) -> bool {
         let is_unanswered = |needed: &Needed| needed.unanswered >= UNANSWERED_MAX;
         !self.has_right_state() && self.install.needed.as_ref().is_some_and(is_unanswered)
     }
@@ -135,7 +135,7 @@ impl Raft {
     /// Whether this node may lend its log now. If no node has a sound state, that does not help, so the pause doubles each time.
     pub(super) fn may_lend_log(&self) -> bool {
         let least = UNANSWERED_MAX << self.install.lent.min(LENT_MAX);
-        self.waits_in_vain() && self.install.needed.as_ref().is_some_and(|needed| needed.unanswered >= least)
+        self.is_snapshot_overdue() && self.install.needed.as_ref().is_some_and(|needed| needed.unanswered >= least)
     }
 
     /// Whether all others that answer have the whole log that this leader lends them. One of them may be the only node with a
@@ -157,7 +157,7 @@ impl Raft {
 
     /// This node acknowledges no later entries. `None`: it may acknowledge all that are durable.
     pub(super) fn acknowledged_until(&self) -> Option<LogIndex> {
-        let has_help = !self.waits_in_vain() && !self.lends_log();
+        let has_help = !self.is_snapshot_overdue() && !self.lends_log();
         let lacks_beginning = self.lacks_state() && self.install.needed.is_some() && has_help;
         let beginning = lacks_beginning.then_some(self.log.start().index);
         let lost = self.install.replaces_loss.filter(|_| holds(Guard::InstallDurable)).map(|(_, sound)| sound);

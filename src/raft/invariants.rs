@@ -8,7 +8,7 @@ use raftkv_base::{HardState, LogIndex, Moment, NodeId, Role, Term};
 use super::{Body, Input, Message, Raft, RoleState};
 
 /// The parts of the state before a step that the state after it is compared with.
-pub(super) struct Witness {
+pub(super) struct StateBeforeStep {
     hard_state: HardState,
     leader: Option<NodeId>,
     is_leader: bool,
@@ -22,9 +22,9 @@ pub(super) struct Witness {
     is_transfer: bool,
 }
 
-impl Witness {
-    pub fn of(raft: &Raft, input: &Input) -> Witness {
-        Witness {
+impl StateBeforeStep {
+    pub fn of(raft: &Raft, input: &Input) -> StateBeforeStep {
+        StateBeforeStep {
             hard_state: raft.hard_state,
             leader: raft.leader,
             is_leader: matches!(raft.state, RoleState::Leader(_)),
@@ -75,7 +75,7 @@ pub(super) fn check(raft: &Raft) {
         asks_its_leader && asks.is_none_or(|(_, leader)| leader != raft.config.id),
         "it sends a ReadIndex request to {asks:?}, which is not its current leader"
     );
-    assert!(!raft.read_index_requests.waits_in_vain(), "reads wait, but no ReadIndex request is in progress");
+    assert!(!raft.read_index_requests.needs_request(), "reads wait, but no ReadIndex request is in progress");
     let campaigns = matches!(raft.role(), Role::PreCandidate | Role::Candidate);
     assert!(!campaigns || raft.membership.may_lead(raft.commit), "a node campaigns although its vote does not count");
 }
@@ -98,14 +98,14 @@ fn check_log(raft: &Raft) {
         let sound = log.get(index).is_none_or(|entry| entry.index == index && log.matches(index, entry.term));
         assert!(sound, "entry {index} in memory has another index or term than the log");
     }
-    let waits_in_vain = raft.repair.waited_for().find(|index| !raft.delivery.is_asked(*index));
-    assert_eq!(waits_in_vain, None, "a peer waits for an entry, but no read is in progress");
+    let unrequested = raft.repair.waited_for().find(|index| !raft.delivery.is_asked(*index));
+    assert_eq!(unrequested, None, "a peer waits for an entry, but no read is in progress");
     let members_in_log = raft.membership.history().iter().all(|(index, _)| *index <= last);
     assert!(members_in_log, "the members come from an entry that is not in the log");
 }
 
 /// Compares the states before and after a step.
-pub(super) fn check_step(now: Moment, before: &Witness, raft: &Raft) {
+pub(super) fn check_step(now: Moment, before: &StateBeforeStep, raft: &Raft) {
     check_promise(now, before, raft);
     let after = raft.hard_state;
     assert_eq!(raft.durability.queued_hard_state(), after, "the current term or vote is not queued for the disk");
@@ -132,7 +132,7 @@ pub(super) fn check_step(now: Moment, before: &Witness, raft: &Raft) {
 }
 
 /// A node keeps its promise to help no other node to lead, and no lease is longer than the longest promise.
-fn check_promise(now: Moment, before: &Witness, raft: &Raft) {
+fn check_promise(now: Moment, before: &StateBeforeStep, raft: &Raft) {
     assert!(raft.promised_until >= before.promised_until, "a promise was taken back");
     if now < before.promised_until && !before.is_transfer {
         let (voted, had_voted) = (raft.hard_state.vote, before.hard_state.vote);

@@ -276,7 +276,7 @@ impl Raft {
 
     /// Handles one input at `now`, and appends the resulting requests to `out`.
     pub fn step(&mut self, now: Moment, input: Input, out: &mut Outputs) {
-        let before = (cfg!(debug_assertions) && asserting()).then(|| invariants::Witness::of(self, &input));
+        let before = (cfg!(debug_assertions) && asserting()).then(|| invariants::StateBeforeStep::of(self, &input));
         match input {
             Input::Tick => self.on_tick(now, out),
             Input::Message(message) => self.on_message(now, message, out),
@@ -291,7 +291,7 @@ impl Raft {
             Input::Transfer { to } => self.on_transfer(now, to, None, out),
             Input::Disk(event) => self.on_disk(now, event, out),
         }
-        self.tend_read_index_requests(now, out);
+        self.advance_read_index_requests(now, out);
         if self.durability.queued_hard_state() != self.hard_state {
             self.queue_persist(now, Vec::new(), None, out);
         }
@@ -348,7 +348,7 @@ impl Raft {
         match self.removed_at() {
             Some(at) => Some(self.membership.why_removed(at)),
             None if self.log.last_index() < self.leader_commit => None,
-            None => self.membership.why_stranger(),
+            None => self.membership.why_foreign_instance(),
         }
     }
 

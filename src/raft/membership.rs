@@ -114,7 +114,7 @@ impl Membership {
 
     /// Whether the log assigns this node's id to another data directory, or the node was removed or has withdrawn.
     pub fn is_uncounted(&self) -> bool {
-        self.is_stranger(self.id, self.instance) || self.removed_at.is_some() || self.has_withdrawn
+        self.is_foreign_instance(self.id, self.instance) || self.removed_at.is_some() || self.has_withdrawn
     }
 
     pub fn withdraw(&mut self) {
@@ -147,7 +147,7 @@ impl Membership {
     }
 
     /// Whether the log assigns `id` to another data directory than `instance`.
-    pub fn is_stranger(&self, id: NodeId, instance: InstanceId) -> bool {
+    pub fn is_foreign_instance(&self, id: NodeId, instance: InstanceId) -> bool {
         let recorded = self.history.last().and_then(|(_, members)| members.get(id));
         recorded.is_some_and(|member| member.instance != Some(instance)) && holds(Guard::StrangerUncounted)
     }
@@ -215,7 +215,7 @@ impl Membership {
 
     /// Why this node counts in no quorum, and what the operator can do. `None`: the log names no other directory for this
     /// node. A new node is in that state until it has the entry that names its directory.
-    pub fn why_stranger(&self) -> Option<String> {
+    pub fn why_foreign_instance(&self) -> Option<String> {
         let recorded = self.history.last()?.1.get(self.id)?.instance.filter(|recorded| *recorded != self.instance)?;
         let (id, own) = (self.id, self.instance);
         Some(format!(

@@ -6,7 +6,7 @@
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, PersistSeq, Term};
 
-use super::transfer::Call;
+use super::transfer::CampaignReason;
 use super::{Body, LeaderLeaseConfig, Message, MessageHeader, Outputs, Raft};
 
 impl Raft {
@@ -25,7 +25,7 @@ impl Raft {
             return false;
         }
         self.leader = None;
-        self.start_vote(now, Call::Silence, out);
+        self.start_vote(now, CampaignReason::Silence, out);
         true
     }
 

@@ -24,7 +24,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Entry, InstanceId, LogIndex, Member, Moment, Space};
 
 use super::Config;
-use super::changes::Race;
+use super::changes::CatchUpRound;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -74,7 +74,7 @@ pub(super) struct Progress {
     /// The peer's free memory, from its last answer.
     pub memory: Space,
     /// `None`: the peer was no learner while this node led.
-    pub race: Option<Race>,
+    pub catch_up: Option<CatchUpRound>,
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
     /// The time at which the peer last acknowledged an append in flight.
@@ -105,7 +105,7 @@ impl Progress {
             snapshot: None,
             space: Space::Plenty,
             memory: Space::Plenty,
-            race: None,
+            catch_up: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             acked_at: now,
@@ -119,7 +119,7 @@ impl Progress {
 
     /// Entries in flight may be lost. Asks the peer whether it has them before anything else is sent. The leader has
     /// opened `round` for this probe.
-    pub fn doubt(&mut self, round: u64) {
+    pub fn start_probe(&mut self, round: u64) {
         self.restart(self.next, self.probe_mode(), round);
     }
 

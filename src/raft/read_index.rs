@@ -85,7 +85,7 @@ impl ReadIndexRequests {
     }
 
     /// Whether reads wait although no request is in progress.
-    pub fn waits_in_vain(&self) -> bool {
+    pub fn needs_request(&self) -> bool {
         self.asked.is_none() && !self.waiting.is_empty()
     }
 
@@ -128,7 +128,7 @@ impl Raft {
 
     /// Runs after each step, because the term or the leader may have changed. Sends the next ReadIndex request if reads
     /// wait for one.
-    pub(super) fn tend_read_index_requests(&mut self, now: Moment, out: &mut Outputs) {
+    pub(super) fn advance_read_index_requests(&mut self, now: Moment, out: &mut Outputs) {
         if self.read_index_requests.is_idle() {
             return;
         }
@@ -137,7 +137,7 @@ impl Raft {
         if requests.asks().is_some_and(|(asked_in, asked)| (asked_in, Some(asked)) != (term, leader)) {
             requests.take_back();
         }
-        if !requests.waits_in_vain() {
+        if !requests.needs_request() {
             return;
         }
         let reads = std::mem::take(&mut requests.waiting);

@@ -240,10 +240,10 @@ impl Raft {
     /// Whether this node may campaign. A suspect node with an empty log is not new, and must not form a cluster. A node
     /// without a sound state leads only if nothing else helps (see `install`). A node with a full disk can't lead: a leader's
     /// first act is to write an entry.
-    pub(super) fn may_stand(&self) -> bool {
+    pub(super) fn is_electable(&self) -> bool {
         let sound = self.may_vote() && !(self.repair.suspect && self.log.is_empty());
         let has_state = self.has_right_state() || self.may_lend_log();
-        // If all snapshots are ruined, the node may not know the members, and would count the votes of strangers.
+        // If all snapshots are ruined, the node may not know the members, and would count the votes of non-members.
         let lacks_members = self.lacks_state() && self.membership.history().is_empty() && holds(Guard::MembersKnown);
         sound && has_state && !lacks_members && self.space < Space::Exhausted
     }
@@ -272,7 +272,7 @@ impl Raft {
             }
             self.repair.missing.insert(index, missing);
         }
-        if !self.may_stand() && matches!(self.state, RoleState::PreCandidate { .. } | RoleState::Candidate(_)) {
+        if !self.is_electable() && matches!(self.state, RoleState::PreCandidate { .. } | RoleState::Candidate(_)) {
             let why = "its disk has lost entries of the log".to_string();
             self.become_follower(now, self.hard_state.term, None, why, out);
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Moment, NodeId, Space, Step, Term};
 
-use super::election::{Ballot, Won};
+use super::election::{Ballot, ElectionQuorum};
 use super::leader_lease::Rounds;
 use super::log::{Log, cut};
 use super::progress::{Mode, Probe, Progress};
@@ -139,7 +139,7 @@ impl Raft {
         matches!(&self.state, RoleState::Leader(leading) if self.commit < leading.first_index)
     }
 
-    pub(super) fn become_leader(&mut self, now: Moment, ballot: &Ballot, won: &Won, out: &mut Outputs) {
+    pub(super) fn become_leader(&mut self, now: Moment, ballot: &Ballot, won: &ElectionQuorum, out: &mut Outputs) {
         let term = self.hard_state.term;
         let (kind, data) = if self.log.is_empty() {
             (EntryKind::Members, self.membership.formed(|id| ballot.instance_of(id)).encode())
@@ -152,7 +152,7 @@ impl Raft {
             answers_due: now + 2 * ballot.round_trip(now),
             first_index,
             lends_log: !self.has_right_state(),
-            elected_past: if let Won::ByEveryVote { suspect } = won { suspect.clone() } else { Vec::new() },
+            elected_past: if let ElectionQuorum::AllVoters { suspect } = won { suspect.clone() } else { Vec::new() },
             peers: BTreeMap::new(),
             heartbeat_due: now + self.config.heartbeat,
             round: 0,
@@ -255,7 +255,7 @@ impl Raft {
         for progress in leading.peers.values_mut() {
             if progress.is_unanswered(now, patience) {
                 leading.round += 1;
-                progress.doubt(leading.round);
+                progress.start_probe(leading.round);
             }
         }
         let heartbeat_is_due = now >= leading.heartbeat_due;
@@ -463,7 +463,7 @@ impl Raft {
             progress.go_back(agreed.0, agreed == (hint_index, hint_term), leading.round);
         } else if has_lost {
             leading.round += 1;
-            progress.doubt(leading.round);
+            progress.start_probe(leading.round);
         }
         self.maybe_finish_reads(out);
         self.send_appends(now, peer.0, out);
@@ -482,7 +482,7 @@ impl Raft {
         progress.on_heartbeat_answered(round);
         self.on_promised(now, peer.0, round, promise_ms);
         if let Some(digest) = digest
-            && !self.membership.is_stranger(peer.0, peer.1)
+            && !self.membership.is_foreign_instance(peer.0, peer.1)
         {
             self.on_digest(now, peer.0, digest, out);
         }
@@ -494,7 +494,7 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.state else { return };
         if let Some(progress) = leading.peers.get_mut(&peer) {
             leading.round += 1;
-            progress.doubt(leading.round);
+            progress.start_probe(leading.round);
         }
     }
 }

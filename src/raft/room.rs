@@ -111,7 +111,7 @@ impl Raft {
         if is_worse && !matches!(self.state, RoleState::Leader(_)) {
             self.reset_election_deadline(now);
         }
-        if !self.may_stand() && matches!(self.state, RoleState::PreCandidate { .. } | RoleState::Candidate(_)) {
+        if !self.is_electable() && matches!(self.state, RoleState::PreCandidate { .. } | RoleState::Candidate(_)) {
             self.become_follower(now, self.hard_state.term, None, "its disk is full".to_string(), out);
         }
     }

@@ -36,11 +36,11 @@ pub(super) struct Transfer {
 
 /// Why a node campaigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
+pub(super) enum CampaignReason {
     /// It hears no leader.
     Silence,
     /// The leader has told it to take over.
-    Leader,
+    Transfer,
 }
 
 impl Raft {
@@ -169,7 +169,7 @@ impl Raft {
             self.told_to_lead = None;
             if self.may_campaign(now) {
                 self.leader = None;
-                self.start_vote(now, Call::Leader, out);
+                self.start_vote(now, CampaignReason::Transfer, out);
             }
         }
     }

@@ -29,7 +29,7 @@ use super::identity::Identity;
 use super::last_backup::{BACKUP_FILE, read_last_backup};
 use super::map::LogOrigin;
 use super::mark::{Mark, SUSPECT_FILE};
-use super::recovery::{Cut, Judged, Names, Progress, check_never_used, missing_term};
+use super::recovery::{Cut, Names, Progress, ScannedLog, check_never_used, missing_term};
 use super::repair;
 use super::segment::{WAL_DIR, segment_name};
 use super::slots::SlotsFound;
@@ -68,7 +68,7 @@ pub struct Inspection {
     /// Files that a process did not finish, with their sizes. The next start removes them.
     pub unfinished: Vec<(String, u64)>,
     pub damage: Vec<Damage>,
-    /// Sentences about what is no damage.
+    /// Notes for the operator about findings that are no damage.
     pub notes: Vec<String>,
     /// The error with which a node refuses to start on this directory.
     pub refusal: Option<OpenError>,
@@ -219,7 +219,7 @@ impl Inspection {
         }
         self.damage.append(&mut lost);
         match self.take(read)? {
-            Some(Some(judged)) => self.judge_log(judged, snapshots, known),
+            Some(Some(scanned)) => self.judge_log(scanned, snapshots, known),
             Some(None) => self.take(check_never_used(known.slots, known.cluster, known.mark)).map(|_| ()),
             None => Ok(()),
         }
@@ -228,29 +228,29 @@ impl Inspection {
     /// Names the damage in a log that can be read to its end, and compares the log with the other files.
     fn judge_log(
         &mut self,
-        mut judged: Judged,
+        mut scanned: ScannedLog,
         mut snapshots: FoundSnapshots,
         known: &Known<'_>,
     ) -> Result<(), OpenError> {
-        self.damage.extend(damage_beside_batches(&judged.walk));
-        self.segments.set_map(judged.replay.map.clone());
-        let mut batches = judged.replay.map.damaged().clone();
-        let checked = known.slots.map_or(Ok(()), |slots| judged.check(slots, known.cluster, &snapshots));
+        self.damage.extend(damage_beside_batches(&scanned.walk));
+        self.segments.set_map(scanned.replay.map.clone());
+        let mut batches = scanned.replay.map.damaged().clone();
+        let checked = known.slots.map_or(Ok(()), |slots| scanned.check(slots, known.cluster, &snapshots));
         if self.take(checked)?.is_some() {
             let damage_of = |name: &str| self.snapshots.iter().find(|found| found.name == name)?.damage.clone();
             let loaded =
-                judged.load(&mut snapshots, |name, _| damage_of(name).map_or(Ok(()), |damage| Err(damage.into())));
+                scanned.load(&mut snapshots, |name, _| damage_of(name).map_or(Ok(()), |damage| Err(damage.into())));
             self.take(loaded)?;
         }
-        let map = &judged.replay.map;
+        let map = &scanned.replay.map;
         // Only now it is known which of the lost entries a snapshot replaces.
         batches.extend(map.damaged().clone());
         self.damage.extend(batches.values().map(repair::damage_of));
-        if let Some(corruption) = &judged.uncertain {
+        if let Some(corruption) = &scanned.uncertain {
             let what = format!("{}; the log may have continued after entry {}", corruption.what, map.last());
             self.damage.push(Damage::at(segment_name(corruption.place.segment), corruption.place.offset, what));
         }
-        if let Some(Cut { file, offset, bytes, batch }) = &judged.cut {
+        if let Some(Cut { file, offset, bytes, batch }) = &scanned.cut {
             self.notes.push(format!(
                 "batch {batch} at byte {offset} of {file} looks like an unfinished write, which was never acknowledged; \
                  the next start cuts its {bytes} bytes"
@@ -281,7 +281,7 @@ fn judge(
     origin: LogOrigin,
     known: &Known<'_>,
     on_batch: &mut dyn FnMut(&WalkedBatch),
-) -> Result<Option<Judged>, OpenError> {
+) -> Result<Option<ScannedLog>, OpenError> {
     let names = Names::list(&**disk, first)?;
     if names.sequences.is_empty() {
         return Ok(None);
@@ -289,7 +289,7 @@ fn judge(
     let settings = WalSettings { log_memory_bytes_max: 0, ..WalSettings::default() };
     let mut ignore = |_| {};
     let progress = &mut Progress::of_batches(&mut ignore, on_batch);
-    Judged::read(disk, origin, &names, known.slots, known.mark.cloned(), &settings, progress).map(Some)
+    ScannedLog::read(disk, origin, &names, known.slots, known.mark.cloned(), &settings, progress).map(Some)
 }
 
 /// The files in the folders of a data directory, except for the log.

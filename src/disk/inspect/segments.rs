@@ -302,11 +302,11 @@ pub(super) fn damage_beside_batches(walk: &Walk) -> Vec<Damage> {
         let what = segment.header_damage.as_ref()?;
         Some(Damage::at(segment.name(), 0, format!("{what}; no entry is lost")))
     });
-    let litter = walk.litter.iter().map(|(segment, corruption)| {
+    let stray_bytes = walk.stray_bytes.iter().map(|(segment, corruption)| {
         let what = format!("{}; it belongs to no batch, and no entry is lost", corruption.what);
         Damage::at(segment.name(), corruption.place.offset, what)
     });
-    headers.chain(litter).collect()
+    headers.chain(stray_bytes).collect()
 }
 
 /// Whether and where a batch is damaged, if nothing is known about the log around it.

@@ -115,9 +115,9 @@ pub(super) fn recover(
 ) -> Result<Recovery, OpenError> {
     let Found { names, snapshots, slots, mark, log } = Found::read(disk, settings, cluster, report)?;
     match (log, slots) {
-        (Some((judged, state)), Some(slots)) => {
-            let unused = judged.waiting.last().map(|last| last.sequence).filter(|_| judged.uncertain.is_none());
-            let settled = judged.settle(&**disk, names, snapshots, state, slots, settings);
+        (Some((scanned, state)), Some(slots)) => {
+            let unused = scanned.waiting.last().map(|last| last.sequence).filter(|_| scanned.uncertain.is_none());
+            let settled = scanned.settle(&**disk, names, snapshots, state, slots, settings);
             if let Err(OpenError::Io(error)) = &settled
                 && may_write_again(error)
                 && let Some(last) = unused
@@ -145,7 +145,7 @@ struct Found {
     slots: Option<SlotsFound>,
     mark: Option<Mark>,
     /// The log, and the state of the newest sound snapshot. `None`: there is no log, or no term file.
-    log: Option<(Judged, Option<LoadedState>)>,
+    log: Option<(ScannedLog, Option<LoadedState>)>,
 }
 
 impl Found {
@@ -160,17 +160,17 @@ impl Found {
         let mark = Mark::read(&**disk)?;
         let mut ahead = snapshots.load_ahead(&**disk);
         let progress = &mut Progress::new(report, settings.segment_bytes);
-        let (names, judged) = snapshots.find_log(|snapshots| {
+        let (names, scanned) = snapshots.find_log(|snapshots| {
             let names = Names::list(&**disk, snapshots.first_segment())?;
             let (Some(segments), Some(slots)) = (names.segments(), &slots) else { return Ok((names, None)) };
             progress.begin(segments, snapshots.counted().last().map_or(0, |(_, bytes)| bytes));
             let (_, origin) = snapshots.origin();
-            let judged = Judged::read(disk, origin, &names, Some(slots), mark.clone(), settings, progress)?;
-            Ok((names, Some(judged)))
+            let scanned = ScannedLog::read(disk, origin, &names, Some(slots), mark.clone(), settings, progress)?;
+            Ok((names, Some(scanned)))
         })?;
-        let log = match (judged, &slots) {
-            (Some(mut judged), Some(slots)) => {
-                judged.check(slots, cluster, &snapshots)?;
+        let log = match (scanned, &slots) {
+            (Some(mut scanned), Some(slots)) => {
+                scanned.check(slots, cluster, &snapshots)?;
                 let load = |name: &str, last| {
                     let loading = match ahead.take().filter(|ahead| ahead.is_of(name)) {
                         Some(loading) => loading,
@@ -178,8 +178,8 @@ impl Found {
                     };
                     loading.finish(&mut |read| progress.on_snapshot(read))
                 };
-                let state = judged.load(&mut snapshots, load)?;
-                Some((judged, state))
+                let state = scanned.load(&mut snapshots, load)?;
+                Some((scanned, state))
             }
             _ => None,
         };
@@ -204,7 +204,7 @@ fn give_up_unused(disk: &dyn Disk, last: u64) -> Result<(), OpenError> {
 }
 
 /// The whole log, read and checked. Nothing on disk has changed yet.
-pub(super) struct Judged {
+pub(super) struct ScannedLog {
     pub walk: Walk,
     pub replay: Replay,
     pub cut: Option<Cut>,
@@ -218,7 +218,7 @@ pub(super) struct Judged {
     mark: Option<Mark>,
 }
 
-impl Judged {
+impl ScannedLog {
     /// There is at least one segment. `None` in place of `slots`: the term file is missing or damaged.
     pub fn read(
         disk: &Arc<dyn Disk>,
@@ -228,7 +228,7 @@ impl Judged {
         mark: Option<Mark>,
         settings: &WalSettings,
         progress: &mut Progress<'_>,
-    ) -> Result<Judged, OpenError> {
+    ) -> Result<ScannedLog, OpenError> {
         let last = *names.sequences.last().expect("the caller has seen one");
         let mut walk = Walk::new(disk.clone(), origin, last, None);
         let mut replay = Replay::new(origin, settings.log_memory_bytes_max);
@@ -258,7 +258,7 @@ impl Judged {
             place: at,
             what: "a batch from the log's end was written to a wrong place, and is missing here".into(),
         });
-        Ok(Judged { uncertain: corruption.or(misdirected), walk, replay, cut, active, waiting, mark })
+        Ok(ScannedLog { uncertain: corruption.or(misdirected), walk, replay, cut, active, waiting, mark })
     }
 
     /// Compares the log with the term file, and with the cluster of the directory or of its snapshots.
@@ -395,7 +395,7 @@ mod tests {
         for origin in &origins[1..] {
             files.remove(&segment_name(origin.segment - 1)).unwrap();
             let rest = read(&files, *origin);
-            let terms = |log: &Judged, lo: LogIndex| {
+            let terms = |log: &ScannedLog, lo: LogIndex| {
                 (lo.0..=26)
                     .map(|index| log.replay.map.plan(LogIndex(index), LogIndex(index)).unwrap().term(LogIndex(index)))
                     .collect::<Vec<_>>()
@@ -408,12 +408,12 @@ mod tests {
         assert!(missing.to_string().contains("the segment is missing"), "{missing}");
     }
 
-    fn read(disk: &Arc<dyn Disk>, origin: LogOrigin) -> Judged {
+    fn read(disk: &Arc<dyn Disk>, origin: LogOrigin) -> ScannedLog {
         let names = Names::list(&**disk, origin.segment).unwrap();
         let slots = SlotsFound::read(&**disk).unwrap().unwrap();
         let mut ignore = |_| {};
         let progress = &mut Progress::new(&mut ignore, 1);
-        Judged::read(disk, origin, &names, Some(&slots), None, &settings(), progress).unwrap()
+        ScannedLog::read(disk, origin, &names, Some(&slots), None, &settings(), progress).unwrap()
     }
 
     fn persist(wal: &mut Wal, index: u64, term: u64) {

@@ -2,7 +2,7 @@
 //!
 //! 1. Heads of snapshots that may exist only in the page cache are written again.
 //! 2. If any durable data is damaged, the suspect mark becomes durable before anything else changes (`mark`).
-//! 3. Damaged headers of segments are remade, and damaged batches are branded (`repair`). A branded batch has a first
+//! 3. Damaged headers of segments are remade, and damaged batches are labelled (`repair`). A labelled batch has a first
 //!    sector that says what the batch held, and counts as damaged even if its neighbours are damaged later.
 //! 4. All places that earlier starts repaired are written again.
 //! 5. The last batch is written again. The space after it is zeroed: as far as a torn write can reach, or to the
@@ -28,7 +28,7 @@ use raftkv_base::{LogIndex, Members};
 use raftkv_raft::{LogTail, Recovered};
 
 use super::names::Names;
-use super::{Cut, Judged, Recovery, RecoveryReport};
+use super::{Cut, Recovery, RecoveryReport, ScannedLog};
 use crate::disk::{Disk, is_full};
 use crate::error::{Damage, OpenError};
 use crate::map::{DamagedBatch, LogMap};
@@ -47,7 +47,7 @@ use crate::wal::WalSettings;
 /// The index of a Members entry, and its content.
 type MembersEntry = (LogIndex, Arc<Members>);
 
-impl Judged {
+impl ScannedLog {
     pub(super) fn settle(
         mut self,
         disk: &dyn Disk,
@@ -73,11 +73,11 @@ impl Judged {
             // A file that nobody needs may have been the only sign that the log has lost its end.
             remove_unneeded(disk, &snapshots, &names)?;
         }
-        self.mend(disk)?;
+        self.repair(disk)?;
         let offset = self.walk.at().offset;
         self.settle_tail(offset)?;
         snapshots.settle(disk)?;
-        self.mend_dead(disk)?;
+        self.repair_dead(disk)?;
         self.resize_empty(disk, settings)?;
         let ready = settle_waiting(disk, std::mem::take(&mut self.waiting), settings, self.uncertain.is_some())?;
         // The folder's own name was durable before the first segment got its name.
@@ -158,7 +158,8 @@ impl Judged {
                 .as_ref()
                 .map(|what| format!("{}, byte 0: {what}; it was remade, and no entry was lost", segment.name()))
         });
-        let litter = self.walk.litter.iter().map(|(_, corruption)| format!("{}; it was zeroed", at(corruption)));
+        let stray_bytes =
+            self.walk.stray_bytes.iter().map(|(_, corruption)| format!("{}; it was zeroed", at(corruption)));
         let batches = self.replay.map.damaged().values().map(repair::describe);
         let end = self.uncertain.iter().map(|corruption| {
             let last = self.replay.map.last();
@@ -167,17 +168,20 @@ impl Judged {
                 at(corruption)
             )
         });
-        headers.chain(litter).chain(batches).chain(end).collect()
+        headers.chain(stray_bytes).chain(batches).chain(end).collect()
     }
 
     /// Returns the mark that is valid from now on, after making it durable. `None`: the node is not suspect.
     fn mark(&self, disk: &dyn Disk, incarnation: u32) -> io::Result<Option<Mark>> {
         let headers = self.walk.headers.iter().map(MarkedPlace::of_header);
-        let litter =
-            self.walk.litter.iter().map(|(segment, corruption)| MarkedPlace::of_rest(segment, corruption.place.offset));
+        let stray_bytes = self
+            .walk
+            .stray_bytes
+            .iter()
+            .map(|(segment, corruption)| MarkedPlace::of_rest(segment, corruption.place.offset));
         let batches = self.replay.map.damaged().values().map(|batch| MarkedPlace::of_batch(&batch.place));
         let end = self.uncertain.iter().map(|_| MarkedPlace::of_rest(&self.active, self.walk.at().offset));
-        let places: Vec<MarkedPlace> = headers.chain(litter).chain(batches).chain(end).collect();
+        let places: Vec<MarkedPlace> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
         if places.is_empty() && self.mark.is_none() {
             return Ok(None);
         }
@@ -194,14 +198,17 @@ impl Judged {
         Ok(Some(mark))
     }
 
-    /// Mends the damage of this start first. After that, every place that earlier starts repaired can be read and
+    /// Repairs the damage of this start first. After that, every place that earlier starts repaired can be read and
     /// written again.
-    fn mend(&self, disk: &dyn Disk) -> Result<(), OpenError> {
+    fn repair(&self, disk: &dyn Disk) -> Result<(), OpenError> {
         self.walk.headers.iter().try_for_each(Segment::remake_header)?;
         for batch in self.replay.map.damaged().values() {
-            repair::brand(disk, batch)?;
+            repair::label(disk, batch)?;
         }
-        self.walk.litter.iter().try_for_each(|(segment, corruption)| segment.clear_from(corruption.place.offset))?;
+        self.walk
+            .stray_bytes
+            .iter()
+            .try_for_each(|(segment, corruption)| segment.clear_from(corruption.place.offset))?;
         self.mark.iter().try_for_each(|earlier| self.rewrite_marked(disk, earlier))
     }
 
@@ -241,7 +248,7 @@ impl Judged {
 
     /// Remakes damaged batches that lack no entry that the log still needs. The order is from last to first, and the
     /// tail is durable already. So the batches that replaced the lost records can't disappear any more.
-    fn mend_dead(&mut self, disk: &dyn Disk) -> io::Result<()> {
+    fn repair_dead(&mut self, disk: &dyn Disk) -> io::Result<()> {
         let complete = |batch: &&DamagedBatch| batch.live().next().is_none();
         let dead: Vec<_> = self.replay.map.damaged().values().rev().filter(complete).cloned().collect();
         for batch in dead {

@@ -13,14 +13,14 @@
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryId, LogIndex};
 
-use super::Judged;
+use super::ScannedLog;
 use crate::error::{Damage, OpenError, WITHOUT_SNAPSHOT, WITHOUT_SNAPSHOT_ALONE};
 use crate::map::LogOrigin;
 use crate::scan::Corruption;
 use crate::segment::WAL_DIR;
 use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR};
 
-impl Judged {
+impl ScannedLog {
     /// Loads the state, and lets the log begin where the oldest snapshot ends. `None`: there is no snapshot, or no sound
     /// one. `load` gets the name of a snapshot and its last entry.
     pub fn load<T>(
@@ -41,7 +41,7 @@ impl Judged {
             if is_whole {
                 before = EntryId::default();
             } else {
-                self.check_help(before.index <= end, snapshots)?;
+                self.check_peer_can_restore(before.index <= end, snapshots)?;
             }
             snapshots.give_up_after(if is_whole { LogIndex::ZERO } else { end });
         }
@@ -67,7 +67,7 @@ impl Judged {
     }
 
     /// No snapshot is sound. Checks that the log has a known beginning, and that another node may have the data.
-    fn check_help(&self, has_beginning: bool, snapshots: &mut FoundSnapshots) -> Result<(), OpenError> {
+    fn check_peer_can_restore(&self, has_beginning: bool, snapshots: &mut FoundSnapshots) -> Result<(), OpenError> {
         let lost = "no snapshot is sound, and the log does not go back to the first entry";
         let members = self.replay.members.last().or(snapshots.members.as_ref());
         let is_alone = members.is_some_and(|(_, members)| members.all().count() == 1);

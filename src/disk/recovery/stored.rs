@@ -39,12 +39,12 @@ impl StoredLog {
     ) -> Result<StoredLog, OpenError> {
         let settings = WalSettings { log_memory_bytes_max: 0, ..WalSettings::default() };
         let Found { snapshots, slots, mark, log, .. } = Found::read(disk, &settings, Some(cluster), report)?;
-        let Some((judged, state)) = log else {
+        let Some((scanned, state)) = log else {
             check_never_used(slots.as_ref(), Some(cluster), mark.as_ref())?;
             return Err(missing_term().into());
         };
-        let end_uncertain = judged.end_uncertain();
-        let map = judged.replay.map;
+        let end_uncertain = scanned.end_uncertain();
+        let map = scanned.replay.map;
         if state.is_none() && map.start().index > LogIndex::ZERO {
             let what = format!("no snapshot is sound: {}", snapshots.damaged.join("; "));
             return Err(Damage::new(SNAPSHOT_DIR, what).into());
@@ -53,7 +53,7 @@ impl StoredLog {
         let missing = map.missing().iter().map(|lost| lost.index).find(|index| *index > applied);
         let last = EntryId { index: map.last(), term: map.last_term() };
         let is_damaged = mark.is_some() || end_uncertain || !map.damaged().is_empty() || !snapshots.damaged.is_empty();
-        let written_at = disk.written_at(&judged.active.name())?;
+        let written_at = disk.written_at(&scanned.active.name())?;
         let reader = LogReader::new(Arc::clone(disk), Arc::new(Mutex::new(map)));
         Ok(StoredLog { state, reader, last, missing, end_uncertain, is_damaged, written_at })
     }

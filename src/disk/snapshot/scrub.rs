@@ -53,7 +53,7 @@ impl SnapshotScrub {
                         self.bytes_before += next.bytes;
                         continue;
                     }
-                    step.damaged.extend(snapshots.mend_head(next)?);
+                    step.damaged.extend(snapshots.repair_head(next)?);
                     (next, self.begin(snapshots, next))
                 }
             };
@@ -97,7 +97,7 @@ impl Snapshots {
 
     /// Writes the damaged copies of the head again, one after the other, so that a sound one stays sound. Returns a sentence
     /// about the damage.
-    fn mend_head(&self, snapshot: Snapshot) -> io::Result<Option<String>> {
+    fn repair_head(&self, snapshot: Snapshot) -> io::Result<Option<String>> {
         let name = snapshot.name();
         let file = match self.disk.open(&name) {
             // The check of the chunks reports this.
