@@ -13,7 +13,6 @@
 use std::time::Duration;
 
 use raftkv_base::Revision;
-use raftkv_base::guard::{Guard, holds};
 
 use super::{ChangePage, Error, ErrorCode, Request, Watch, WatchPoll};
 
@@ -39,7 +38,10 @@ impl WatchCursor {
     /// Moves past `page`, which a node has read at `revision`.
     pub fn advance(&mut self, revision: Revision, page: &ChangePage) {
         self.waits = !self.waits || self.poll.watch.from <= Some(revision);
-        self.poll.watch.from = Some(if holds(Guard::WatchResumesAfterLast) { page.next } else { page.next.prev() });
+        let next = page.next;
+        #[cfg(feature = "mutants")]
+        let next = mutant_repeat_last_revision(next);
+        self.poll.watch.from = Some(next);
         self.poll.from_key = page.next_key.clone();
     }
 
@@ -72,4 +74,12 @@ impl WatchCursor {
     pub fn held_bytes(&self) -> usize {
         size_of::<WatchCursor>() + self.poll.watch.range.bytes() + self.poll.from_key.len()
     }
+}
+
+/// A planted bug: the watch gets its last changes twice.
+#[cfg(feature = "mutants")]
+fn mutant_repeat_last_revision(next: Revision) -> Revision {
+    use raftkv_base::guard::{Guard, holds};
+
+    if holds(Guard::WatchResumesAfterLast) { next } else { next.prev() }
 }

@@ -16,7 +16,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api as api;
 use raftkv_api::{ErrorCode, LeaseCommand, ReadBy, Request};
-use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{LeaseId, Moment, time_text};
 
@@ -103,7 +102,9 @@ fn without_drift(ttl: Duration) -> Duration {
 fn with_deadline<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Result<(T, Moment), Error> {
     let sent = raftkv_clock::now();
     let answer = call()?;
-    Ok((answer, if holds(Guard::LeaseFromSending) { sent } else { raftkv_clock::now() } + without_drift(ttl)))
+    #[cfg(feature = "mutants")]
+    let sent = mutant_count_from_answer(sent);
+    Ok((answer, sent + without_drift(ttl)))
 }
 
 /// The thread of a lease.
@@ -239,6 +240,14 @@ impl Drop for HeldLease {
         // After an error, the lease expires by itself.
         let _ = self.end_once();
     }
+}
+
+/// A planted bug: the client trusts its lease for longer than the cluster keeps it.
+#[cfg(feature = "mutants")]
+fn mutant_count_from_answer(sent: Moment) -> Moment {
+    use raftkv_base::guard::{Guard, holds};
+
+    if holds(Guard::LeaseFromSending) { sent } else { raftkv_clock::now() }
 }
 
 #[cfg(test)]

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftkv_api as api;
 use raftkv_api::{Comparison, Condition, ErrorCode, Expected, Found, IntoBytes, KeyRange, Lifetime, Scan, Watch};
-use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LOCK_NAME_BYTES_MAX;
 use raftkv_base::{LeaseId, Revision};
 
@@ -210,7 +209,9 @@ impl LockQueue {
             }
             let Some(holder) = holder else {
                 let joined = keys[place].candidate.joined;
-                let Revision(fencing) = if holds(Guard::FencingByRevision) { revision } else { joined };
+                #[cfg(feature = "mutants")]
+                let revision = mutant_fence_by_joining(revision, joined);
+                let Revision(fencing) = revision;
                 let condition = Condition::new(key, Expected::Created(Comparison::Equal, joined));
                 return Ok(WaitEnd::Acquired(Box::new(Lock { lease, condition, fencing })));
             };
@@ -272,4 +273,12 @@ impl Lock {
     pub fn check_broken(&mut self) -> Result<bool, Error> {
         self.lease.check_key().map(|()| self.lease.is_broken())
     }
+}
+
+/// A planted bug: a candidate from a backup gets an old fencing token.
+#[cfg(feature = "mutants")]
+fn mutant_fence_by_joining(acquired: Revision, joined: Revision) -> Revision {
+    use raftkv_base::guard::{Guard, holds};
+
+    if holds(Guard::FencingByRevision) { acquired } else { joined }
 }
