@@ -475,6 +475,7 @@ pub const fn asserting() -> bool {
 pub use switch::{assert_nothing, asserting, holds, remove};
 
 #[cfg(feature = "mutants")]
+#[allow(clippy::disallowed_methods, reason = "only tests can remove a guard")]
 mod switch {
     use std::cell::Cell;
     use std::env;

@@ -4,6 +4,8 @@
 //! Nothing here uses a clock, a thread, a socket or a file. A change here rebuilds every crate, so add only items that
 //! `raft` or `tls` needs. Requests and answers are in the crate `api`.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 pub mod address;
 pub mod chunked;
 pub mod entry;

@@ -74,6 +74,8 @@
 //! This crate interprets only the entries that name members, and never repeats a proposal. The node above it orders
 //! each client's reads after its writes, and answers clients.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod agreement;
 mod changes;
 mod commit;
