@@ -3,6 +3,7 @@
 mod leaderless;
 mod node;
 mod resuming;
+mod txn;
 
 use std::time::Duration;
 

@@ -26,6 +26,7 @@ pub struct Follower {
     own: Store,
     unapplied: Vec<Command>,
     known_revision: Cell<Revision>,
+    pub last_write: Option<Request>,
     pub now: Moment,
     pub leaderless_since: Option<Moment>,
     pub is_readable: bool,
@@ -55,6 +56,7 @@ impl Follower {
             own,
             unapplied,
             known_revision,
+            last_write: None,
             now,
             leaderless_since: None,
             is_readable: true,
@@ -140,11 +142,13 @@ impl Follower {
     }
 
     fn write(&mut self, request: Request) -> Outcome {
+        self.last_write = Some(request.clone());
         let command = Command::of_write(request);
         let result = self.leader.apply(&command);
         self.unapplied.push(command);
         match result {
             CommandResult::Routine(Ok(result)) => Outcome::Routine(result),
+            CommandResult::Transaction(result) => Outcome::Transaction(result),
             CommandResult::Lease { revision, result } => Outcome::Lease { revision, result },
             CommandResult::Written { revision, .. } => Outcome::Put { revision },
             other => panic!("no test expects {other:?}"),

@@ -5,19 +5,24 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `plan` | checks the operations, and makes the write |
+//! | `plan` | checks the operations |
+//! | `compare_and_swap` | translates Kubernetes' update into a conditional put |
+//! | `routine` | translates every other plan into a routine |
 //! | `outcome` | finds the reads of the branches that have run, and builds the answer |
 
+mod compare_and_swap;
 mod outcome;
 mod plan;
+mod routine;
 
-use raftkv_api::{ErrorCode, InstructionResult, ListingRestarts, Operation, Outcome, Request, RoutineResult};
+use raftkv_api::{ErrorCode, ListingRestarts, Operation, Outcome, Request};
 use raftkv_base::Revision;
 use raftkv_kv::{RoutineError, View};
 
 use self::outcome::TxnReport;
-pub(crate) use self::plan::end_of_lease;
-use self::plan::{Level, Plan};
+use self::plan::TxnPlan;
+use self::routine::InstructionSet;
+pub(crate) use self::routine::end_of_lease;
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::messages::etcdserverpb::{PutRequest, PutResponse};
@@ -51,74 +56,80 @@ pub(crate) fn txn(cx: &mut Context<'_>) -> Flow {
 }
 
 fn begin(asked: OperationRequest, cx: &mut Context<'_>) -> Flow {
-    let plan = Plan::new(asked, cx)?;
-    match plan.serializable_reads().map(ReadNeeds::Ranges) {
-        Some(needs) if !cx.has_users() || cx.node.passes_unseen(cx.caller(), &needs) => compare_here(plan, needs, cx),
-        _ => write(plan, Level::Current, ListingRestarts::default()),
+    let call = TxnCall {
+        plan: TxnPlan::new(asked, cx)?,
+        level: InstructionSet::Current,
+        restarts: ListingRestarts::default(),
+    };
+    match call.plan.serializable_reads().map(ReadNeeds::Ranges) {
+        Some(needs) if !cx.has_users() || cx.node.passes_unseen(cx.caller(), &needs) => call.run_locally(needs, cx),
+        _ => call.submit(),
     }
 }
 
-/// Runs the conditions on the node's own state, so the transaction needs no leader.
-fn compare_here(plan: Plan, needs: ReadNeeds, cx: &mut Context<'_>) -> Flow {
-    let request = plan.request(Level::Current);
-    request.check()?;
-    let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
-    // No condition depends on the cluster time.
-    let compare = move |view: View<'_>| view.read_routine(&routine, 0, None);
-    glance(cx.node.known_revision().max(Revision(1)), needs, cx, compare, |result, cx| match result {
-        Ok(result) => read(result, plan, (Level::Current, ListingRestarts::default()), cx),
-        Err(RoutineError::Revision(error)) => Err(error.into()),
-        // Consensus words the refusal for a limit.
-        Err(_) => write(plan, Level::Current, ListingRestarts::default()),
-    })
+/// A plan, with the state of its retries.
+struct TxnCall {
+    plan: TxnPlan,
+    level: InstructionSet,
+    restarts: ListingRestarts,
 }
 
-fn write(plan: Plan, level: Level, restarts: ListingRestarts) -> Flow {
-    ask(plan.request(level), move |answer, cx| match answer {
-        Err(error) if error.code == ErrorCode::UpgradeNeeded && level == Level::Current => {
-            write(plan, Level::Older, restarts)
-        }
-        answer => {
-            let result = result_of(answer)?;
-            when_applied(result.revision, cx, move |(), cx| read(result, plan, (level, restarts), cx))
-        }
-    })
-}
-
-/// The result of a conditional put, in the form of the routine that it stands for.
-fn result_of(answer: Answer) -> Result<RoutineResult, CallError> {
-    match answer? {
-        Outcome::Routine(result) => Ok(*result),
-        Outcome::Transaction(result) => {
-            let (held, revision) = (result.is_committed(), result.revision);
-            let results = Vec::from_iter(held.then_some(InstructionResult::Done));
-            let began = if held { revision.prev() } else { revision };
-            Ok(RoutineResult {
-                began,
-                revision,
-                oldest: Revision::ZERO,
-                returned: InstructionResult::Branch { held, results },
-            })
-        }
-        _ => Err(CallError::unexpected()),
+impl TxnCall {
+    /// Runs the conditions on the node's own state, so the transaction needs no leader.
+    fn run_locally(self, needs: ReadNeeds, cx: &mut Context<'_>) -> Flow {
+        let request = routine::translate(&self.plan, self.level);
+        request.check()?;
+        let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
+        // No condition depends on the cluster time.
+        let compare = move |view: View<'_>| view.read_routine(&routine, 0, None);
+        glance(cx.node.known_revision().max(Revision(1)), needs, cx, compare, |result, cx| match result {
+            Ok(result) => {
+                let report = TxnReport::of_routine(self.plan.root(), result, cx.home())?;
+                self.respond(report, cx)
+            }
+            Err(RoutineError::Revision(error)) => Err(error.into()),
+            // Consensus writes the error message for an exceeded limit.
+            Err(_) => self.submit(),
+        })
     }
-}
 
-fn read(result: RoutineResult, plan: Plan, attempt: (Level, ListingRestarts), cx: &mut Context<'_>) -> Flow {
-    let (revision, has_written) = (result.revision, result.revision > result.began);
-    let report = TxnReport::new(plan.root(), result, cx.home())?;
-    if !report.has_reads() {
-        return report.into_answer(cx.header(revision)).finish(cx);
+    fn submit(self) -> Flow {
+        let request =
+            compare_and_swap::translate(&self.plan).unwrap_or_else(|| routine::translate(&self.plan, self.level));
+        ask(request, |answer, cx| self.on_answer(answer, cx))
     }
-    report.run(revision, cx, move |report, cx| match report {
-        Ok(report) if has_written => report.into_answer(cx.header(revision)).finish(cx).map_err(CallError::after_write),
-        Ok(report) => report.into_answer(cx.header(revision)).finish(cx),
-        Err(status) if has_written => Err(status.after_write()),
-        Err(status) if status.is_compacted() => {
-            let (level, mut restarts) = attempt;
-            restarts.try_another()?;
-            write(plan, level, restarts)
+
+    fn on_answer(self, answer: Answer, cx: &mut Context<'_>) -> Flow {
+        let report = match answer {
+            Ok(Outcome::Transaction(result)) => TxnReport::of_compare_and_swap(self.plan.root(), &result, cx.home())?,
+            Ok(Outcome::Routine(result)) => TxnReport::of_routine(self.plan.root(), *result, cx.home())?,
+            Ok(_) => return Err(CallError::unexpected()),
+            Err(error) if error.code == ErrorCode::UpgradeNeeded && self.level == InstructionSet::Current => {
+                return TxnCall { level: InstructionSet::Older, ..self }.submit();
+            }
+            Err(error) => return Err(error.into()),
+        };
+        when_applied(report.revision(), cx, |(), cx| self.respond(report, cx))
+    }
+
+    /// Runs the reads, and sends the answer. A transaction that has written nothing runs again if the history drops its revision.
+    fn respond(mut self, report: TxnReport, cx: &mut Context<'_>) -> Flow {
+        let revision = report.revision();
+        if !report.has_reads() {
+            return report.into_answer(cx.header(revision)).finish(cx);
         }
-        Err(status) => Err(status),
-    })
+        let has_written = report.has_written();
+        report.run(revision, cx, move |report, cx| match report {
+            Ok(report) if has_written => {
+                report.into_answer(cx.header(revision)).finish(cx).map_err(CallError::after_write)
+            }
+            Ok(report) => report.into_answer(cx.header(revision)).finish(cx),
+            Err(status) if has_written => Err(status.after_write()),
+            Err(status) if status.is_compacted() => {
+                self.restarts.try_another()?;
+                self.submit()
+            }
+            Err(status) => Err(status),
+        })
+    }
 }

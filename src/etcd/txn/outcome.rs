@@ -3,11 +3,11 @@
 use std::vec;
 
 use raftkv_api::access::Home;
-use raftkv_api::{InstructionResult, KeyRange, RoutineResult};
+use raftkv_api::{InstructionResult, KeyRange, RoutineResult, TransactionResult};
 use raftkv_base::Revision;
 use raftkv_kv::View;
 
-use super::plan::Planned;
+use super::plan::TxnOperation;
 use crate::access::ReadNeeds;
 use crate::answer::{Pairs, Pieces};
 use crate::messages::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader, TxnResponse};
@@ -33,7 +33,10 @@ enum PerformedKind {
 }
 
 pub(super) struct TxnReport {
-    root: Performed,
+    root: PerformedKind,
+    /// The revision after the transaction.
+    revision: Revision,
+    has_written: bool,
     reads: Vec<RangeRead>,
     /// The number of complete reads, and their memory.
     done: usize,
@@ -41,7 +44,7 @@ pub(super) struct TxnReport {
 }
 
 /// Follows the operations in their order.
-struct Replay<'a> {
+struct BranchReplay<'a> {
     home: &'a Home,
     before: Revision,
     /// The keys that the operations so far have written.
@@ -49,7 +52,11 @@ struct Replay<'a> {
     reads: Vec<RangeRead>,
 }
 
-impl Replay<'_> {
+impl<'a> BranchReplay<'a> {
+    fn new(before: Revision, home: &'a Home) -> BranchReplay<'a> {
+        BranchReplay { home, before, written: Vec::new(), reads: Vec::new() }
+    }
+
     fn revision(&self) -> Revision {
         if self.written.is_empty() { self.before } else { self.before.next() }
     }
@@ -58,26 +65,31 @@ impl Replay<'_> {
         ReadAt::Within { before: self.before, written: self.written.clone() }
     }
 
-    fn perform(&mut self, planned: &Planned, returned: InstructionResult) -> Result<Performed, CallError> {
-        let kind = match (planned, returned) {
-            (Planned::Range(read), _) => {
+    /// `returned` is the result of the operation's instruction, if the operation has one.
+    fn perform(
+        &mut self,
+        operation: &TxnOperation,
+        returned: Option<InstructionResult>,
+    ) -> Result<Performed, CallError> {
+        let kind = match (operation, returned) {
+            (TxnOperation::Range(read), _) => {
                 self.reads.push(read.at(self.instant()));
                 PerformedKind::Range
             }
-            (Planned::Put(put), _) => {
+            (TxnOperation::Put(put), Some(_)) => {
                 let range = KeyRange::key(&put.key);
                 self.reads
                     .extend(put.prev_kv.then(|| RangeRead::all(range.clone(), self.home, ReadAt::At(self.before))));
                 self.written.push(range);
                 PerformedKind::Put { with_previous: put.prev_kv }
             }
-            (Planned::Delete { range, with_previous }, InstructionResult::Number(deleted)) => {
+            (TxnOperation::Delete { range, with_previous }, Some(InstructionResult::Number(deleted))) => {
                 let with_previous = *with_previous && deleted > 0;
                 self.reads.extend(with_previous.then(|| RangeRead::all(range.clone(), self.home, self.instant())));
                 self.written.extend((deleted > 0).then(|| range.clone()));
                 PerformedKind::Delete { deleted, with_previous }
             }
-            (Planned::Txn { success, failure, .. }, InstructionResult::Branch { held, results }) => {
+            (TxnOperation::Txn { success, failure, .. }, Some(InstructionResult::Branch { held, results })) => {
                 let operations = self.perform_all(if held { success } else { failure }, results)?;
                 return Ok(Performed {
                     revision: Revision::ZERO,
@@ -91,28 +103,63 @@ impl Replay<'_> {
 
     fn perform_all(
         &mut self,
-        operations: &[Planned],
+        operations: &[TxnOperation],
         results: Vec<InstructionResult>,
     ) -> Result<Vec<Performed>, CallError> {
         let mut results = results.into_iter();
-        let one = |planned: &Planned| {
-            let returned = if planned.has_instruction() { results.next() } else { Some(InstructionResult::Done) };
-            self.perform(planned, returned.ok_or_else(CallError::unexpected)?)
+        let one = |operation: &TxnOperation| {
+            let returned = if operation.is_current_read() { None } else { results.next() };
+            self.perform(operation, returned)
         };
         operations.iter().map(one).collect()
     }
 }
 
 impl TxnReport {
-    pub fn new(root: &Planned, result: RoutineResult, home: &Home) -> Result<TxnReport, CallError> {
-        let mut replay = Replay { home, before: result.began, written: Vec::new(), reads: Vec::new() };
+    pub fn of_routine(root: &TxnOperation, result: RoutineResult, home: &Home) -> Result<TxnReport, CallError> {
+        let mut replay = BranchReplay::new(result.began, home);
         let returned = match (root, result.returned) {
-            (Planned::Txn { .. }, branch) => Some(branch),
+            (TxnOperation::Txn { .. }, branch) => Some(branch),
             (_, InstructionResult::Branch { results, .. }) => results.into_iter().next(),
             _ => None,
         };
-        let root = replay.perform(root, returned.ok_or_else(CallError::unexpected)?)?;
-        Ok(TxnReport { root, reads: replay.reads, done: 0, done_bytes: 0 })
+        let root = replay.perform(root, returned)?;
+        let has_written = result.revision > result.began;
+        Ok(TxnReport {
+            root: root.kind,
+            revision: result.revision,
+            has_written,
+            reads: replay.reads,
+            done: 0,
+            done_bytes: 0,
+        })
+    }
+
+    /// A compare-and-swap has either done its put, or has changed nothing and runs the reads of its failure branch.
+    pub fn of_compare_and_swap(
+        root: &TxnOperation,
+        result: &TransactionResult,
+        home: &Home,
+    ) -> Result<TxnReport, CallError> {
+        let TxnOperation::Txn { failure, .. } = root else { return Err(CallError::unexpected()) };
+        let revision = result.revision;
+        let succeeded = result.is_committed();
+        let (operations, reads) = if succeeded {
+            (vec![Performed { revision, kind: PerformedKind::Put { with_previous: false } }], Vec::new())
+        } else {
+            let mut replay = BranchReplay::new(revision, home);
+            (replay.perform_all(failure, Vec::new())?, replay.reads)
+        };
+        let root = PerformedKind::Txn { succeeded, operations };
+        Ok(TxnReport { root, revision, has_written: succeeded, reads, done: 0, done_bytes: 0 })
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    pub fn has_written(&self) -> bool {
+        self.has_written
     }
 
     pub fn has_reads(&self) -> bool {
@@ -120,7 +167,7 @@ impl TxnReport {
     }
 
     pub fn into_answer(self, header: Option<ResponseHeader>) -> Pieces {
-        self.root.kind.answer(header, &mut self.reads.into_iter())
+        self.root.answer(header, &mut self.reads.into_iter())
     }
 }
 

@@ -1,13 +1,12 @@
-//! Checks the operations of a request as etcd does, and makes the one write that runs them.
+//! Checks the operations of a request as etcd does. The plan stays in etcd's terms.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftkv_api::access::Home;
 use raftkv_api::protobuf::fields::fields;
-use raftkv_api::{Action, Attribute, Comparison, Expected, Instruction, KeyRange, NewEnd, Request, RoutineCondition};
+use raftkv_api::{Comparison, KeyRange};
 use raftkv_base::limits::ROUTINE_PARTS_MAX;
-use raftkv_base::{LeaseId, Revision};
 
 use crate::call::Dialect;
 use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
@@ -18,83 +17,73 @@ use crate::range::{is_serializable, require_key, selected_in};
 use crate::status::{CallError, Code};
 use crate::step::Context;
 
-/// Most conditions or operations in one list, as in etcd. A nested transaction has what the lists around it leave.
+/// Most conditions or operations in one list, as in etcd. A nested transaction gets the rest of its parent's limit.
 const OPERATIONS_MAX: usize = raftkv_base::limits::GATEWAY_OPERATIONS_MAX;
-const KEY_NOT_FOUND: &str = "etcdserver: key not found";
+pub(super) const KEY_NOT_FOUND: &str = "etcdserver: key not found";
 
-/// Which instructions the members of the cluster know.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Level {
-    Current,
-    /// A member runs a version before `ETCD_LEVEL`. A delete has a limit then, and the history has no holds.
-    Older,
+/// A checked `Compare`.
+pub(super) struct TxnCompare {
+    pub range: KeyRange,
+    pub how: Comparison,
+    pub operand: CompareOperand,
 }
 
-pub(super) enum Planned {
+/// The target of a comparison, with the client's value for it.
+pub(super) enum CompareOperand {
+    Version(i64),
+    CreateRevision(i64),
+    ModRevision(i64),
+    Value(Bytes),
+    Lease(i64),
+}
+
+/// A checked `RequestOp`. Its keys begin with the caller's home.
+pub(super) enum TxnOperation {
     Range(Box<RangeRead>),
     Put(PutRequest),
     Delete { range: KeyRange, with_previous: bool },
-    Txn { conditions: Vec<RoutineCondition>, success: Vec<Planned>, failure: Vec<Planned> },
+    Txn { conditions: Vec<TxnCompare>, success: Vec<TxnOperation>, failure: Vec<TxnOperation> },
 }
 
-pub(super) struct Plan {
-    root: Planned,
+pub(super) struct TxnPlan {
+    root: TxnOperation,
     /// The keys that any branch reads from the history. The write needs the right on them, so a refused read refuses the write.
     /// Empty for an anonymous caller, which has either all rights or none.
     later_reads: Vec<KeyRange>,
     is_serializable: bool,
 }
 
-impl Plan {
-    pub fn new(asked: OperationRequest, cx: &Context<'_>) -> Result<Plan, CallError> {
+impl TxnPlan {
+    pub fn new(asked: OperationRequest, cx: &Context<'_>) -> Result<TxnPlan, CallError> {
         let is_serializable =
             matches!(&asked, OperationRequest::RequestTxn(txn) if has_only_serializable_reads(txn, cx));
-        let root = planned(asked, OPERATIONS_MAX, cx.call.options.dialect, cx.home())?;
+        let root = check_operation(asked, OPERATIONS_MAX, cx.call.options.dialect, cx.home())?;
         // etcd reports all other faults first.
-        if let Planned::Txn { .. } = root {
+        if let TxnOperation::Txn { .. } = root {
             root.writes()?;
         }
         let mut later_reads = Vec::new();
         if !cx.caller().is_anonymous() {
             root.list_reads(&mut later_reads);
         }
-        Ok(Plan { root, later_reads, is_serializable })
+        Ok(TxnPlan { root, later_reads, is_serializable })
     }
 
     /// The keys of all conditions and operations, if the transaction has only serializable reads.
     pub fn serializable_reads(&self) -> Option<Vec<KeyRange>> {
-        let (true, Planned::Txn { conditions, .. }) = (self.is_serializable, &self.root) else { return None };
+        let (true, TxnOperation::Txn { conditions, .. }) = (self.is_serializable, &self.root) else { return None };
         let mut reads = Vec::new();
         self.root.list_reads(&mut reads);
-        for condition in conditions {
-            let RoutineCondition::Each { range, .. } = condition else { return None };
-            reads.push(range.clone());
-        }
+        reads.extend(conditions.iter().map(|compare| compare.range.clone()));
         Some(reads)
     }
 
-    pub fn root(&self) -> &Planned {
+    pub fn root(&self) -> &TxnOperation {
         &self.root
     }
 
-    /// A routine returns a branch: that of the transaction, or one whose first result is that of the only operation.
-    pub fn request(&self, level: Level) -> Request {
-        if let Some(request) = self.root.as_conditional_put(&self.later_reads) {
-            return request;
-        }
-        let root = self.root.instruction(level).expect("the root is no range");
-        let hold = (level == Level::Current && self.root.reads_after_write()).then_some(Instruction::HoldHistory);
-        // The needs of a branch count even if the other branch runs.
-        let rights = self.later_reads.iter().cloned().map(Instruction::RequireRead);
-        match root {
-            Instruction::If { conditions, mut then, mut otherwise } if matches!(self.root, Planned::Txn { .. }) => {
-                then.extend(hold.clone());
-                then.extend(rights);
-                otherwise.extend(hold);
-                Instruction::If { conditions, then, otherwise }.into()
-            }
-            root => Instruction::all([root].into_iter().chain(hold).chain(rights).collect()).into(),
-        }
+    pub fn later_reads(&self) -> &[KeyRange] {
+        &self.later_reads
     }
 }
 
@@ -126,9 +115,14 @@ pub(super) fn check_element_count(message: &[u8]) -> Result<(), CallError> {
     Ok(())
 }
 
-fn planned(asked: OperationRequest, room: usize, dialect: Dialect, home: &Home) -> Result<Planned, CallError> {
+fn check_operation(
+    asked: OperationRequest,
+    operations_max: usize,
+    dialect: Dialect,
+    home: &Home,
+) -> Result<TxnOperation, CallError> {
     Ok(match asked {
-        OperationRequest::RequestRange(range) => Planned::Range(Box::new(RangeRead::new(&range, dialect, home)?)),
+        OperationRequest::RequestRange(range) => TxnOperation::Range(Box::new(RangeRead::new(&range, dialect, home)?)),
         OperationRequest::RequestPut(mut put) => {
             require_key(&put.key)?;
             if put.ignore_value && !put.value.is_empty() {
@@ -138,37 +132,40 @@ fn planned(asked: OperationRequest, room: usize, dialect: Dialect, home: &Home) 
                 return Err(invalid("lease is provided"));
             }
             home.enter_key(&mut put.key);
-            Planned::Put(put)
+            TxnOperation::Put(put)
         }
         OperationRequest::RequestDeleteRange(delete) => {
             require_key(&delete.key)?;
-            Planned::Delete { range: selected_in(home, &delete.key, &delete.range_end), with_previous: delete.prev_kv }
+            TxnOperation::Delete {
+                range: selected_in(home, &delete.key, &delete.range_end),
+                with_previous: delete.prev_kv,
+            }
         }
-        OperationRequest::RequestTxn(txn) => planned_txn(txn, room, dialect, home)?,
+        OperationRequest::RequestTxn(txn) => check_txn(txn, operations_max, dialect, home)?,
     })
 }
 
-fn planned_txn(
+fn check_txn(
     TxnRequest { compare, success, failure }: TxnRequest,
-    room: usize,
+    operations_max: usize,
     dialect: Dialect,
     home: &Home,
-) -> Result<Planned, CallError> {
+) -> Result<TxnOperation, CallError> {
     let longest = compare.len().max(success.len()).max(failure.len());
-    let left = room.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
+    let left = operations_max.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
     // The gateway has always given each list the whole limit.
-    let left = if dialect == Dialect::Gateway { room } else { left };
+    let left = if dialect == Dialect::Gateway { operations_max } else { left };
     let branch = |operations: Vec<RequestOp>| {
         let one = |RequestOp { request }| {
-            planned(request.ok_or_else(|| CallError::invalid(KEY_NOT_FOUND))?, left, dialect, home)
+            check_operation(request.ok_or_else(|| CallError::invalid(KEY_NOT_FOUND))?, left, dialect, home)
         };
         operations.into_iter().map(one).collect::<Result<Vec<_>, _>>()
     };
-    let conditions = compare.into_iter().map(|compare| condition(compare, home)).collect::<Result<_, _>>()?;
-    Ok(Planned::Txn { conditions, success: branch(success)?, failure: branch(failure)? })
+    let conditions = compare.into_iter().map(|compare| check_compare(compare, home)).collect::<Result<_, _>>()?;
+    Ok(TxnOperation::Txn { conditions, success: branch(success)?, failure: branch(failure)? })
 }
 
-fn condition(compare: Compare, home: &Home) -> Result<RoutineCondition, CallError> {
+fn check_compare(compare: Compare, home: &Home) -> Result<TxnCompare, CallError> {
     require_key(&compare.key)?;
     let unknown = |_| CallError::invalid("the comparison has an unknown result or target");
     let how = match CompareResult::try_from(compare.result).map_err(unknown)? {
@@ -177,14 +174,14 @@ fn condition(compare: Compare, home: &Home) -> Result<RoutineCondition, CallErro
         CompareResult::Less => Comparison::Less,
         CompareResult::NotEqual => Comparison::NotEqual,
     };
-    let attribute = match CompareTarget::try_from(compare.target).map_err(unknown)? {
-        CompareTarget::Version => Attribute::Version(compare.version),
-        CompareTarget::Create => Attribute::Created(compare.create_revision),
-        CompareTarget::Mod => Attribute::Modified(compare.mod_revision),
-        CompareTarget::Value => Attribute::Value(compare.value),
-        CompareTarget::Lease => Attribute::Lease(compare.lease),
+    let operand = match CompareTarget::try_from(compare.target).map_err(unknown)? {
+        CompareTarget::Version => CompareOperand::Version(compare.version),
+        CompareTarget::Create => CompareOperand::CreateRevision(compare.create_revision),
+        CompareTarget::Mod => CompareOperand::ModRevision(compare.mod_revision),
+        CompareTarget::Value => CompareOperand::Value(compare.value),
+        CompareTarget::Lease => CompareOperand::Lease(compare.lease),
     };
-    Ok(RoutineCondition::Each { range: selected_in(home, &compare.key, &compare.range_end), how, attribute })
+    Ok(TxnCompare { range: selected_in(home, &compare.key, &compare.range_end), how, operand })
 }
 
 /// The keys that some operations may write.
@@ -208,7 +205,7 @@ impl<'a> WriteSet<'a> {
         self
     }
 
-    fn of_branch(operations: &'a [Planned]) -> Result<WriteSet<'a>, CallError> {
+    fn of_branch(operations: &'a [TxnOperation]) -> Result<WriteSet<'a>, CallError> {
         operations.iter().try_fold(WriteSet::default(), |earlier, operation| {
             let own = operation.writes()?;
             if earlier.conflicts_with(&own) {
@@ -220,119 +217,32 @@ impl<'a> WriteSet<'a> {
     }
 }
 
-impl Planned {
+impl TxnOperation {
     /// Fails if two operations that can both run write one key.
     fn writes(&self) -> Result<WriteSet<'_>, CallError> {
         Ok(match self {
-            Planned::Range(_) => WriteSet::default(),
-            Planned::Put(put) => WriteSet { puts: [&put.key[..]].into(), deletes: Vec::new() },
-            Planned::Delete { range, .. } => WriteSet { puts: BTreeSet::new(), deletes: vec![range] },
-            Planned::Txn { success, failure, .. } => WriteSet::of_branch(success)?.with(WriteSet::of_branch(failure)?),
+            TxnOperation::Range(_) => WriteSet::default(),
+            TxnOperation::Put(put) => WriteSet { puts: [&put.key[..]].into(), deletes: Vec::new() },
+            TxnOperation::Delete { range, .. } => WriteSet { puts: BTreeSet::new(), deletes: vec![range] },
+            TxnOperation::Txn { success, failure, .. } => {
+                WriteSet::of_branch(success)?.with(WriteSet::of_branch(failure)?)
+            }
         })
     }
 
     fn list_reads(&self, reads: &mut Vec<KeyRange>) {
         match self {
-            Planned::Range(read) => reads.push(read.range().clone()),
-            Planned::Put(put) => reads.extend(put.prev_kv.then(|| KeyRange::key(&put.key))),
-            Planned::Delete { range, with_previous } => reads.extend(with_previous.then(|| range.clone())),
-            Planned::Txn { success, failure, .. } => {
+            TxnOperation::Range(read) => reads.push(read.range().clone()),
+            TxnOperation::Put(put) => reads.extend(put.prev_kv.then(|| KeyRange::key(&put.key))),
+            TxnOperation::Delete { range, with_previous } => reads.extend(with_previous.then(|| range.clone())),
+            TxnOperation::Txn { success, failure, .. } => {
                 success.iter().chain(failure).for_each(|inner| inner.list_reads(reads));
             }
         }
     }
 
-    fn has(&self, is_wanted: fn(&Planned) -> bool) -> bool {
-        match self {
-            Planned::Txn { success, failure, .. } => success.iter().chain(failure).any(|inner| inner.has(is_wanted)),
-            other => is_wanted(other),
-        }
+    /// Whether the operation only reads the current revision. The write then needs no part for the operation.
+    pub fn is_current_read(&self) -> bool {
+        matches!(self, TxnOperation::Range(read) if *read.instant() == ReadAt::Current)
     }
-
-    /// Whether one run can both write and read. Any other run can simply be repeated if the history drops its revision.
-    fn reads_after_write(&self) -> bool {
-        let writes: fn(&Planned) -> bool = |operation| !matches!(operation, Planned::Range(_));
-        let reads: fn(&Planned) -> bool = |operation| match operation {
-            Planned::Put(put) => put.prev_kv,
-            Planned::Delete { with_previous, .. } => *with_previous,
-            Planned::Range(_) | Planned::Txn { .. } => true,
-        };
-        let does_both =
-            |branch: &[Planned]| [reads, writes].iter().all(|kind| branch.iter().any(|inner| inner.has(*kind)));
-        match self {
-            Planned::Txn { success, failure, .. } => does_both(success) || does_both(failure),
-            single => does_both(std::slice::from_ref(single)),
-        }
-    }
-
-    /// Whether [`Planned::instruction`] gives one.
-    pub fn has_instruction(&self) -> bool {
-        !matches!(self, Planned::Range(read) if *read.instant() == ReadAt::Current)
-    }
-
-    fn instruction(&self, level: Level) -> Option<Instruction> {
-        Some(match self {
-            Planned::Range(read) => match (read.instant(), level) {
-                (ReadAt::Named(revision), Level::Current) => Instruction::RequireRevision(*revision),
-                (ReadAt::Named(revision), Level::Older) => {
-                    let nothing = raftkv_api::Scan::count(KeyRange::between("", ""));
-                    Instruction::Page { scan: Box::new(nothing), at: Some(*revision) }
-                }
-                _ => return None,
-            },
-            Planned::Put(put) => put_instruction(put),
-            Planned::Delete { range, .. } => match (range.only_key(), level) {
-                (Some(key), _) => Instruction::Delete(key.clone()),
-                (None, Level::Current) => Instruction::Clear(range.clone()),
-                (None, Level::Older) => Instruction::DeleteRange(range.clone()),
-            },
-            Planned::Txn { conditions, success, failure } => {
-                let branch =
-                    |operations: &[Planned]| operations.iter().filter_map(|inner| inner.instruction(level)).collect();
-                Instruction::If { conditions: conditions.clone(), then: branch(success), otherwise: branch(failure) }
-            }
-        })
-    }
-
-    /// Kubernetes creates and updates nearly all objects in this way, which the store applies without a draft.
-    fn as_conditional_put(&self, later_reads: &[KeyRange]) -> Option<Request> {
-        let Planned::Txn { conditions, success, failure } = self else { return None };
-        let ([RoutineCondition::Each { range, how, attribute }], [Planned::Put(put)]) = (&conditions[..], &success[..])
-        else {
-            return None;
-        };
-        let is_plain = put.lease == 0 && !(put.prev_kv || put.ignore_value || put.ignore_lease);
-        if !is_plain || range.only_key() != Some(&put.key) || failure.iter().any(Planned::has_instruction) {
-            return None;
-        }
-        // The comparison needs the right to read only its own key.
-        if later_reads.iter().any(|read| read != range) {
-            return None;
-        }
-        let expected = match *attribute {
-            Attribute::Modified(number) => Expected::Revision(*how, Revision(number.try_into().ok()?)),
-            Attribute::Created(number) => Expected::Created(*how, Revision(number.try_into().ok()?)),
-            Attribute::Version(number) => Expected::Version(*how, number.try_into().ok()?),
-            Attribute::Value(_) | Attribute::Lease(_) => return None,
-        };
-        Some(Action::Put { key: put.key.clone(), value: put.value.clone() }.into_request(vec![expected]))
-    }
-}
-
-pub(crate) fn end_of_lease(lease: i64) -> NewEnd {
-    if lease == 0 { NewEnd::Never } else { NewEnd::Lease(LeaseId(lease.cast_unsigned())) }
-}
-
-fn put_instruction(put: &PutRequest) -> Instruction {
-    let key = || put.key.clone();
-    let end = if put.ignore_lease { NewEnd::Kept } else { end_of_lease(put.lease) };
-    let retime = || Instruction::Retime { key: key(), end };
-    let write =
-        if put.ignore_value { retime() } else { Instruction::Put { key: key(), value: put.value.clone(), end } };
-    if !put.ignore_value && !put.ignore_lease {
-        return write;
-    }
-    // A missing lease is reported before a missing key.
-    let otherwise = vec![retime(), Instruction::Refuse(Bytes::from_static(KEY_NOT_FOUND.as_bytes()))];
-    Instruction::If { conditions: vec![RoutineCondition::Exists(key())], then: vec![write], otherwise }
 }

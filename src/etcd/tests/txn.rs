@@ -1,0 +1,49 @@
+//! The two translations of a Txn.
+
+use raftkv_api::Request;
+
+use super::{Follower, put};
+use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
+use crate::messages::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
+use crate::messages::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse};
+
+/// Runs Kubernetes' update on a new node. Returns the answer, and the write that the node has got.
+fn update(compare: Vec<Compare>) -> (TxnResponse, Request) {
+    let mut node = Follower::new();
+    for key in ["present", "present", "other"] {
+        put(&mut node, key);
+    }
+    let key = compare[0].key.clone();
+    let write = RequestPut(PutRequest { key: key.clone(), value: "new".into(), ..Default::default() });
+    let read = RequestRange(RangeRequest { key, ..Default::default() });
+    let [success, failure] = [write, read].map(|request| vec![RequestOp { request: Some(request) }]);
+    let answer = node.call("/etcdserverpb.KV/Txn", &TxnRequest { compare, success, failure });
+    (answer, node.last_write.unwrap())
+}
+
+fn compares(key: &'static str, target: CompareTarget, result: CompareResult) -> impl Iterator<Item = Compare> {
+    (0..5).map(move |number| Compare {
+        key: key.into(),
+        target: target.into(),
+        result: result.into(),
+        version: number,
+        create_revision: number,
+        mod_revision: number,
+        ..Default::default()
+    })
+}
+
+#[test]
+fn a_compare_and_swap_needs_no_routine_and_has_the_answer_of_one() {
+    for target in [CompareTarget::Mod, CompareTarget::Create, CompareTarget::Version] {
+        for result in [CompareResult::Equal, CompareResult::NotEqual, CompareResult::Less, CompareResult::Greater] {
+            for compare in compares("present", target, result).chain(compares("absent", target, result)) {
+                let (answer, write) = update(vec![compare.clone()]);
+                // A repeated comparison keeps the meaning, but needs a routine.
+                let (expected, routine) = update(vec![compare.clone(); 2]);
+                assert!(matches!((write, routine), (Request::Transaction(_), Request::Routine(_))), "{compare:?}");
+                assert_eq!(answer, expected, "{compare:?}");
+            }
+        }
+    }
+}
