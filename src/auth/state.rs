@@ -177,12 +177,15 @@ impl Access {
         Some((user.by_password, user.password.clone()?))
     }
 
-    /// A token for etcd's clients that each node accepts until `until_s`, or until the credential ends.
-    pub fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String> {
-        Some(secrets::sign_login(self.signing_key.as_ref()?, caller, until_s))
+    /// Signs a token for etcd's clients. Each node accepts the token until the credential ends.
+    ///
+    /// etcd renews a token at each use, so many clients never log in again. A node doesn't see the uses at other nodes, so it can't
+    /// expire an idle token either.
+    pub fn sign_login(&self, caller: Caller) -> Option<String> {
+        Some(secrets::sign_login(self.signing_key.as_ref()?, caller, u64::MAX))
     }
 
-    /// The user of a token from [`Access::sign_login`], and the end of the token.
+    /// The user of a token from [`Access::sign_login`], and the token's expiry in Unix seconds. Only older nodes sign tokens that expire.
     pub fn identify_signed(&self, token: &[u8]) -> Option<(Identity, u64)> {
         let (caller, until_s) = secrets::read_signed(self.signing_key.as_ref()?, token)?;
         Some((self.identity_of(caller)?, until_s))

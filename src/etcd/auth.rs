@@ -18,9 +18,6 @@ use crate::state::confirmation;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, Flow, Until, ask, run, wait};
 
-/// A token from Authenticate ends only with its credential. etcd renews a token at each use, and many clients never log in again. A
-/// node doesn't know of the uses at other nodes, so it can't end an idle token either.
-const TOKEN_END_S: u64 = u64::MAX;
 const ROOT: &str = "root";
 /// etcd's least key. As a `range_end`, it stands for no end.
 const ZERO: &[u8] = &[0];
@@ -107,7 +104,7 @@ fn log_in(credentials: Credentials) -> Flow {
 
 /// The leader proposes the signing key shortly after the first user.
 fn sign(caller: Caller, deadline: Moment, cx: &mut Context<'_>) -> Flow {
-    match cx.node.sign_login(caller, TOKEN_END_S) {
+    match cx.node.sign_login(caller) {
         Some(token) => cx.finish(&AuthenticateResponse { header: cx.header(cx.local_revision()), token }),
         None if cx.node.now() < deadline => wait(Until::Pause, move |cx| sign(caller, deadline, cx)),
         None => Err(CallError::of(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment")),

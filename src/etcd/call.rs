@@ -88,7 +88,7 @@ pub trait CallHost {
     /// The error for a call without a user, if this node may only lack the user of the connection's certificate.
     fn doubt_about_certificate(&self) -> Option<Error>;
     /// `None`: the cluster has no signing key yet.
-    fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String>;
+    fn sign_login(&self, caller: Caller) -> Option<String>;
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error>;
     /// Whether the caller has the rights, and consensus need not count or report the read.
     fn passes_unseen(&self, caller: Caller, needs: &ReadNeeds) -> bool;

@@ -187,8 +187,8 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.unmatched_certificate()?.doubt()
     }
 
-    fn sign_login(&self, caller: Caller, until_s: u64) -> Option<String> {
-        self.context.served().access().sign_login(caller, until_s)
+    fn sign_login(&self, caller: Caller) -> Option<String> {
+        self.context.served().access().sign_login(caller)
     }
 
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error> {

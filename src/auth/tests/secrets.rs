@@ -31,9 +31,9 @@ fn a_hash_of_another_kind_or_of_an_extreme_cost_is_not_usable() {
 fn a_signed_login_needs_its_key_each_of_its_digits_and_its_credential() {
     let with_key = |key| protected([add_user("ann", b"", &[]), SetSigningKey(Secret::new(key))]);
     let mut access = with_key("one");
-    let token = access.sign_login(caller_of(&access, "ann"), 77).unwrap().into_bytes();
+    let token = access.sign_login(caller_of(&access, "ann")).unwrap().into_bytes();
     apply(&mut access, [SetSigningKey(Secret::new("a second key has no effect"))]);
-    assert_eq!(access.identify_signed(&token), Some((access.identify_certificate("ann").unwrap(), 77)));
+    assert_eq!(access.identify_signed(&token), Some((access.identify_certificate("ann").unwrap(), u64::MAX)));
     assert_eq!(with_key("other").identify_signed(&token), None);
     for at in 0..token.len() {
         let mut forged = token.clone();
@@ -42,4 +42,12 @@ fn a_signed_login_needs_its_key_each_of_its_digits_and_its_credential() {
     }
     apply(&mut access, [RemoveUser { user: "ann".into() }]);
     assert_eq!(access.identify_signed(&token), None);
+}
+
+#[test]
+fn a_token_of_an_older_node_keeps_its_expiry() {
+    let key = Secret::new("key");
+    let access = protected([add_user("ann", b"", &[]), SetSigningKey(key.clone())]);
+    let token = crate::secrets::sign_login(&key, caller_of(&access, "ann"), 77);
+    assert_eq!(access.identify_signed(token.as_bytes()), Some((access.identify_certificate("ann").unwrap(), 77)));
 }

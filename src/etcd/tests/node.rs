@@ -265,7 +265,7 @@ impl CallHost for Follower {
         None
     }
 
-    fn sign_login(&self, _: access::Caller, _: u64) -> Option<String> {
+    fn sign_login(&self, _: access::Caller) -> Option<String> {
         None
     }
 
