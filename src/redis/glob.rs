@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use raftkv_api::{KeyRange, ScanPage};
 
-use super::value::RespValue;
+use crate::resp::value::RespValue;
 
 /// A set of states. Bit `n` means that the first `n` characters of the pattern have matched.
 type States = u128;

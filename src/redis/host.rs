@@ -9,7 +9,8 @@ use raftkv_api::access::Caller;
 use raftkv_api::redis::Cursor;
 use raftkv_wire::protocol::UserStanding;
 
-use super::channels::Channels;
+use crate::commands::databases::Scope;
+use crate::pubsub::channels::Channels;
 
 /// What the plan of a command needs, on a connection or in a script.
 pub trait PlanHost {
@@ -70,7 +71,20 @@ impl HostOfUser {
         self.standing.is_enforced && (caller.is_anonymous() || caller == Caller::FAILED)
     }
 
-    /// No name has a zero byte.
+    /// The base of `scope`, after the user's home.
+    pub fn whole_base(&self, scope: &Scope) -> Bytes {
+        let mut base = scope.base.0.clone();
+        self.standing.identity.home.enter_key(&mut base);
+        base
+    }
+
+    pub fn with_channels<T: Default>(&self, mut work: impl FnMut(&mut Channels) -> T) -> T {
+        let mut result = T::default();
+        self.node.with_channels(&mut |channels| result = work(channels));
+        result
+    }
+
+    /// The prefix of the user's cursors. It is unique, because no name has a zero byte.
     fn owner(&self) -> Vec<u8> {
         [self.standing.identity.user.as_bytes(), &[0]].concat()
     }

@@ -3,10 +3,10 @@
 //!
 //! | file or folder | format | starts with |
 //! |---|---|---|
-//! | `src/base/protobuf/`, re-exported here | frames of clients, and the data of log entries | the byte 00 or 01 |
+//! | `src/api/protobuf/`, re-exported here | frames of clients, and the data of log entries | the byte 00 or 01 |
 //! | `hello.rs`, `peer.rs` | frames of peers: the handshake, and the later messages | the byte 00 or 01 |
 //! | `line/` | the line protocol: one command a line, for people and scripts | a printable character |
-//! | `protocol/resp/` | Redis's protocol | `*`, or the `SET` of `redis-cli --pipe` |
+//! | the crate `redis` | Redis's protocol | `*`, or the `SET` of `redis-cli --pipe` |
 //!
 //! The first byte of a connection tells which protocol it speaks. `protocol/` is the interface between a client's
 //! connection and these protocols. `input` keeps the received bytes until a frame is complete.

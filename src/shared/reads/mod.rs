@@ -8,7 +8,6 @@
 mod answer;
 mod conditions;
 mod permit;
-mod redis;
 mod refusal_counts;
 mod refusals;
 mod samples;

@@ -43,8 +43,8 @@ use raftkv_auth::Access;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Moment, Revision, Term};
 use raftkv_kv::{Store, View};
+use raftkv_redis::SharedRedis;
 
-use super::redis::SharedRedis;
 use super::sharded_lock::{ShardKey, ShardedLock, WriteGuard};
 use super::{CallerView, Permit};
 

@@ -1,4 +1,4 @@
-//! What the threads of a node share for Redis's clients.
+//! The state that the threads of a node share for Redis's clients.
 //!
 //! Only the loops of clients change the subscriptions. Consensus reads their summary without a lock, and sends only the notices that somebody
 //! wants. The worker of scripts counts the receivers of a message. The loop of the peers exchanges the numbers of subscribers.
@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use raftkv_base::Moment;
-use raftkv_redis::Channels;
+
+use crate::pubsub::channels::Channels;
 
 /// The time between two exchanges of the numbers of subscribers.
 const ROUND_INTERVAL: Duration = Duration::from_millis(50);

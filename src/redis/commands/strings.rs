@@ -6,8 +6,8 @@ use raftkv_api::{Instruction, NewEnd, RoutineCondition};
 
 use super::expiry::{self, TimeForm};
 use super::plan::{Planned, Shape};
-use super::value::RespValue;
-use super::words::{RespCall, integer, keyword};
+use crate::resp::value::RespValue;
+use crate::resp::words::{RespCall, integer, keyword};
 
 pub fn get(call: RespCall) -> Planned {
     Shape::Plain.of(Instruction::Get(call.key()))

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use raftkv_api::{Comparison, Instruction, NewEnd, RoutineCondition};
 
-use super::host::PlanHost;
 use super::plan::{Planned, Shape};
-use super::value::RespValue;
-use super::words::{RespCall, integer, keyword, shown};
+use crate::host::PlanHost;
+use crate::resp::value::RespValue;
+use crate::resp::words::{RespCall, integer, keyword, shown};
 
 /// The unit of a time in a command, and whether the time counts from now or from 1970.
 #[derive(Clone, Copy, Debug)]

@@ -7,9 +7,9 @@ use raftkv_api::{Instruction, InstructionFault, InstructionResult, Outcome, Scan
 use raftkv_base::limits::VALUE_BYTES_MAX;
 
 use super::expiry::TimeForm;
-use super::glob::Glob;
-use super::host::PlanHost;
-use super::value::RespValue;
+use crate::glob::Glob;
+use crate::host::PlanHost;
+use crate::resp::value::RespValue;
 
 pub struct CommandPlan {
     pub instruction: Instruction,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::value::RespValue;
+use crate::resp::value::RespValue;
 
 /// One `EVAL`.
 #[derive(Clone, Copy, Debug)]

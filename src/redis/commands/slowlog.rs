@@ -5,8 +5,8 @@ use raftkv_api::access::Home;
 use raftkv_api::{Outcome, Request, SlowCommand, SlowRequest};
 
 use super::table::{Report, unknown_subcommand};
-use super::value::RespValue;
-use super::words::{integer, keyword};
+use crate::resp::value::RespValue;
+use crate::resp::words::{integer, keyword};
 
 const COUNT_DEFAULT: usize = 10;
 
@@ -33,12 +33,12 @@ pub fn request(arguments: &[Bytes]) -> Request {
     }
 }
 
-pub fn slowlog(Report { resp, outcome, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+pub fn slowlog(Report { scope, outcome, arguments, .. }: Report) -> Result<RespValue, RespValue> {
     let subcommand = keyword(&arguments[0]);
     match (subcommand.as_str(), &arguments[1..], outcome) {
         ("get", count, Outcome::Slow(list)) => {
             let newest = list.requests.iter().take(count.first().map_or(Ok(COUNT_DEFAULT), count_of)?);
-            Ok(RespValue::Array(newest.map(|slow| entry(slow, &resp.scope.base)).collect()))
+            Ok(RespValue::Array(newest.map(|slow| entry(slow, &scope.base)).collect()))
         }
         ("len", _, Outcome::Slow(list)) => Ok(RespValue::Integer(list.requests.len() as i64)),
         ("reset", _, Outcome::Slow(_)) => Ok(RespValue::OK),

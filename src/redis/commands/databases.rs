@@ -15,22 +15,16 @@
 use bytes::Bytes;
 use raftkv_api::access::Home;
 use raftkv_api::redis::DATABASES;
-use raftkv_api::{
-    Error, ErrorCode, Instruction, InstructionResult, KeyRange, NewEnd, Order, Outcome, Request, RoutineCondition, Scan,
-};
+use raftkv_api::{Error, ErrorCode, Instruction, KeyRange, NewEnd, Order, RoutineCondition};
 use raftkv_base::limits::REDIS_LEVEL;
 
-use super::host::PlanHost;
 use super::plan::{CommandPlan, Planned, Reach, Shape};
-use super::value::RespValue;
-use super::words::{RespCall, integer, keyword};
-use super::{Awaited, Reaction, Resp};
+use crate::resp::value::RespValue;
+use crate::resp::words::{RespCall, integer, keyword};
 
-const RESERVED: [u8; 12] = [0xff; 12];
+pub const RESERVED: [u8; 12] = [0xff; 12];
 pub const MARK: Bytes = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\0redis");
-/// A refused `SELECT` names this many keys.
-const NAMED_KEYS_MAX: u64 = 3;
-const OCCUPIED: &str =
+pub const OCCUPIED: &str =
     "the databases 1 to 15 need the keys that begin with twelve bytes FF, and a program has stored its own there";
 
 /// The keys that a client's commands name.
@@ -96,7 +90,7 @@ pub fn parse_number(word: &[u8]) -> Result<u8, RespValue> {
     number.ok_or_else(|| RespValue::error("DB index is out of range"))
 }
 
-fn require_level(level: u32) -> Result<(), RespValue> {
+pub fn require_level(level: u32) -> Result<(), RespValue> {
     let message = "the databases 1 to 15 need this version on all members, and a node that has caught up";
     if level >= REDIS_LEVEL { Ok(()) } else { Err((&Error::new(ErrorCode::UpgradeNeeded, message)).into()) }
 }
@@ -114,12 +108,12 @@ pub fn over_range(call: RespCall, range: KeyRange, shape: Shape, work: impl Fn(K
     Shape::Last(Box::new(shape)).of(if_marked(vec![own], vec![work(range)]))
 }
 
-fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruction {
+pub fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruction {
     Instruction::If { conditions: vec![RoutineCondition::Exists(MARK)], then, otherwise }
 }
 
 /// Puts the mark, unless it exists or its place is taken.
-fn claim(if_taken: Instruction) -> Instruction {
+pub fn claim(if_taken: Instruction) -> Instruction {
     let put = Instruction::If {
         conditions: vec![RoutineCondition::Counts { range: KeyRange::prefix(RESERVED), keys: 0 }],
         then: vec![Instruction::Put { key: MARK, value: Bytes::new(), end: NewEnd::Never }],
@@ -200,67 +194,4 @@ pub fn flush(call: RespCall) -> Planned {
 pub fn plan_select(call: RespCall) -> Result<(CommandPlan, u8), RespValue> {
     let database = parse_number(&call.word(0))?;
     Ok((across(call, database, Shape::Fixed(RespValue::OK), Instruction::nothing())?, database))
-}
-
-/// A `SELECT` by itself. It writes only if the mark is absent.
-#[derive(Clone, Copy, Debug)]
-pub struct Selection {
-    database: u8,
-    is_claiming: bool,
-}
-
-pub fn select(resp: &mut Resp, word: &[u8]) -> Reaction {
-    let database = parse_number(word)?;
-    resp.scope.has_refused_select = true;
-    // A node that has just started doesn't know the level yet. It does after a read.
-    if database == 0 || (resp.scope.is_confined() && resp.host.level() >= REDIS_LEVEL) {
-        resp.use_database(database);
-        return Ok(resp.say(&RespValue::OK));
-    }
-    resp.ask(if_marked(Vec::new(), Vec::new()).into(), Awaited::Selection(Selection { database, is_claiming: false }))
-}
-
-impl Selection {
-    /// `None`: the connection has the next step as its follow-up.
-    pub fn advance(self, resp: &mut Resp, outcome: &Outcome) -> Result<Option<RespValue>, RespValue> {
-        let Outcome::Routine(result) = outcome else { return Err(RespValue::unexpected()) };
-        let InstructionResult::Branch { held: has_mark, results } = &result.returned else {
-            return Err(RespValue::unexpected());
-        };
-        if resp.scope.is_confined() {
-            require_level(resp.host.level())?;
-        } else if !has_mark && !self.is_claiming {
-            let scan = Box::new(Scan::keys(KeyRange::prefix(RESERVED)).limit(NAMED_KEYS_MAX));
-            let request = claim(Instruction::Scan { scan, at: None }).into();
-            resp.follow_up = Some((request, Awaited::Selection(Selection { is_claiming: true, ..self })));
-            return Ok(None);
-        }
-        if let [InstructionResult::Branch { results, .. }] = &results[..]
-            && let [InstructionResult::Page { page, .. }] = &results[..]
-        {
-            let names = page.pairs.iter().map(|(key, _)| format!("\"{}\"", key.escape_ascii()));
-            let more = if page.next.is_some() { " and more" } else { "" };
-            return Err(RespValue::error(format_args!(
-                "{OCCUPIED}: {}{more}; rename them",
-                Vec::from_iter(names).join(", ")
-            )));
-        }
-        resp.use_database(self.database);
-        Ok(Some(RespValue::OK))
-    }
-}
-
-impl Resp {
-    pub(super) fn use_database(&mut self, database: u8) {
-        self.scope.database = database;
-        self.scope.has_refused_select = false;
-        self.update_plainness();
-    }
-
-    pub(super) fn below_base(&self, mut instruction: Instruction) -> Request {
-        if !self.scope.base.is_none() {
-            self.scope.base.enter_instruction(&mut instruction);
-        }
-        instruction.into()
-    }
 }

@@ -8,13 +8,12 @@ use raftkv_wire::subscribers::Kind;
 use super::databases::{self, Scope};
 use super::expiry::TimeForm::{DateMillis, DateSeconds, Millis, Seconds};
 use super::expiry::{expire, persist, time_left};
-use super::host::PlanHost;
 use super::plan::{CommandPlan, Planned};
-use super::value::RespValue;
-use super::words::{RespCall, keyword, shown};
-use super::{
-    Reaction, Resp, catalog, connection, info, keys, login, multi, pubsub, sentinel, server, slowlog, strings,
-};
+use super::{catalog, info, keys, sentinel, server, slowlog, strings};
+use crate::connection::{Reaction, Resp, login, multi, settings, subscriptions};
+use crate::host::{HostOfUser, PlanHost};
+use crate::resp::value::RespValue;
+use crate::resp::words::{RespCall, keyword, shown};
 
 #[derive(Debug)]
 pub struct RespCommand {
@@ -32,7 +31,8 @@ pub type ReportWriter = fn(Report) -> Result<RespValue, RespValue>;
 
 /// A command after consensus has answered its request.
 pub struct Report<'a> {
-    pub resp: &'a Resp,
+    pub host: &'a HostOfUser,
+    pub scope: &'a Scope,
     pub arguments: &'a [Bytes],
     pub outcome: &'a Outcome,
     pub leader: Option<&'a Leader>,
@@ -156,11 +156,11 @@ const TRANSACTIONS: &[RespCommand] = &[
 const CONNECTION: &[RespCommand] = &[
     row("acl", -2, Setting(login::acl), "WHOAMI", "Names the user of the connection"),
     row("auth", -2, Login(login::auth), "[username] password", "Logs in"),
-    row("client", -2, Setting(connection::client), "ID|GETNAME|SETNAME:name", "Names the connection"),
+    row("client", -2, Setting(settings::client), "ID|GETNAME|SETNAME:name", "Names the connection"),
     row("echo", 2, Read(server::echo), "message", "Repeats a message"),
     row("hello", -1, Login(login::hello), "[version] [AUTH+username+password] [SETNAME:name]", "Chooses RESP 2 or 3"),
     row("ping", -1, Read(server::echo), "[message]", "Tests the connection"),
-    row("quit", -1, Control(connection::quit), "", "Ends the connection"),
+    row("quit", -1, Control(settings::quit), "", "Ends the connection"),
     row("reset", 1, Control(login::reset), "", "Restores the defaults of the connection"),
     row("select", 2, Select, "index", "Chooses one of 16 databases"),
 ];
@@ -190,12 +190,24 @@ const SCRIPTS: &[RespCommand] = &[
 ];
 
 const PUBSUB: &[RespCommand] = &[
-    row("publish", 3, Write(pubsub::publish), "channel message", "Sends a message to the subscribers at all nodes"),
-    row("subscribe", -2, Subscription(pubsub::subscribe, Kind::Channel), "channel...", "Listens to channels"),
-    row("psubscribe", -2, Subscription(pubsub::subscribe, Kind::Pattern), "pattern...", "Listens to matching channels"),
-    row("unsubscribe", -1, Subscription(pubsub::unsubscribe, Kind::Channel), "[channel...]", "Stops listening"),
-    row("punsubscribe", -1, Subscription(pubsub::unsubscribe, Kind::Pattern), "[pattern...]", "Stops listening"),
-    row("pubsub", -2, Subscription(pubsub::ask, Kind::Channel), "CHANNELS|NUMSUB|NUMPAT", "Counts subscribers"),
+    row(
+        "publish",
+        3,
+        Write(subscriptions::publish),
+        "channel message",
+        "Sends a message to the subscribers at all nodes",
+    ),
+    row("subscribe", -2, Subscription(subscriptions::subscribe, Kind::Channel), "channel...", "Listens to channels"),
+    row(
+        "psubscribe",
+        -2,
+        Subscription(subscriptions::subscribe, Kind::Pattern),
+        "pattern...",
+        "Listens to matching channels",
+    ),
+    row("unsubscribe", -1, Subscription(subscriptions::unsubscribe, Kind::Channel), "[channel...]", "Stops listening"),
+    row("punsubscribe", -1, Subscription(subscriptions::unsubscribe, Kind::Pattern), "[pattern...]", "Stops listening"),
+    row("pubsub", -2, Subscription(subscriptions::ask, Kind::Channel), "CHANNELS|NUMSUB|NUMPAT", "Counts subscribers"),
 ];
 
 /// The commands that Redis has for other features.
@@ -299,7 +311,7 @@ pub fn unknown_subcommand(word: &[u8]) -> RespValue {
 mod tests {
     #[test]
     fn the_manual_has_a_row_for_each_command() {
-        let rows = || include_str!("../manual/redis.md").lines().filter_map(|line| line.split('|').nth(1));
+        let rows = || include_str!("../../manual/redis.md").lines().filter_map(|line| line.split('|').nth(1));
         for (_, command) in super::all() {
             assert!(rows().any(|row| row.contains(&format!("`{}`", command.name.to_uppercase()))), "{}", command.name);
         }

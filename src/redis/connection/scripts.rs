@@ -1,4 +1,4 @@
-//! The connection's side of scripts: it turns the commands into a [`ScriptCall`] for the leader. `script_run` has the leader's side.
+//! The connection's side of scripts: it turns the commands into a [`ScriptCall`] for the leader. `scripting` has the leader's side.
 //!
 //! Each node keeps the scripts that its own clients have loaded, and sends the whole source with each call. So the leader needs no
 //! loaded script, and a client that comes to another node gets `NOSCRIPT` there.
@@ -10,14 +10,14 @@ use raftkv_api::redis::ScriptCall;
 use raftkv_api::{Outcome, Request};
 use raftkv_base::Revision;
 
-use super::databases::parse_number;
-use super::interpreter::sha1_hex;
 use super::multi::Queued;
-use super::script_run::FIXED;
-use super::table::{Handler, RespCommand, unknown_subcommand};
-use super::value::{RespValue, RespVersion};
-use super::words::keyword;
 use super::{Awaited, Reaction, Resp};
+use crate::commands::databases::parse_number;
+use crate::commands::table::{Handler, RespCommand, unknown_subcommand};
+use crate::resp::value::{RespValue, RespVersion};
+use crate::resp::words::keyword;
+use crate::scripting::interpreter::sha1_hex;
+use crate::scripting::runner::FIXED;
 
 const COMPILE_ERROR: &[u8] = b"-ERR Error compiling";
 

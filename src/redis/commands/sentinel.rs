@@ -5,10 +5,11 @@
 use bytes::Bytes;
 use raftkv_api::{MemberRole, MemberStatus, Outcome};
 
-use super::interpreter::sha1_hex;
 use super::table::{Report, unknown_subcommand};
-use super::value::RespValue;
-use super::words::keyword;
+use crate::host::HostOfUser;
+use crate::resp::value::RespValue;
+use crate::resp::words::keyword;
+use crate::scripting::interpreter::sha1_hex;
 
 /// Most examples of Sentinel use this name, and so do the defaults of many programs.
 const USUAL_NAME: &str = "mymaster";
@@ -62,7 +63,9 @@ fn instance(name: &str, member: &MemberStatus, flags: &str, more: Vec<(&'static 
     RespValue::Map(fields.into_iter().chain(more).map(|(field, text)| (field, RespValue::bulk(text))).collect())
 }
 
-pub fn sentinel(Report { resp, outcome, leader, arguments }: Report) -> Result<RespValue, RespValue> {
+pub fn sentinel(
+    Report { host: HostOfUser { node, .. }, outcome, leader, arguments, .. }: Report,
+) -> Result<RespValue, RespValue> {
     let Outcome::Members(list) = outcome else { return Err(RespValue::unexpected()) };
     let leader = list.members.iter().find(|member| leader.is_some_and(|leader| leader.id == member.id));
     let leader = leader.ok_or_else(|| RespValue::error("no_leader: the leader is changing; try again"))?;
@@ -79,7 +82,7 @@ pub fn sentinel(Report { resp, outcome, leader, arguments }: Report) -> Result<R
             [("master-link-status", "ok"), ("master-host", host), ("master-port", port), ("slave-priority", "100")];
         instance(&member.address, member, "slave", link.map(|(field, text)| (field, text.to_string())).into())
     };
-    let cluster = resp.host.node.cluster_name();
+    let cluster = node.cluster_name();
     let named = arguments.get(1).and_then(|word| names_of(cluster).find(|name| name.as_bytes() == word));
     let subcommand = keyword(&arguments[0]);
     Ok(match (subcommand.as_str(), arguments.len(), named) {

@@ -4,25 +4,24 @@ use raftkv_api::access::Home;
 use raftkv_api::redis::DATABASES;
 use raftkv_api::{KeyRange, Outcome, Status};
 
-use super::Resp;
 use super::databases::{MARK, Scope};
-use super::host::NodeFigures;
 use super::server::REDIS_VERSION;
 use super::table::Report;
-use super::value::RespValue;
+use crate::host::{HostOfUser, NodeFigures};
+use crate::resp::value::RespValue;
 
-pub fn info(Report { resp, outcome, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+pub fn info(Report { host, scope, outcome, arguments, .. }: Report) -> Result<RespValue, RespValue> {
     let Outcome::Status(status) = outcome else { return Err(RespValue::unexpected()) };
     let uptime_s = status.uptime.as_secs();
     let server = format!("redis_version:{REDIS_VERSION}\nredis_mode:standalone\nuptime_in_seconds:{uptime_s}\n");
-    let figures = resp.host.node.figures(resp.host.standing.identity.caller);
+    let figures = host.node.figures(host.standing.identity.caller);
     let sections = [("Server", server)].into_iter().chain(figures.into_iter().flat_map(of_figures)).chain([
         ("Persistence", "loading:0\naof_enabled:1\n".into()),
         ("Replication", "role:master\nconnected_slaves:0\n".into()),
         ("Cluster", "cluster_enabled:0\n".into()),
         ("Raftkv", of_status(status)),
         // The status has no number for a user who may not know it.
-        ("Keyspace", if status.keys > 0 { keyspace(resp) } else { String::new() }),
+        ("Keyspace", if status.keys > 0 { keyspace(host, scope) } else { String::new() }),
     ]);
     let is_named = |name: &str| arguments.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let wants_all = arguments.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
@@ -51,13 +50,13 @@ fn of_status(Status { version, id, role, leader, revision, .. }: &Status) -> Str
 }
 
 /// Redis writes `avg_ttl:0` too while it has no estimate, and its clients need the field.
-fn keyspace(resp: &Resp) -> String {
-    let base = Home(resp.whole_base());
+fn keyspace(host: &HostOfUser, scope: &Scope) -> String {
+    let base = Home(host.whole_base(scope));
     let count = |mut range: KeyRange| {
         base.enter_range(&mut range);
-        resp.host.node.count(&range)
+        host.node.count(&range)
     };
-    let has_mark = resp.scope.is_confined() || count(KeyRange::key(MARK)).0 > 0;
+    let has_mark = scope.is_confined() || count(KeyRange::key(MARK)).0 > 0;
     let line_of = |database| {
         let (keys, expiring) = count(Scope::range_of(database, has_mark));
         (keys > 0).then(|| format!("db{database}:keys={keys},expires={expiring},avg_ttl=0\n"))

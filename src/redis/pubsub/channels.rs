@@ -1,6 +1,6 @@
 //! The subscriptions at one node, and the receivers of each notice.
 //!
-//! A subscription lies below the *base* of its client, like a key: see `databases`. Two kinds of names get the node's own notices.
+//! A subscription lies below the *base* of its client, like a key: see `commands::databases`. Two kinds of names get the node's own notices.
 //! The names that begin with `__key` get the changes of keys. [`SWITCH_MASTER`] gets the changes of the leader, and nothing else.
 //!
 //! The numbers for `PUBLISH` and `PUBSUB` include the subscribers of the peers: see `counts`.
@@ -12,9 +12,9 @@ use bytes::Bytes;
 use raftkv_wire::subscribers::{CountReport, Kind, Topic};
 
 use super::counts::{BaseCounts, ChangedTopics, CountCursor, PeerCounts, page_of};
-use super::databases::database_of;
-use super::glob::{Glob, Matcher};
-use super::sentinel::{SWITCH_MASTER, is_sentinel_event};
+use crate::commands::databases::database_of;
+use crate::commands::sentinel::{SWITCH_MASTER, is_sentinel_event};
+use crate::glob::{Glob, Matcher};
 
 const KEY_EVENTS: &[u8] = b"__key";
 /// Each message is compared with each pattern of its base, in one step. With the longest channel, that can take 25 ms.
@@ -79,7 +79,7 @@ fn is_for_keys(name: &[u8]) -> bool {
 
 /// The user and the whole base at the time of a subscription.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(crate) struct Place {
     pub user: String,
     pub base: Bytes,
 }
@@ -147,7 +147,7 @@ impl Channels {
     }
 
     /// Whether a connection of `user` may subscribe to `patterns`. An empty name stands for no user.
-    pub(super) fn has_room_for(&self, user: &str, base: &[u8], patterns: &[Bytes]) -> bool {
+    pub(crate) fn has_room_for(&self, user: &str, base: &[u8], patterns: &[Bytes]) -> bool {
         let (of_base, of_user) = (self.by_base.get(base), self.of_users.get(user));
         let new = patterns.iter().filter(|name| of_base.is_none_or(|own| !own.patterns.contains_key(*name)));
         let new_for_user = patterns.iter().filter(|name| of_user.is_none_or(|own| !own.contains_key(*name)));
@@ -219,7 +219,7 @@ impl Channels {
     }
 
     /// The connection does not have this subscription yet. A pattern has been checked.
-    pub(super) fn add(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
+    pub(crate) fn add(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
         self.counter_of(name).into_iter().for_each(|count| *count += 1);
         self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
         if kind == Kind::Pattern {
@@ -240,7 +240,7 @@ impl Channels {
     }
 
     /// The reverse of [`Channels::add`].
-    pub(super) fn remove(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
+    pub(crate) fn remove(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
         self.counter_of(name).into_iter().for_each(|count| *count -= 1);
         self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
         if kind == Kind::Pattern {
@@ -273,17 +273,17 @@ impl Channels {
     }
 
     /// A channel comes once for each node that has it.
-    pub(super) fn channels_of(&self, base: &[u8]) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn channels_of(&self, base: &[u8]) -> impl Iterator<Item = &Bytes> {
         let own = self.by_base.get(base).into_iter().flat_map(|own| own.channels.keys());
         own.chain(self.peers.of_base(base).flat_map(BaseCounts::channels))
     }
 
-    pub(super) fn subscribers_of(&self, base: &[u8], channel: &[u8]) -> usize {
+    pub(crate) fn subscribers_of(&self, base: &[u8], channel: &[u8]) -> usize {
         let own = self.by_base.get(base).and_then(|own| own.channels.get(channel)).map_or(0, BTreeSet::len);
         own + self.peers.of_base(base).map(|counts| counts.by_name(channel)).sum::<usize>()
     }
 
-    pub(super) fn patterns_of(&self, base: &[u8]) -> usize {
+    pub(crate) fn patterns_of(&self, base: &[u8]) -> usize {
         let own = self.by_base.get(base).into_iter().flat_map(|own| own.patterns.keys());
         BTreeSet::from_iter(own.chain(self.peers.of_base(base).flat_map(BaseCounts::patterns))).len()
     }

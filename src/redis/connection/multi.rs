@@ -15,11 +15,11 @@ use raftkv_api::{Error, ErrorCode, Instruction, Outcome, Request, RoutineConditi
 use raftkv_base::Revision;
 use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
 
-use super::plan::Shape;
-use super::table::{self, Handler, RespCommand};
-use super::value::RespValue;
-use super::words::held_bytes;
 use super::{Awaited, Reaction, Resp, scripts};
+use crate::commands::plan::Shape;
+use crate::commands::table::{self, Handler, RespCommand};
+use crate::resp::value::RespValue;
+use crate::resp::words::held_bytes;
 
 /// A command with its arguments.
 pub type Queued = (&'static RespCommand, Vec<Bytes>);

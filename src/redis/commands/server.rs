@@ -2,11 +2,11 @@
 
 use raftkv_api::{MemberRole, Outcome};
 
-use super::glob::Glob;
 use super::plan::{CommandPlan, Planned};
 use super::table::{Report, unknown_subcommand};
-use super::value::RespValue;
-use super::words::{RespCall, integer, keyword};
+use crate::glob::Glob;
+use crate::resp::value::RespValue;
+use crate::resp::words::{RespCall, integer, keyword};
 
 /// The version of Redis whose answers the node gives.
 pub const REDIS_VERSION: &str = "7.0.15";

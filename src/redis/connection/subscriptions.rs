@@ -1,4 +1,4 @@
-//! The commands of Pub/Sub, and the subscriptions of one connection. `channels` has those of the node.
+//! The commands of Pub/Sub, and the subscriptions of one connection. `pubsub` has those of the node.
 //!
 //! A message passes through the log, so all nodes have the messages in one order. A subscription first waits like a read. So it gets no
 //! message that was acknowledged before, and its right is judged by the latest rules. A channel needs the rights of the key with its name.
@@ -11,14 +11,14 @@ use raftkv_api::{Instruction, KeyRange};
 use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_wire::subscribers::Kind;
 
-use super::channels::{Channels, PATTERNS_MAX, Place, USER_PATTERNS_MAX, is_open_to_all};
-use super::glob::Glob;
-use super::plan::{CommandPlan, Planned, Reach, Shape};
-use super::sentinel::is_sentinel_event;
-use super::table::{Report, unknown_subcommand};
-use super::value::{RespValue, RespVersion, write_bulk};
-use super::words::{RespCall, keyword};
 use super::{Awaited, Reaction, Resp};
+use crate::commands::plan::{CommandPlan, Planned, Reach, Shape};
+use crate::commands::sentinel::is_sentinel_event;
+use crate::commands::table::{Report, unknown_subcommand};
+use crate::glob::Glob;
+use crate::pubsub::channels::{Channels, PATTERNS_MAX, Place, USER_PATTERNS_MAX, is_open_to_all};
+use crate::resp::value::{RespValue, RespVersion, write_bulk};
+use crate::resp::words::{RespCall, keyword};
 
 const SUBSCRIPTIONS_MAX: usize = 65_536;
 /// The memory of a subscription without its name, here and in [`Channels`].
@@ -102,8 +102,8 @@ pub fn ask(resp: &mut Resp, _: Kind, arguments: &[Bytes]) -> Reaction {
     resp.ask(request, Awaited::Report(describe, arguments.to_vec()))
 }
 
-fn describe(Report { resp, arguments, .. }: Report) -> Result<RespValue, RespValue> {
-    let (base, subcommand) = (resp.whole_base(), keyword(&arguments[0]));
+fn describe(Report { host, scope, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+    let (base, subcommand) = (host.whole_base(scope), keyword(&arguments[0]));
     match (subcommand.as_str(), &arguments[1..]) {
         ("channels", pattern @ ([] | [_])) => {
             let matcher = Glob::new(pattern.first().map_or(b"*", |pattern| pattern))?.matcher();
@@ -119,18 +119,18 @@ fn describe(Report { resp, arguments, .. }: Report) -> Result<RespValue, RespVal
                 }
                 Some(RespValue::Array(names))
             };
-            resp.with_channels(list).ok_or_else(|| {
+            host.with_channels(list).ok_or_else(|| {
                 RespValue::error(format_args!(
                     "the channels take more than {LISTED_BYTES_MAX} bytes, which is the limit of a list; use NUMSUB"
                 ))
             })
         }
         ("numsub", names) => {
-            let count = |name: &Bytes| resp.with_channels(|all| all.subscribers_of(&base, name)) as i64;
+            let count = |name: &Bytes| host.with_channels(|all| all.subscribers_of(&base, name)) as i64;
             let pairs = names.iter().flat_map(|name| [RespValue::bulk(name.clone()), RespValue::Integer(count(name))]);
             Ok(RespValue::Array(pairs.collect()))
         }
-        ("numpat", []) => Ok(RespValue::Integer(resp.with_channels(|all| all.patterns_of(&base)) as i64)),
+        ("numpat", []) => Ok(RespValue::Integer(host.with_channels(|all| all.patterns_of(&base)) as i64)),
         ("channels" | "numpat", _) => Err(RespValue::wrong_arity(&format!("pubsub|{subcommand}"))),
         _ => Err(unknown_subcommand(&arguments[0])),
     }
@@ -172,19 +172,6 @@ pub fn write_delivery(
 }
 
 impl Resp {
-    /// The base with the user's home.
-    pub(super) fn whole_base(&self) -> Bytes {
-        let mut base = self.scope.base.0.clone();
-        self.host.standing.identity.home.enter_key(&mut base);
-        base
-    }
-
-    pub(super) fn with_channels<T: Default>(&self, mut work: impl FnMut(&mut Channels) -> T) -> T {
-        let mut result = T::default();
-        self.host.node.with_channels(&mut |channels| result = work(channels));
-        result
-    }
-
     pub(super) fn add_subscriptions(&mut self, kind: Kind, names: &[Bytes]) -> Result<RespValue, RespValue> {
         if self.subscribed.bytes + names.iter().map(|name| name.len() + OVERHEAD_BYTES).sum::<usize>()
             > SUBSCRIBED_BYTES_MAX
@@ -194,14 +181,15 @@ impl Resp {
                  its name; use a pattern"
             )));
         }
-        let place = Arc::new(Place { user: self.host.standing.identity.user.clone(), base: self.whole_base() });
-        if kind == Kind::Pattern && !self.with_channels(|all| all.has_room_for(&place.user, &place.base, names)) {
+        let place =
+            Arc::new(Place { user: self.host.standing.identity.user.clone(), base: self.host.whole_base(&self.scope) });
+        if kind == Kind::Pattern && !self.host.with_channels(|all| all.has_room_for(&place.user, &place.base, names)) {
             return Err(too_many_patterns());
         }
         let mut answers = Vec::new();
         for name in names {
             self.remove_subscription(kind, name);
-            self.with_channels(|all| all.add(self.connection, &place, kind, name));
+            self.host.with_channels(|all| all.add(self.connection, &place, kind, name));
             self.subscribed.places.insert((kind, name.clone()), Arc::clone(&place));
             self.subscribed.bytes += name.len() + OVERHEAD_BYTES;
             answers.push(confirmation("subscribe", kind, Some(name), self.subscribed.places.len()));
@@ -213,7 +201,7 @@ impl Resp {
     fn remove_subscription(&mut self, kind: Kind, name: &Bytes) {
         let Some(place) = self.subscribed.places.remove(&(kind, name.clone())) else { return };
         self.subscribed.bytes -= name.len() + OVERHEAD_BYTES;
-        self.with_channels(|all| all.remove(self.connection, &place, kind, name));
+        self.host.with_channels(|all| all.remove(self.connection, &place, kind, name));
         self.update_plainness();
     }
 

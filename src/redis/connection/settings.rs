@@ -4,10 +4,10 @@ use bytes::Bytes;
 use raftkv_api::CloseReason;
 use raftkv_base::limits::RESP_NAME_BYTES_MAX;
 
-use super::table::unknown_subcommand;
-use super::value::RespValue;
-use super::words::keyword;
 use super::{Next, Reaction, Resp};
+use crate::commands::table::unknown_subcommand;
+use crate::resp::value::RespValue;
+use crate::resp::words::keyword;
 
 pub fn client(resp: &mut Resp, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let subcommand = keyword(&arguments[0]);

@@ -6,10 +6,10 @@ use raftkv_api::{Instruction, KeyRange, Order, RoutineCondition, Scan};
 use raftkv_base::limits::{REDIS_LEVEL, RESP_SCAN_KEYS_MAX};
 
 use super::databases::{across, key_in, over_range, parse_number};
-use super::glob::Glob;
 use super::plan::{Planned, Shape};
-use super::value::RespValue;
-use super::words::{RespCall, integer, keyword, shown};
+use crate::glob::Glob;
+use crate::resp::value::RespValue;
+use crate::resp::words::{RespCall, integer, keyword, shown};
 
 /// The default of `COUNT`, as in Redis.
 const SCAN_KEYS: u64 = 10;

@@ -8,8 +8,8 @@
 //! | a name that ends in `key` | a key |
 
 use super::table::{self, Handler, Report, RespCommand, unknown_subcommand};
-use super::value::RespValue::{self, Array, Integer, Map, Set, Simple};
-use super::words::keyword;
+use crate::resp::value::RespValue::{self, Array, Integer, Map, Set, Simple};
+use crate::resp::words::keyword;
 
 pub fn command(Report { arguments, .. }: Report) -> Result<RespValue, RespValue> {
     let (subcommand, names) =

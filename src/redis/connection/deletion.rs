@@ -11,11 +11,11 @@ use raftkv_base::limits::{
     KEY_LISTS_LEVEL, ROUTINE_PARTS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
-use super::host::RespHost;
-use super::plan::Shape;
-use super::value::RespValue;
-use super::words::held_bytes;
 use super::{Awaited, Reaction, Resp};
+use crate::commands::plan::Shape;
+use crate::host::RespHost;
+use crate::resp::value::RespValue;
+use crate::resp::words::held_bytes;
 
 /// The limits of the command on the wire. The keys with their prefixes have the same limit on bytes.
 pub const DELETION_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -14,10 +14,10 @@ use raftkv_api::decimal::parse_integer;
 use raftkv_base::limits::{NUMBER_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESP_WORDS_MAX};
 use smallvec::SmallVec;
 
-use super::databases::Scope;
-use super::deletion::{DELETION_BYTES_MAX, DELETION_WORDS_MAX, is_deletion};
-use super::host::PlanHost;
 use super::value::RespValue;
+use crate::commands::databases::Scope;
+use crate::connection::deletion::{DELETION_BYTES_MAX, DELETION_WORDS_MAX, is_deletion};
+use crate::host::PlanHost;
 
 #[derive(Debug, Default)]
 pub struct WordReader {

@@ -10,7 +10,7 @@ use raftkv_base::NodeId;
 use raftkv_wire::subscribers::{CountReport, Kind, PAGE_BYTES_MAX, Topic};
 
 use super::channels::PATTERNS_MAX;
-use super::glob::{Glob, Matcher};
+use crate::glob::{Glob, Matcher};
 
 /// The changes that wait for a round. Reached: each link begins again with the list of all topics.
 const CHANGED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -195,7 +195,7 @@ mod tests {
     use raftkv_wire::testing::FROM;
 
     use super::*;
-    use crate::channels::{Channels, Place};
+    use crate::pubsub::channels::{Channels, Place};
 
     #[derive(Default)]
     struct Pair {

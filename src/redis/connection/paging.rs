@@ -13,9 +13,9 @@ use raftkv_api::{Error, ErrorCode, KeyRange, ListingRestarts, Operation, Order, 
 use raftkv_base::Revision;
 use raftkv_base::limits::{FRAME_BYTES_MAX, WRITES_MAX};
 
-use super::databases::{MARK, Scope};
-use super::glob::Glob;
-use super::value::{RespValue, write_bulk};
+use crate::commands::databases::{MARK, Scope};
+use crate::glob::Glob;
+use crate::resp::value::{RespValue, write_bulk};
 
 #[derive(Debug, Default)]
 pub struct Sweep {

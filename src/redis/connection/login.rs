@@ -6,11 +6,11 @@
 use bytes::Bytes;
 use raftkv_api::{Credentials, Outcome, Request};
 
-use super::connection::check_name;
-use super::server::REDIS_VERSION;
-use super::value::{RespValue, RespVersion};
-use super::words::{integer, keyword, shown};
+use super::settings::check_name;
 use super::{Awaited, Reaction, Resp};
+use crate::commands::server::REDIS_VERSION;
+use crate::resp::value::{RespValue, RespVersion};
+use crate::resp::words::{integer, keyword, shown};
 
 const DEFAULT_USER: &str = "default";
 

@@ -7,13 +7,13 @@ use raftkv_api::redis::ScriptCall;
 use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Routine, RoutineCondition, check_routine};
 use raftkv_base::limits::ROUTINE_ANSWER_BYTES_MAX;
 
-use super::databases::Scope;
-use super::host::PlanHost;
 use super::interpreter::{Abort, Interpreter, Script, sha1_hex};
-use super::plan::{CommandPlan, Shape};
-use super::table::{self, Handler};
-use super::value::{RespValue, RespVersion};
-use super::words::{keyword, shown};
+use crate::commands::databases::Scope;
+use crate::commands::plan::{CommandPlan, Shape};
+use crate::commands::table::{self, Handler};
+use crate::host::PlanHost;
+use crate::resp::value::{RespValue, RespVersion};
+use crate::resp::words::{keyword, shown};
 
 /// In place of a command's name: the next word is its encoded answer.
 pub const FIXED: Bytes = Bytes::new();

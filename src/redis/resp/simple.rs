@@ -1,6 +1,6 @@
 //! Finds the simple requests among Redis's commands, without copying their words.
 //!
-//! `table` and the plans define the meaning of all commands, and read every command that this file declines. So this file
+//! `commands::table` and the plans define the meaning of all commands, and read every command that this file declines. So this file
 //! declines whatever could be an error.
 
 use raftkv_api::decimal::parse_integer;

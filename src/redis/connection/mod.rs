@@ -1,0 +1,416 @@
+//! The state of one client connection, and the commands that depend on this state. A net thread calls it through [`Protocol`].
+//!
+//! Some commands *pause* the connection until they have their answer: a later command needs the result, or the answer is costly.
+//!
+//! Redis's clients pass each error on to their program, but connect again after a closed connection. So a command that fails
+//! because a node stops gets no answer, and ends the connection.
+//!
+//! | file | content |
+//! |---|---|
+//! | `login` | `AUTH`, `HELLO`, `RESET` and `ACL` |
+//! | `settings`, `select` | `CLIENT` and `QUIT`; `SELECT` |
+//! | `multi` | transactions |
+//! | `scripts` | `EVAL` and `SCRIPT`, up to the request for the leader |
+//! | `subscriptions` | the commands of Pub/Sub |
+//! | `paging`, `deletion` | the commands that need several requests: `KEYS` and `FLUSHDB`; `DEL` of many keys |
+
+pub mod deletion;
+pub mod login;
+pub mod multi;
+mod paging;
+mod scripts;
+mod select;
+pub mod settings;
+pub mod subscriptions;
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_api::access::Home;
+use raftkv_api::{
+    CloseReason, ErrorCode, Instruction, NewEnd, Operation, Outcome, ReadBy, Reply, Request, SimpleRead, SimpleRequest,
+};
+use raftkv_base::limits::RESP_REPORT_WORDS_MAX;
+use raftkv_wire::protocol::{Length, Next, Open, Pacing, Protocol, Rest, UserStanding};
+use raftkv_wire::subscribers::Kind;
+use smallvec::SmallVec;
+
+use self::deletion::Deletion;
+use self::login::PendingLogin;
+use self::multi::Multi;
+use self::paging::Sweep;
+use self::scripts::PendingCall;
+use self::select::Selection;
+use self::subscriptions::Subscribed;
+use crate::commands::databases::Scope;
+use crate::commands::plan::{CommandPlan, Shape};
+use crate::commands::table::{self, Handler, Report, ReportWriter};
+use crate::host::{HostOfUser, RespHost};
+use crate::resp::value::{self, RespValue, RespVersion};
+use crate::resp::words::{self, RespCall, WordReader};
+use crate::resp::{inline, simple};
+
+/// Redis's protocol on one connection.
+#[derive(Debug)]
+pub struct Resp {
+    host: HostOfUser,
+    id: i64,
+    connection: u64,
+    scope: Scope,
+    subscribed: Subscribed,
+    /// The connection has no prefix and no subscription, so it can take simple requests.
+    is_plain: bool,
+    /// It has lost its base while it was in a database above 0. The mark may be absent, so it must connect again.
+    is_displaced: bool,
+    name: Option<Bytes>,
+    version: RespVersion,
+    reader: WordReader,
+    multi: Multi,
+    /// Each answer keeps the version that its command saw.
+    open: Open<(Awaited, RespVersion)>,
+    /// Memory of the shapes in `open`.
+    shapes_bytes: usize,
+    /// The next request of a command that needs several.
+    follow_up: Option<(Request, Awaited)>,
+    is_node_stopping: bool,
+}
+
+/// The meaning of an open answer.
+#[derive(Debug)]
+enum Awaited {
+    Shaped(Shape),
+    // The following kinds pause the connection.
+    Watch(Vec<Bytes>),
+    Sweep(Box<Sweep>),
+    Deletion(Box<Deletion>),
+    Report(ReportWriter, Vec<Bytes>),
+    Selection(Selection),
+    /// A transaction that ends in another database.
+    Moving(Box<Shape>, u8),
+    Script(Box<PendingCall>),
+    Subscription(Kind, Vec<Bytes>),
+    // The connection itself takes no request while a login is open.
+    Login(Box<PendingLogin>),
+}
+
+/// The error is the answer to a wrong command.
+pub type Reaction = Result<Next, RespValue>;
+
+impl Resp {
+    /// The node's [`Channels`](crate::Channels) name this connection by the number `connection`.
+    pub fn new(host: Arc<dyn RespHost>, connection: u64) -> Resp {
+        Resp {
+            id: host.add_client(),
+            connection,
+            host: HostOfUser { node: host, standing: UserStanding::default() },
+            scope: Scope::default(),
+            subscribed: Subscribed::default(),
+            is_plain: true,
+            is_displaced: false,
+            name: None,
+            version: RespVersion::Two,
+            reader: WordReader::default(),
+            multi: Multi::default(),
+            open: Open::default(),
+            shapes_bytes: 0,
+            follow_up: None,
+            is_node_stopping: false,
+        }
+    }
+
+    fn update_plainness(&mut self) {
+        self.is_plain = self.scope.database == 0 && self.scope.base.is_none() && self.subscribed.is_empty();
+    }
+
+    fn on_command(&mut self, words: &[Bytes]) -> Reaction {
+        let command = table::find(words).map_err(|error| self.multi.on_wrong_command(&words[0], error))?;
+        let arguments = &words[1..];
+        if !self.subscribed.is_empty()
+            && self.version == RespVersion::Two
+            && let Some(answer) = subscriptions::answer_to_subscriber(command.name, arguments)
+        {
+            return Ok(self.say(&answer));
+        }
+        match command.handler {
+            Handler::Control(_)
+            | Handler::Setting(_)
+            | Handler::Select
+            | Handler::Scripting
+            | Handler::Subscription(..)
+                if !matches!(command.name, "quit" | "reset") && self.host.needs_login() =>
+            {
+                login::refuse_stranger(self, RespValue::no_login())
+            }
+            Handler::Control(run) => run(self, arguments),
+            _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.say(&queued)),
+            Handler::Write(_) if deletion::needs_list(command.name, arguments.len(), &*self.host.node) => {
+                deletion::run(self, arguments)
+            }
+            Handler::Read(plan) | Handler::Write(plan) => {
+                let plan = plan(RespCall { name: command.name, arguments, host: &self.host, scope: &self.scope })?;
+                self.run(if self.is_plain { plan } else { self.scope.place(plan) })
+            }
+            Handler::Select => select::select(self, &arguments[0]),
+            Handler::Scripting => scripts::run(self, command, arguments),
+            Handler::Subscription(run, kind) => run(self, kind, arguments),
+            Handler::Login(run) => run(self, arguments),
+            Handler::Setting(run) => run(self, arguments).map(|answer| self.say(&answer)),
+            Handler::Reporting(..) if arguments.len() > RESP_REPORT_WORDS_MAX => {
+                Err(RespValue::error(format_args!("this command takes {RESP_REPORT_WORDS_MAX} arguments at most")))
+            }
+            Handler::Reporting(request, report) => {
+                self.ask(request(arguments), Awaited::Report(report, arguments.to_vec()))
+            }
+        }
+    }
+
+    fn run(&mut self, CommandPlan { instruction, shape, .. }: CommandPlan) -> Reaction {
+        if let Shape::Keys(glob) = shape.innermost() {
+            let (request, sweep) = Sweep::listing(glob.clone(), &self.scope);
+            return self.ask(request, Awaited::Sweep(sweep));
+        }
+        match (instruction, shape) {
+            (_, Shape::Fixed(_)) if self.host.needs_login() => login::refuse_stranger(self, RespValue::no_login()),
+            (_, Shape::Fixed(answer)) => Ok(self.say(&answer)),
+            (Instruction::Put { key, value, end: NewEnd::Never }, Shape::Plain) => {
+                self.ask(Request::Write(Operation::Put { key, value }), Awaited::Shaped(Shape::Plain))
+            }
+            (Instruction::Get(key), shape) => self.ask(Request::Get { key, revision: None }, Awaited::Shaped(shape)),
+            (Instruction::Delete(key), shape) => {
+                self.ask(Request::Write(Operation::Delete { key }), Awaited::Shaped(shape))
+            }
+            (instruction, Shape::Flushed) => self.ask(instruction.into(), Awaited::Sweep(Sweep::flushing())),
+            // A page has a limit on its bytes too.
+            (Instruction::Scan { scan, at }, shape) => {
+                self.ask(Instruction::Page { scan, at }.into(), Awaited::Shaped(shape))
+            }
+            (instruction, shape) => self.ask(instruction.into(), Awaited::Shaped(shape)),
+        }
+    }
+
+    fn say(&self, answer: &RespValue) -> Next {
+        Next::Answer(answer.encoded(self.version).freeze())
+    }
+
+    fn ask(&mut self, request: Request, awaited: Awaited) -> Reaction {
+        request.check().map_err(|error| RespValue::from(&error))?;
+        self.shapes_bytes += awaited.held_bytes();
+        self.open.push((awaited, self.version));
+        Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: Length::Whole })
+    }
+
+    /// A write with an unknown outcome keeps its error, because a repetition could apply it twice.
+    fn is_caused_by_stop(&self, code: ErrorCode) -> bool {
+        code == ErrorCode::ShuttingDown
+            || (self.is_node_stopping
+                && matches!(code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::Timeout))
+    }
+
+    /// `None`: the command is incomplete.
+    #[inline]
+    fn take_words(&mut self, input: &mut BytesMut) -> Result<Option<SmallVec<[Bytes; 4]>>, String> {
+        if input.first().is_some_and(|first| !b"*\r\n".contains(first)) {
+            return Ok(inline::take_line(input)?.map(SmallVec::from));
+        }
+        Ok(if self.reader.peek(input)?.is_some() { Some(self.reader.take(input)) } else { None })
+    }
+
+    fn react(&mut self, input: &mut BytesMut) -> Reaction {
+        if let Some((request, awaited)) = self.follow_up.take() {
+            return self.ask(request, awaited);
+        }
+        if self.is_displaced {
+            return Ok(Next::Last { answer: Bytes::new(), reason: CloseReason::Finished });
+        }
+        let words = self.take_words(input);
+        match words {
+            Ok(None) => Ok(Next::Incomplete),
+            Ok(Some(words)) if words.is_empty() => Ok(Next::Answer(Bytes::new())),
+            Ok(Some(words)) => self.on_command(&words),
+            Err(why) => {
+                let answer = RespValue::error(format_args!("Protocol error: {why}")).encoded(self.version).freeze();
+                Ok(Next::Last { answer, reason: CloseReason::BadFrame })
+            }
+        }
+    }
+
+    /// Answers a command that has paused the connection, or a login.
+    #[inline(never)]
+    fn answer_paused(&mut self, awaited: Awaited, reply: &Reply, out: &mut BytesMut) -> Rest {
+        let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
+        let answer = match awaited {
+            Awaited::Shaped(_) => unreachable!("it pauses nothing"),
+            Awaited::Watch(keys) => self.multi.on_watched(keys, outcome).map(Some),
+            Awaited::Report(report, arguments) => {
+                let leader = reply.leader.as_ref();
+                outcome
+                    .and_then(|outcome| {
+                        report(Report { host: &self.host, scope: &self.scope, arguments: &arguments, outcome, leader })
+                    })
+                    .map(Some)
+            }
+            Awaited::Login(login) => outcome.and_then(|outcome| login.finish(self, outcome)).map(Some),
+            Awaited::Deletion(deletion) => deletion.advance(self, &reply.result),
+            Awaited::Sweep(mut sweep) => match sweep.advance(&reply.result) {
+                ControlFlow::Break(answer) => Ok(Some(answer)),
+                ControlFlow::Continue(request) => {
+                    self.follow_up = Some((request, Awaited::Sweep(sweep)));
+                    Ok(None)
+                }
+            },
+            // Some clients go on in their old database after an error. They connect again after a closed connection.
+            Awaited::Selection(_) if reply.result.as_ref().is_err_and(|error| is_passing(error.code)) => {
+                return Rest::Close;
+            }
+            Awaited::Selection(_)
+                if reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::PermissionDenied) =>
+            {
+                Err(RespValue::Error(
+                    "NOPERM the user lacks the rights for the databases 1 to 15; see raftkv manual redis".into(),
+                ))
+            }
+            Awaited::Selection(selection) => outcome.and_then(|outcome| selection.advance(self, outcome)),
+            Awaited::Moving(shape, database) => outcome.map(|outcome| {
+                let answer = shape.of_outcome(outcome, &self.host);
+                if answer != RespValue::NilArray {
+                    self.use_database(database);
+                }
+                Some(answer)
+            }),
+            Awaited::Script(pending) => outcome.and_then(|outcome| pending.finish(self, outcome, out)).map(|()| None),
+            Awaited::Subscription(kind, names) => outcome.and_then(|_| self.add_subscriptions(kind, &names)).map(Some),
+        };
+        if let Ok(Some(answer)) | Err(answer) = answer {
+            answer.write(self.version, out);
+        }
+        Rest::Nothing
+    }
+}
+
+/// Whether the same request may succeed in a moment.
+fn is_passing(code: ErrorCode) -> bool {
+    use ErrorCode::{Busy, NoLeader, NotLeader, OutcomeUnknown, RateLimited, Timeout};
+    matches!(code, NoLeader | NotLeader | Timeout | Busy | OutcomeUnknown | RateLimited)
+}
+
+impl Drop for Resp {
+    fn drop(&mut self) {
+        self.unsubscribe_all();
+        self.host.node.remove_client();
+    }
+}
+
+impl Awaited {
+    fn held_bytes(&self) -> usize {
+        match self {
+            Awaited::Shaped(shape) => shape.held_bytes(),
+            Awaited::Sweep(sweep) => sweep.held_bytes(),
+            Awaited::Deletion(deletion) => deletion.held_bytes(),
+            Awaited::Moving(shape, _) => shape.held_bytes(),
+            Awaited::Script(pending) => pending.held_bytes(),
+            Awaited::Selection(_) => 0,
+            Awaited::Watch(words) | Awaited::Report(_, words) | Awaited::Subscription(_, words) => {
+                words::held_bytes(words)
+            }
+            Awaited::Login(_) => size_of::<PendingLogin>(),
+        }
+    }
+}
+
+impl Protocol for Resp {
+    fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
+        self.react(input).unwrap_or_else(|error| self.say(&error))
+    }
+
+    fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
+        if self.multi.is_open() || self.follow_up.is_some() || !self.is_plain {
+            None
+        } else {
+            simple::simple_command(input)
+        }
+    }
+
+    fn open_simple(&mut self, _: u64) {
+        self.reader.restart();
+        self.open.push((Awaited::Shaped(Shape::Plain), self.version));
+    }
+
+    fn answer_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
+        self.reader.restart();
+        match read.record {
+            Some(record) => value::write_bulk(record.value(), out),
+            None => RespValue::Nil.write(self.version, out),
+        }
+    }
+
+    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
+        if reply.result.as_ref().is_err_and(|error| self.is_caused_by_stop(error.code)) {
+            return Rest::Close;
+        }
+        let (awaited, version) = self.open.take_oldest();
+        self.shapes_bytes -= awaited.held_bytes();
+        let Awaited::Shaped(shape) = awaited else { return self.answer_paused(awaited, reply, out) };
+        reply
+            .result
+            .as_ref()
+            .map_or_else(RespValue::from, |outcome| shape.of_outcome(outcome, &self.host))
+            .write(version, out);
+        Rest::Nothing
+    }
+
+    fn write_delivery(&self, pattern: Option<&Bytes>, channel: &[u8], message: &[u8], out: &mut BytesMut) {
+        subscriptions::write_delivery(pattern, channel, message, self.version, out);
+    }
+
+    fn on_standing(&mut self, standing: &UserStanding) {
+        let was_confined = self.scope.is_confined();
+        self.scope.has_home = !standing.identity.home.is_none();
+        self.scope.base = if self.scope.has_home { Home::default() } else { Home(standing.redis_prefix.clone()) };
+        self.is_displaced |= was_confined && !self.scope.is_confined() && self.scope.database > 0;
+        self.host.standing = standing.clone();
+        self.update_plainness();
+    }
+
+    fn on_node_stopping(&mut self) {
+        self.is_node_stopping = true;
+    }
+
+    fn closes_at_stop(&self) -> bool {
+        true
+    }
+
+    fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
+        let error = refusal.result.as_ref().err()?;
+        let answer = match error.code {
+            // Clients know this sentence.
+            ErrorCode::Busy => RespValue::error("max number of clients reached"),
+            ErrorCode::TlsRequired => RespValue::error(
+                "tls_required: this node requires TLS, and a client's certificate unless it has --tls-mode login: \
+                 redis-cli --tls --cacert ca.pem --cert cert.pem --key key.pem",
+            ),
+            _ => error.into(),
+        };
+        Some(answer.encoded(self.version))
+    }
+
+    fn is_paused(&self) -> bool {
+        !matches!(self.open.newest(), None | Some((Awaited::Shaped(_) | Awaited::Login(_), _)))
+    }
+
+    fn pacing(&self) -> Pacing {
+        Pacing::Strict
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.open.held_bytes()
+            + self.shapes_bytes
+            + self.multi.held_bytes()
+            + self.subscribed.bytes
+            + self.reader.held_bytes()
+    }
+
+    fn release_drained(&mut self) {
+        self.open.release_drained();
+    }
+}

@@ -1,0 +1,75 @@
+//! `SELECT` outside a transaction or a script. `commands::databases` describes the databases and their mark.
+
+use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request, Scan};
+use raftkv_base::limits::REDIS_LEVEL;
+
+use super::{Awaited, Reaction, Resp};
+use crate::commands::databases::{OCCUPIED, RESERVED, claim, if_marked, parse_number, require_level};
+use crate::host::PlanHost;
+use crate::resp::value::RespValue;
+
+/// A refused `SELECT` names this many keys.
+const NAMED_KEYS_MAX: u64 = 3;
+
+/// A `SELECT` that waits for consensus. It writes only if the mark is absent.
+#[derive(Clone, Copy, Debug)]
+pub struct Selection {
+    database: u8,
+    is_claiming: bool,
+}
+
+pub fn select(resp: &mut Resp, word: &[u8]) -> Reaction {
+    let database = parse_number(word)?;
+    resp.scope.has_refused_select = true;
+    // A node that has just started doesn't know the level yet. It does after a read.
+    if database == 0 || (resp.scope.is_confined() && resp.host.level() >= REDIS_LEVEL) {
+        resp.use_database(database);
+        return Ok(resp.say(&RespValue::OK));
+    }
+    resp.ask(if_marked(Vec::new(), Vec::new()).into(), Awaited::Selection(Selection { database, is_claiming: false }))
+}
+
+impl Selection {
+    /// `None`: the connection has the next step as its follow-up.
+    pub fn advance(self, resp: &mut Resp, outcome: &Outcome) -> Result<Option<RespValue>, RespValue> {
+        let Outcome::Routine(result) = outcome else { return Err(RespValue::unexpected()) };
+        let InstructionResult::Branch { held: has_mark, results } = &result.returned else {
+            return Err(RespValue::unexpected());
+        };
+        if resp.scope.is_confined() {
+            require_level(resp.host.level())?;
+        } else if !has_mark && !self.is_claiming {
+            let scan = Box::new(Scan::keys(KeyRange::prefix(RESERVED)).limit(NAMED_KEYS_MAX));
+            let request = claim(Instruction::Scan { scan, at: None }).into();
+            resp.follow_up = Some((request, Awaited::Selection(Selection { is_claiming: true, ..self })));
+            return Ok(None);
+        }
+        if let [InstructionResult::Branch { results, .. }] = &results[..]
+            && let [InstructionResult::Page { page, .. }] = &results[..]
+        {
+            let names = page.pairs.iter().map(|(key, _)| format!("\"{}\"", key.escape_ascii()));
+            let more = if page.next.is_some() { " and more" } else { "" };
+            return Err(RespValue::error(format_args!(
+                "{OCCUPIED}: {}{more}; rename them",
+                Vec::from_iter(names).join(", ")
+            )));
+        }
+        resp.use_database(self.database);
+        Ok(Some(RespValue::OK))
+    }
+}
+
+impl Resp {
+    pub(super) fn use_database(&mut self, database: u8) {
+        self.scope.database = database;
+        self.scope.has_refused_select = false;
+        self.update_plainness();
+    }
+
+    pub(super) fn below_base(&self, mut instruction: Instruction) -> Request {
+        if !self.scope.base.is_none() {
+            self.scope.base.enter_instruction(&mut instruction);
+        }
+        instruction.into()
+    }
+}
