@@ -13,11 +13,11 @@ use raftkv_api::access::{
 use crate::items::{self, ItemKey};
 use crate::rights::{BUILT_IN_ROLES, ROOT, RoleKeys, SCRIPTS};
 use crate::secrets;
-use crate::state::{Access, Head, Role, Token, User};
+use crate::state::{Access, AccessHeader, StoredRole, StoredToken, StoredUser};
 
-type Changed = Result<(), AccessRefusal>;
+type ChangeResult = Result<(), AccessRefusal>;
 
-fn require(holds: bool, otherwise: AccessRefusal) -> Changed {
+fn require(holds: bool, otherwise: AccessRefusal) -> ChangeResult {
     if holds { Ok(()) } else { Err(otherwise) }
 }
 
@@ -25,13 +25,13 @@ fn is_built_in(role: &str) -> bool {
     BUILT_IN_ROLES.iter().any(|(name, _)| *name == role)
 }
 
-fn check_hash(hash: Option<&Secret>) -> Changed {
+fn check_hash(hash: Option<&Secret>) -> ChangeResult {
     require(hash.is_none_or(secrets::is_usable_hash), BadHash)
 }
 
 impl Access {
     /// `change` has passed its check, and its caller has been judged. The store must measure a new quota afterwards.
-    pub fn apply(&mut self, caller: Caller, change: &AccessChange) -> Changed {
+    pub fn apply(&mut self, caller: Caller, change: &AccessChange) -> ChangeResult {
         self.try_apply(caller, change)?;
         self.head.changes += 1;
         self.items.set(ItemKey::Head, items::of_head(self.head));
@@ -48,7 +48,7 @@ impl Access {
         roles.iter().any(|role| role == SCRIPTS) && !self.roles.contains_key(SCRIPTS)
     }
 
-    fn try_apply(&mut self, caller: Caller, change: &AccessChange) -> Changed {
+    fn try_apply(&mut self, caller: Caller, change: &AccessChange) -> ChangeResult {
         use AccessChange::*;
         match change {
             SetMode(mode) => self.set_mode(*mode),
@@ -110,7 +110,7 @@ impl Access {
         }
     }
 
-    fn set_mode(&mut self, mode: AccessMode) -> Changed {
+    fn set_mode(&mut self, mode: AccessMode) -> ChangeResult {
         if mode != AccessMode::Off {
             require(self.users.get(ROOT).ok_or(NoRootUser)?.roles.contains(ROOT), NoRootRole)?;
         }
@@ -124,12 +124,12 @@ impl Access {
 
     // ---- users -------------------------------------------------------------------------------------------------
 
-    fn add_user(&mut self, NewUser { name, password, home, requests_per_second, roles }: &NewUser) -> Changed {
+    fn add_user(&mut self, NewUser { name, password, home, requests_per_second, roles }: &NewUser) -> ChangeResult {
         require(!self.users.contains_key(name), UserExists)?;
         require(self.users.len() < USERS_MAX, TooManyUsers)?;
         check_hash(password.as_ref())?;
         let mut head = self.head;
-        let user = User {
+        let user = StoredUser {
             id: UserId(head.new_caller().0),
             password: password.clone(),
             by_password: head.new_caller(),
@@ -142,29 +142,33 @@ impl Access {
         self.store_user(name, user, head)
     }
 
-    fn remove_user(&mut self, name: &str) -> Changed {
+    fn remove_user(&mut self, name: &str) -> ChangeResult {
         require(!self.needs_root(name), RootNeeded)?;
         self.unlink(name).ok_or(UnknownUser)?;
         self.items.remove(&ItemKey::User(name.to_string()));
         Ok(())
     }
 
-    fn add_token(&mut self, name: &str, label: &str, digest: &Secret) -> Changed {
+    fn add_token(&mut self, name: &str, label: &str, digest: &Secret) -> ChangeResult {
         let is_new = !self.tokens.contains_key(digest.expose());
         self.change_user(name, |user, head| {
-            let token = Token { digest: digest.clone(), caller: head.new_caller() };
+            let token = StoredToken { digest: digest.clone(), caller: head.new_caller() };
             require(is_new && user.tokens.insert(label.to_string(), token).is_none(), TokenExists)
         })
     }
 
     /// `change` works on copies.
-    fn change_user(&mut self, name: &str, change: impl FnOnce(&mut User, &mut Head) -> Changed) -> Changed {
+    fn change_user(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&mut StoredUser, &mut AccessHeader) -> ChangeResult,
+    ) -> ChangeResult {
         let (mut user, mut head) = (self.users.get(name).ok_or(UnknownUser)?.clone(), self.head);
         change(&mut user, &mut head)?;
         self.store_user(name, user, head)
     }
 
-    fn store_user(&mut self, name: &str, user: User, head: Head) -> Changed {
+    fn store_user(&mut self, name: &str, user: StoredUser, head: AccessHeader) -> ChangeResult {
         require(user.roles.iter().all(|role| self.roles.contains_key(role) || is_built_in(role)), UnknownRole)?;
         require(user.roles.len() <= USER_ROLES_MAX && user.tokens.len() <= USER_TOKENS_MAX, UserFull)?;
         require(!self.needs_root(name) || user.roles.contains(ROOT), RootNeeded)?;
@@ -183,17 +187,17 @@ impl Access {
     }
 
     /// A new role must not take the meaning of a built-in role away from its holders.
-    fn add_role(&mut self, name: &str) -> Changed {
+    fn add_role(&mut self, name: &str) -> ChangeResult {
         require(!self.roles.contains_key(name) && (name == ROOT || self.holders_of(name).is_empty()), RoleExists)?;
         require(self.roles.len() < ROLES_MAX, TooManyRoles)?;
         self.store_role(name, Vec::new())
     }
 
-    fn stored_role(&self, name: &str) -> Result<&Role, AccessRefusal> {
+    fn stored_role(&self, name: &str) -> Result<&StoredRole, AccessRefusal> {
         self.roles.get(name).ok_or(if is_built_in(name) { BuiltInRole } else { UnknownRole })
     }
 
-    fn remove_role(&mut self, name: &str) -> Changed {
+    fn remove_role(&mut self, name: &str) -> ChangeResult {
         require(!self.needs_root(name), RootNeeded)?;
         self.stored_role(name)?;
         self.roles.remove(name);
@@ -207,7 +211,7 @@ impl Access {
         Ok(())
     }
 
-    fn change_rules(&mut self, name: &str, change: impl FnOnce(&mut Vec<Rule>) -> Changed) -> Changed {
+    fn change_rules(&mut self, name: &str, change: impl FnOnce(&mut Vec<Rule>) -> ChangeResult) -> ChangeResult {
         let mut rules = self.stored_role(name)?.rules.clone();
         change(&mut rules)?;
         let bytes: usize = rules.iter().map(|rule| rule.range.bytes()).sum();
@@ -215,9 +219,9 @@ impl Access {
         self.store_role(name, rules)
     }
 
-    fn store_role(&mut self, name: &str, rules: Vec<Rule>) -> Changed {
+    fn store_role(&mut self, name: &str, rules: Vec<Rule>) -> ChangeResult {
         self.items.try_set(ItemKey::Role(name.to_string()), items::of_role(name, &rules))?;
-        self.roles.insert(name.to_string(), Role { keys: Arc::new(RoleKeys::of(&rules)), rules });
+        self.roles.insert(name.to_string(), StoredRole { keys: Arc::new(RoleKeys::of(&rules)), rules });
         for holder in self.holders_of(name) {
             let user = self.unlink(&holder).expect("a holder is a user");
             self.link(holder, user);
@@ -227,7 +231,7 @@ impl Access {
 
     // ---- quotas ------------------------------------------------------------------------------------------------
 
-    fn set_quota(&mut self, prefix: &[u8], quota: Quota) -> Changed {
+    fn set_quota(&mut self, prefix: &[u8], quota: Quota) -> ChangeResult {
         self.quotas.check_new(prefix)?;
         self.items.try_set(ItemKey::Quota(prefix.to_vec()), items::of_quota(prefix, quota))?;
         self.quotas.set(prefix, quota);
@@ -236,7 +240,7 @@ impl Access {
 }
 
 /// Open connections translate with the old home, so all credentials get new numbers.
-fn move_home(user: &mut User, home: &[u8], head: &mut Head) {
+fn move_home(user: &mut StoredUser, home: &[u8], head: &mut AccessHeader) {
     if user.home.0 != home {
         user.home = Home(Bytes::copy_from_slice(home));
         user.by_password = head.new_caller();
@@ -245,7 +249,7 @@ fn move_home(user: &mut User, home: &[u8], head: &mut Head) {
     }
 }
 
-fn add_rule(rules: &mut Vec<Rule>, new: &Rule) -> Changed {
+fn add_rule(rules: &mut Vec<Rule>, new: &Rule) -> ChangeResult {
     require(new.range.contains(&new.range.start), EmptyRange)?;
     match rules.binary_search_by(|rule| rule.range.cmp(&new.range)) {
         Ok(at) => rules[at] = new.clone(),

@@ -38,7 +38,7 @@ pub(crate) fn of_user(rights: &Rights, need: Need<'_>, leases: &dyn LeaseFacts) 
     Error::new(ErrorCode::PermissionDenied, message)
 }
 
-pub(crate) fn of_stranger(caller: Caller, need: Need<'_>) -> Error {
+pub(crate) fn of_unauthenticated(caller: Caller, need: Need<'_>) -> Error {
     let message = if caller.is_anonymous() {
         format!("a client without a user may not {}; log in", action(need, &Home::default()))
     } else if caller == Caller::FAILED {

@@ -1,4 +1,4 @@
-//! Users, roles and quotas as items of a snapshot's annex. `kv::annex` has the other items, and `base::access::codec` the values.
+//! Users, roles and quotas as items of a snapshot's auxiliary state. `kv::auxiliary` has the other items, and `api::access::codec` the values.
 //!
 //! ```text
 //! head         | 13 | mode, one byte | number of changes | last number of a user or credential |
@@ -25,7 +25,7 @@ use raftkv_api::packing::{Pack, Unpacker};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::rights::RoleKeys;
-use crate::state::{Access, Head, Role, Token, User};
+use crate::state::{Access, AccessHeader, StoredRole, StoredToken, StoredUser};
 
 const HEAD: u8 = 13;
 const ROLE: u8 = 14;
@@ -91,7 +91,7 @@ fn item(tag: u8, pack: impl FnOnce(&mut Vec<u8>) -> &mut Vec<u8>) -> Vec<u8> {
     item
 }
 
-pub(crate) fn of_head(head: Head) -> Vec<u8> {
+pub(crate) fn of_head(head: AccessHeader) -> Vec<u8> {
     item(HEAD, |out| out.tag(head.mode as u8).number(head.changes).number(head.last_number))
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn of_role(name: &str, rules: &[Rule]) -> Vec<u8> {
     item(ROLE, |out| out.text(name).list(rules, PackAccess::rule))
 }
 
-pub(crate) fn of_user(name: &str, user: &User) -> Vec<u8> {
+pub(crate) fn of_user(name: &str, user: &StoredUser) -> Vec<u8> {
     let (roles, tokens) = (Vec::from_iter(&user.roles), Vec::from_iter(&user.tokens));
     item(USER, |out| {
         out.text(name).number(user.id.0).option(user.password.as_ref(), PackAccess::secret);
@@ -121,11 +121,11 @@ pub(crate) fn of_redis_prefix(prefix: &[u8]) -> Vec<u8> {
     item(REDIS_PREFIX, |out| out.sized(prefix))
 }
 
-fn unpack_user(from: &mut Unpacker<'_>) -> Option<User> {
+fn unpack_user(from: &mut Unpacker<'_>) -> Option<StoredUser> {
     let token = |from: &mut Unpacker<'_>| {
-        Some((from.text()?, Token { digest: from.secret()?, caller: Caller(from.number()?) }))
+        Some((from.text()?, StoredToken { digest: from.secret()?, caller: Caller(from.number()?) }))
     };
-    Some(User {
+    Some(StoredUser {
         id: UserId(from.number()?),
         password: from.option(UnpackAccess::secret)?,
         by_password: Caller(from.number()?),
@@ -143,7 +143,7 @@ impl Access {
         matches!(item.first(), Some(HEAD..=REDIS_PREFIX))
     }
 
-    /// The same for an item that a backup may hold.
+    /// Whether `item` belongs to this crate, and a backup may hold it.
     pub fn has_backup_tag_of(item: &[u8]) -> bool {
         Access::has_tag_of(item) && item[0] != SIGNING_KEY
     }
@@ -180,7 +180,7 @@ impl Access {
         let mut from = Unpacker(item);
         let key = match from.tag()? {
             HEAD => {
-                self.head = Head { mode: from.mode()?, changes: from.number()?, last_number: from.number()? };
+                self.head = AccessHeader { mode: from.mode()?, changes: from.number()?, last_number: from.number()? };
                 let counters = [self.head.changes, self.head.last_number];
                 (self.is_in_use() && counters.iter().all(|counter| *counter <= u64::MAX / 2))
                     .then_some(ItemKey::Head)?
@@ -212,11 +212,11 @@ impl Access {
     fn restore_role(&mut self, name: String, rules: Vec<Rule>) -> Option<ItemKey> {
         let is_sorted = rules.is_sorted_by(|one, other| one.range < other.range);
         (is_sorted && rules.iter().all(|rule| rule.range.contains(&rule.range.start))).then_some(())?;
-        self.roles.insert(name.clone(), Role { keys: Arc::new(RoleKeys::of(&rules)), rules });
+        self.roles.insert(name.clone(), StoredRole { keys: Arc::new(RoleKeys::of(&rules)), rules });
         Some(ItemKey::Role(name))
     }
 
-    fn restore_user(&mut self, name: String, user: User) -> Option<ItemKey> {
+    fn restore_user(&mut self, name: String, user: StoredUser) -> Option<ItemKey> {
         let is_free =
             |caller: Caller| (1..=self.head.last_number).contains(&caller.0) && self.rights_of(caller).is_none();
         let has_id = (1..=self.head.last_number).contains(&user.id.0);

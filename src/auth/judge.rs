@@ -37,12 +37,12 @@ pub struct Judge<'a> {
     /// `None`: the caller is anonymous, or its credential has ended.
     rights: Option<&'a Rights>,
     leases: &'a dyn LeaseFacts,
-    unseen: Unseen,
+    fast_path: FastPath,
 }
 
 /// The requests that another thread than consensus may answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Unseen {
+enum FastPath {
     Nothing,
     Allowed,
     All,
@@ -53,12 +53,12 @@ impl Access {
     pub fn judge<'a>(&'a self, caller: Caller, leases: &'a dyn LeaseFacts) -> Judge<'a> {
         let rights = self.rights_of(caller);
         let is_unlimited = rights.map_or(caller.is_anonymous(), |rights| rights.requests_per_second == 0);
-        let unseen = match self.mode() {
-            AccessMode::Off if is_unlimited => Unseen::All,
-            _ if is_unlimited && rights.is_some() => Unseen::Allowed,
-            _ => Unseen::Nothing,
+        let fast_path = match self.mode() {
+            AccessMode::Off if is_unlimited => FastPath::All,
+            _ if is_unlimited && rights.is_some() => FastPath::Allowed,
+            _ => FastPath::Nothing,
         };
-        Judge { mode: self.mode(), caller, rights, leases, unseen }
+        Judge { mode: self.mode(), caller, rights, leases, fast_path }
     }
 
     /// A judge for rights that no user has.
@@ -90,17 +90,17 @@ impl<'a> Judge<'a> {
     #[inline]
     pub fn passes_unseen(&self, request: &(impl Needs + ?Sized)) -> bool {
         let meets_all = || request.try_each_need(&mut |need| self.meets(need.right).then_some(()).ok_or(())).is_ok();
-        match self.unseen {
-            Unseen::Allowed => meets_all(),
-            Unseen::All => true,
-            Unseen::Nothing => false,
+        match self.fast_path {
+            FastPath::Allowed => meets_all(),
+            FastPath::All => true,
+            FastPath::Nothing => false,
         }
     }
 
-    /// Whether each request [passes unseen](Judge::passes_unseen).
+    /// Whether each request [may bypass consensus](Judge::passes_unseen).
     #[inline]
     pub fn passes_all_unseen(&self) -> bool {
-        self.unseen == Unseen::All
+        self.fast_path == FastPath::All
     }
 
     pub fn rights(&self) -> Option<&'a Rights> {
@@ -180,7 +180,7 @@ impl<'a> Judge<'a> {
     fn denial(&self, need: Need<'_>) -> Error {
         match self.rights {
             Some(rights) => denial::of_user(rights, need, self.leases),
-            None => denial::of_stranger(self.caller, need),
+            None => denial::of_unauthenticated(self.caller, need),
         }
     }
 }

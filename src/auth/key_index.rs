@@ -10,22 +10,22 @@ const HEAD_BYTES: usize = size_of::<u128>();
 
 /// The first bytes of a key as a number, padded with zeros. A lesser head means a lesser key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Head(u128);
+pub struct KeyHead(u128);
 
-impl Head {
+impl KeyHead {
     #[inline(always)]
-    pub fn of(key: &[u8]) -> Head {
+    pub fn of(key: &[u8]) -> KeyHead {
         if let Some(head) = key.first_chunk() {
-            return Head(u128::from_be_bytes(*head));
+            return KeyHead(u128::from_be_bytes(*head));
         }
         // Two overlapping loads are faster than a copy of a variable length.
         if let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) {
             let lacking_bits = 8 * (HEAD_BYTES - key.len()) as u32;
             let low = u64::from_be_bytes(*last) << 8 << (lacking_bits - 8);
-            return Head(u128::from(u64::from_be_bytes(*first)) << 64 | u128::from(low));
+            return KeyHead(u128::from(u64::from_be_bytes(*first)) << 64 | u128::from(low));
         }
         let bytes = key.iter().fold(0, |head, byte| head << 8 | u64::from(*byte));
-        Head(u128::from(bytes.checked_shl(64 - 8 * key.len() as u32).unwrap_or(0)) << 64)
+        KeyHead(u128::from(bytes.checked_shl(64 - 8 * key.len() as u32).unwrap_or(0)) << 64)
     }
 
     #[inline(always)]
@@ -35,7 +35,7 @@ impl Head {
 
     #[inline(always)]
     fn mark(self, shared_bits: u32) -> u64 {
-        Head(self.0 << (shared_bits % 64)).high()
+        KeyHead(self.0 << (shared_bits % 64)).high()
     }
 }
 
@@ -56,7 +56,8 @@ impl KeyIndex {
     /// `ranges` are sorted, and don't overlap.
     pub fn of(ranges: &[KeyRange]) -> KeyIndex {
         let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return KeyIndex::default() };
-        let (least, greatest) = (Head::of(&first.start), last.end.as_deref().map_or(Head(u128::MAX), Head::of));
+        let (least, greatest) =
+            (KeyHead::of(&first.start), last.end.as_deref().map_or(KeyHead(u128::MAX), KeyHead::of));
         let shared_bits = (least.high() ^ greatest.high()).leading_zeros().min(63);
         let (shared_mask, places) = (!(u64::MAX >> shared_bits), vec![0; ranges.len() + 1]);
         let shared = least.high() & shared_mask;
@@ -71,13 +72,13 @@ impl KeyIndex {
         }
         self.fill(2 * place, ranges);
         let range = ranges.next().expect("each place has a range");
-        self.starts[place] = Head::of(&range.start).mark(self.shared_bits);
-        self.ends[place] = range.end.as_deref().map_or(u64::MAX, |end| Head::of(end).mark(self.shared_bits));
+        self.starts[place] = KeyHead::of(&range.start).mark(self.shared_bits);
+        self.ends[place] = range.end.as_deref().map_or(u64::MAX, |end| KeyHead::of(end).mark(self.shared_bits));
         self.fill(2 * place + 1, ranges);
     }
 
     #[inline(always)]
-    pub fn surely_contains(&self, head: Head) -> bool {
+    pub fn surely_contains(&self, head: KeyHead) -> bool {
         let (mark, mut place) = (head.mark(self.shared_bits), 1);
         while let Some(start) = self.starts.get(place) {
             place = 2 * place + usize::from(*start < mark);
@@ -99,7 +100,7 @@ mod tests {
         for length in 0..20 {
             let key: Vec<u8> = (1..=length).collect();
             let padded: [u8; HEAD_BYTES] = std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
-            assert_eq!(Head::of(&key), Head(u128::from_be_bytes(padded)));
+            assert_eq!(KeyHead::of(&key), KeyHead(u128::from_be_bytes(padded)));
         }
     }
 
@@ -124,7 +125,7 @@ mod tests {
             for fewer_bytes in (0..40).map(|turn| usize::from(turn % 4 == 0) * turn / 4) {
                 let key = key(&mut random, shared_bytes.saturating_sub(fewer_bytes));
                 let (is_found, is_within) =
-                    (index.surely_contains(Head::of(&key)), ranges.iter().any(|it| it.contains(&key)));
+                    (index.surely_contains(KeyHead::of(&key)), ranges.iter().any(|it| it.contains(&key)));
                 assert!(is_within || !is_found, "{key:?} in {ranges:?}");
                 (found, within) = (found + u32::from(is_found), within + u32::from(is_within));
             }

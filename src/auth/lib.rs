@@ -2,7 +2,7 @@
 //! time and the random bytes.
 //!
 //! A client logs in at any node, and its connection gets a *caller*: the number of its credential. Each request carries that number.
-//! [`Judge::decide`] finds the caller's rights in an [`Access`], and compares them with the needs of the request. `base::access`
+//! [`Judge::decide`] finds the caller's rights in an [`Access`], and compares them with the needs of the request. `api::access`
 //! lists these needs.
 //!
 //! | request | judged | by the rules of |

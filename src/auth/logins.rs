@@ -2,16 +2,16 @@
 //!
 //! | attempt | event | next state |
 //! |---|---|---|
-//! | new | an open attempt has the same address, user and password | shares its answer |
+//! | new | a pending attempt has the same address, user and password | shares its answer |
 //! | new | its queue is full | it, or an attempt of a more suspect address, is refused as busy |
-//! | new, paced | its accounts have room, and the password is the remembered one | right |
+//! | new, paced | its buckets have room, and the password is the remembered one | right |
 //! | new, paced | the same, with another password, at a known address of the user | wrong |
 //! | new, paced | the same, otherwise | hashing |
-//! | hashing | the result | right, which refunds its accounts; or wrong |
+//! | hashing | the result | right, which refunds its buckets; or wrong |
 //! | paced, hashing | its deadline | refused as busy |
 //!
-//! Each attempt that is not known to be right costs time in the *accounts* of its address and of its user. So a guesser waits, and
-//! nobody is locked out. An address is *known* after the user has logged in from it. It has an account of its own for that user, so
+//! Each attempt that is not known to be right costs time in the rate-limit *buckets* of its address and of its user. So a guesser waits, and
+//! nobody is locked out. An address is *known* after the user has logged in from it. It has a bucket of its own for that user, so
 //! guesses from other addresses don't delay it.
 //!
 //! Waiting attempts take their turns by the *suspicion* of their addresses: the wrong passwords of the last minutes, and the attempts
@@ -32,7 +32,7 @@ use raftkv_base::Moment;
 use crate::rights::ROOT;
 use crate::secrets::{self, DECOY_HASH};
 
-/// The wrong passwords that an account takes without a wait.
+/// The wrong passwords that a bucket takes without a wait.
 const BURST: u32 = 10;
 /// Most different attempts that wait: of one user from an address that is not known, from one address, and in all.
 const OF_USER_AT_ADDRESS_MAX: usize = 8;
@@ -42,7 +42,7 @@ const HASHING_MAX: usize = 64;
 /// Most pairs of an address and a user that the node knows.
 const KNOWN_MAX: usize = 65_536;
 /// An address is forgotten this long after its last wrong password.
-const STRIKES_KEPT: Duration = Duration::from_secs(600);
+const FAILURES_KEPT: Duration = Duration::from_secs(600);
 
 /// Work for the worker thread.
 #[derive(Debug)]
@@ -97,40 +97,40 @@ pub enum Verdict {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Account {
+enum RateBucket {
     Address(IpAddr),
     User(String),
     Known(IpAddr, Caller),
 }
 
-impl Account {
+impl RateBucket {
     /// The time that one wrong password costs.
     fn cost(&self) -> Duration {
         Duration::from_millis(match self {
-            Account::Address(_) => 250,
-            Account::User(_) => 500,
-            Account::Known(..) => 50,
+            RateBucket::Address(_) => 250,
+            RateBucket::User(_) => 500,
+            RateBucket::Known(..) => 50,
         })
     }
 }
 
 #[derive(Debug)]
-struct Open<W> {
+struct PendingAttempt<W> {
     attempt: Attempt,
     /// A keyed hash of the user and the password. `None`: the password is new, and needs its hash.
     digest: Option<[u8; 32]>,
-    accounts: Vec<Account>,
+    buckets: Vec<RateBucket>,
     waiters: Vec<W>,
     deadline: Moment,
 }
 
-impl<W> Open<W> {
+impl<W> PendingAttempt<W> {
     fn caller(&self) -> Option<Caller> {
         self.attempt.stored.as_ref().map(|(caller, _)| *caller)
     }
 
     fn is_known(&self) -> bool {
-        matches!(self.accounts[..], [Account::Known(..)])
+        matches!(self.buckets[..], [RateBucket::Known(..)])
     }
 }
 
@@ -142,15 +142,15 @@ pub struct Logins<W> {
     /// The digest of the right password for each credential that has been used at this node.
     remembered: BTreeMap<Caller, [u8; 32]>,
     known: BTreeSet<(Caller, IpAddr)>,
-    /// The time at which each account has paid for its wrong passwords.
-    paid_at: BTreeMap<Account, Moment>,
+    /// The time at which each bucket has paid for its wrong passwords.
+    paid_at: BTreeMap<RateBucket, Moment>,
     /// The number of wrong passwords of each address, and the time of the last one. Each has taken a turn of the worker.
-    strikes: BTreeMap<IpAddr, (usize, Moment)>,
-    strikes_swept_at: Moment,
-    paced: Vec<Open<W>>,
-    hashing: Vec<Open<W>>,
+    failures: BTreeMap<IpAddr, (usize, Moment)>,
+    failures_swept_at: Moment,
+    paced: Vec<PendingAttempt<W>>,
+    hashing: Vec<PendingAttempt<W>>,
     /// The worker has had its job since that time.
-    running: Option<(Open<W>, Moment)>,
+    running: Option<(PendingAttempt<W>, Moment)>,
     answers: Vec<(W, Verdict)>,
 }
 
@@ -171,8 +171,8 @@ impl<W> Logins<W> {
             remembered: BTreeMap::new(),
             known: BTreeSet::new(),
             paid_at: BTreeMap::new(),
-            strikes: BTreeMap::new(),
-            strikes_swept_at: Moment::ZERO,
+            failures: BTreeMap::new(),
+            failures_swept_at: Moment::ZERO,
             paced: Vec::new(),
             hashing: Vec::new(),
             running: None,
@@ -198,54 +198,59 @@ impl<W> Logins<W> {
     pub fn add(&mut self, now: Moment, mut attempt: Attempt, waiter: W, deadline: Moment) {
         attempt.address = source_of(attempt.address);
         let digest = Some(self.digest(&attempt.user, &attempt.password));
-        let is_same = |open: &&mut Open<W>| {
-            open.digest == digest && open.attempt.address == attempt.address && open.attempt.stored == attempt.stored
+        let is_same = |pending: &&mut PendingAttempt<W>| {
+            pending.digest == digest
+                && pending.attempt.address == attempt.address
+                && pending.attempt.stored == attempt.stored
         };
-        let running = self.running.as_mut().map(|(open, _)| open);
-        if let Some(open) = self.paced.iter_mut().chain(&mut self.hashing).chain(running).find(is_same) {
-            return open.waiters.push(waiter);
+        let running = self.running.as_mut().map(|(pending, _)| pending);
+        if let Some(pending) = self.paced.iter_mut().chain(&mut self.hashing).chain(running).find(is_same) {
+            return pending.waiters.push(waiter);
         }
-        let accounts = match &attempt.stored {
+        let buckets = match &attempt.stored {
             Some((caller, _)) if self.known.contains(&(*caller, attempt.address)) => {
-                vec![Account::Known(attempt.address, *caller)]
+                vec![RateBucket::Known(attempt.address, *caller)]
             }
-            _ => vec![Account::Address(attempt.address), Account::User(attempt.user.clone())],
+            _ => vec![RateBucket::Address(attempt.address), RateBucket::User(attempt.user.clone())],
         };
-        let open = Open { attempt, digest, accounts, waiters: vec![waiter], deadline };
-        if !self.find_place_for(&open) {
-            return self.answer(open, Verdict::Busy);
+        let pending = PendingAttempt { attempt, digest, buckets, waiters: vec![waiter], deadline };
+        if !self.find_place_for(&pending) {
+            return self.answer(pending, Verdict::Busy);
         }
         // Only a tick gives out the turns for which others wait.
-        let is_rival =
-            |earlier: &Open<W>| earlier.accounts == open.accounts || !(earlier.is_known() || open.is_known());
-        if self.paced.iter().any(is_rival) {
-            self.paced.push(open);
+        let shares_queue = |earlier: &PendingAttempt<W>| {
+            earlier.buckets == pending.buckets || !(earlier.is_known() || pending.is_known())
+        };
+        if self.paced.iter().any(shares_queue) {
+            self.paced.push(pending);
         } else {
-            self.examine(now, open);
+            self.examine(now, pending);
         }
     }
 
     /// Asks for the hash of a new password.
     pub fn add_new_password(&mut self, password: Secret, waiter: W, deadline: Moment) {
         let attempt = Attempt { address: Ipv6Addr::UNSPECIFIED.into(), user: String::new(), password, stored: None };
-        let open = Open { attempt, digest: None, accounts: Vec::new(), waiters: vec![waiter], deadline };
+        let pending = PendingAttempt { attempt, digest: None, buckets: Vec::new(), waiters: vec![waiter], deadline };
         if self.hashing.len() >= 2 * HASHING_MAX {
-            return self.answer(open, Verdict::Busy);
+            return self.answer(pending, Verdict::Busy);
         }
-        self.hashing.push(open);
+        self.hashing.push(pending);
     }
 
-    fn find_place_for(&mut self, new: &Open<W>) -> bool {
-        let count = |is_counted: &dyn Fn(&Open<W>) -> bool| self.paced.iter().filter(|open| is_counted(open)).count();
-        let is_within_share = count(&|open| open.accounts[0] == new.accounts[0]) < OF_ADDRESS_MAX
-            && (new.is_known() || count(&|open| open.accounts == new.accounts) < OF_USER_AT_ADDRESS_MAX);
-        if !is_within_share || count(&|open| open.is_known() == new.is_known()) < PACED_MAX {
+    fn find_place_for(&mut self, new: &PendingAttempt<W>) -> bool {
+        let count = |is_counted: &dyn Fn(&PendingAttempt<W>) -> bool| {
+            self.paced.iter().filter(|pending| is_counted(pending)).count()
+        };
+        let is_within_share = count(&|pending| pending.buckets[0] == new.buckets[0]) < OF_ADDRESS_MAX
+            && (new.is_known() || count(&|pending| pending.buckets == new.buckets) < OF_USER_AT_ADDRESS_MAX);
+        if !is_within_share || count(&|pending| pending.is_known() == new.is_known()) < PACED_MAX {
             return is_within_share;
         }
         let suspicion = self.suspicion();
-        let of = |open: &Open<W>| suspicion.get(&open.attempt.address).copied().unwrap_or(0);
-        let rivals = self.paced.iter().enumerate().filter(|(_, open)| open.is_known() == new.is_known());
-        let worst = rivals.max_by_key(|(_, open)| of(open)).filter(|(_, open)| of(open) > of(new) + 1);
+        let of = |pending: &PendingAttempt<W>| suspicion.get(&pending.attempt.address).copied().unwrap_or(0);
+        let candidates = self.paced.iter().enumerate().filter(|(_, pending)| pending.is_known() == new.is_known());
+        let worst = candidates.max_by_key(|(_, pending)| of(pending)).filter(|(_, pending)| of(pending) > of(new) + 1);
         let Some((at, _)) = worst else { return false };
         let evicted = self.paced.remove(at);
         self.answer(evicted, Verdict::Busy);
@@ -255,63 +260,64 @@ impl<W> Logins<W> {
     /// For each address with an attempt that waits.
     fn suspicion(&self) -> BTreeMap<IpAddr, usize> {
         let mut suspicion = BTreeMap::new();
-        for address in self.paced.iter().chain(&self.hashing).map(|open| open.attempt.address) {
-            *suspicion.entry(address).or_insert_with(|| self.strikes.get(&address).map_or(0, |(count, _)| *count)) += 1;
+        for address in self.paced.iter().chain(&self.hashing).map(|pending| pending.attempt.address) {
+            *suspicion.entry(address).or_insert_with(|| self.failures.get(&address).map_or(0, |(count, _)| *count)) +=
+                1;
         }
         suspicion
     }
 
-    fn debt(&self, now: Moment, account: &Account) -> Duration {
-        self.paid_at.get(account).map_or(Duration::ZERO, |paid_at| paid_at.since(now))
+    fn debt(&self, now: Moment, bucket: &RateBucket) -> Duration {
+        self.paid_at.get(bucket).map_or(Duration::ZERO, |paid_at| paid_at.since(now))
     }
 
-    fn examine(&mut self, now: Moment, open: Open<W>) {
-        let has_room = open.accounts.iter().all(|account| self.debt(now, account) < BURST * account.cost());
-        if !has_room || (!open.is_known() && self.hashing.len() >= HASHING_MAX) {
-            return self.paced.push(open);
+    fn examine(&mut self, now: Moment, pending: PendingAttempt<W>) {
+        let has_room = pending.buckets.iter().all(|bucket| self.debt(now, bucket) < BURST * bucket.cost());
+        if !has_room || (!pending.is_known() && self.hashing.len() >= HASHING_MAX) {
+            return self.paced.push(pending);
         }
-        if open.digest == self.rescue {
-            return self.answer(open, Verdict::Right(Caller::RESCUE));
+        if pending.digest == self.rescue {
+            return self.answer(pending, Verdict::Right(Caller::RESCUE));
         }
-        if let Some(caller) = open.caller().filter(|caller| self.remembered.get(caller) == open.digest.as_ref()) {
-            return self.accept(open, caller);
+        if let Some(caller) = pending.caller().filter(|caller| self.remembered.get(caller) == pending.digest.as_ref()) {
+            return self.accept(pending, caller);
         }
-        for account in &open.accounts {
-            let paid_at = self.paid_at.entry(account.clone()).or_insert(now);
-            *paid_at = now.max(*paid_at) + account.cost();
+        for bucket in &pending.buckets {
+            let paid_at = self.paid_at.entry(bucket.clone()).or_insert(now);
+            *paid_at = now.max(*paid_at) + bucket.cost();
         }
-        if open.is_known() { self.answer(open, Verdict::Wrong) } else { self.hashing.push(open) }
+        if pending.is_known() { self.answer(pending, Verdict::Wrong) } else { self.hashing.push(pending) }
     }
 
-    fn accept(&mut self, open: Open<W>, caller: Caller) {
-        self.remembered.extend(open.digest.map(|digest| (caller, digest)));
+    fn accept(&mut self, pending: PendingAttempt<W>, caller: Caller) {
+        self.remembered.extend(pending.digest.map(|digest| (caller, digest)));
         if self.known.len() < KNOWN_MAX {
-            self.known.insert((caller, open.attempt.address));
+            self.known.insert((caller, pending.attempt.address));
         }
-        self.answer(open, Verdict::Right(caller));
+        self.answer(pending, Verdict::Right(caller));
     }
 
-    fn answer(&mut self, open: Open<W>, verdict: Verdict) {
-        self.answers.extend(open.waiters.into_iter().map(|waiter| (waiter, verdict.clone())));
+    fn answer(&mut self, pending: PendingAttempt<W>, verdict: Verdict) {
+        self.answers.extend(pending.waiters.into_iter().map(|waiter| (waiter, verdict.clone())));
     }
 
     /// Lets time pass. Call it every few milliseconds.
     pub fn tick(&mut self, now: Moment) {
         self.paid_at.retain(|_, paid_at| *paid_at > now);
-        if now >= self.strikes_swept_at + STRIKES_KEPT / 10 {
-            self.strikes.retain(|_, (_, last)| now < *last + STRIKES_KEPT);
-            self.strikes_swept_at = now;
+        if now >= self.failures_swept_at + FAILURES_KEPT / 10 {
+            self.failures.retain(|_, (_, last)| now < *last + FAILURES_KEPT);
+            self.failures_swept_at = now;
         }
         let suspicion = self.suspicion();
-        let overdue = self.hashing.extract_if(.., |open| open.deadline <= now).collect::<Vec<_>>();
+        let overdue = self.hashing.extract_if(.., |pending| pending.deadline <= now).collect::<Vec<_>>();
         let mut paced = std::mem::take(&mut self.paced);
         paced.extend(overdue);
         // Of the users at one address, the one with the fewest wrong passwords goes first.
-        paced.sort_by_cached_key(|open| {
-            (suspicion[&open.attempt.address], open.accounts.last().map(|account| self.debt(now, account)))
+        paced.sort_by_cached_key(|pending| {
+            (suspicion[&pending.attempt.address], pending.buckets.last().map(|bucket| self.debt(now, bucket)))
         });
-        for open in paced {
-            if open.deadline <= now { self.answer(open, Verdict::Busy) } else { self.examine(now, open) }
+        for pending in paced {
+            if pending.deadline <= now { self.answer(pending, Verdict::Busy) } else { self.examine(now, pending) }
         }
     }
 
@@ -319,25 +325,26 @@ impl<W> Logins<W> {
     pub fn take_job(&mut self, now: Moment) -> Option<PasswordJob> {
         while self.running.is_none() && !self.hashing.is_empty() {
             let suspicion = self.suspicion();
-            let (at, _) = self.hashing.iter().enumerate().min_by_key(|(_, open)| suspicion[&open.attempt.address])?;
-            let open = self.hashing.remove(at);
-            let remembers = |caller: &Caller| self.remembered.get(caller) == open.digest.as_ref();
-            if let Some(caller) = open.caller().filter(remembers) {
+            let (at, _) =
+                self.hashing.iter().enumerate().min_by_key(|(_, pending)| suspicion[&pending.attempt.address])?;
+            let pending = self.hashing.remove(at);
+            let remembers = |caller: &Caller| self.remembered.get(caller) == pending.digest.as_ref();
+            if let Some(caller) = pending.caller().filter(remembers) {
                 // The same password has come from another address meanwhile.
-                self.refund(&open);
-                self.accept(open, caller);
-            } else if open.deadline <= now {
-                self.answer(open, Verdict::Busy);
+                self.refund(&pending);
+                self.accept(pending, caller);
+            } else if pending.deadline <= now {
+                self.answer(pending, Verdict::Busy);
             } else {
-                let job = self.job_of(&open);
-                self.running = Some((open, now));
+                let job = self.job_of(&pending);
+                self.running = Some((pending, now));
                 return Some(job);
             }
         }
         None
     }
 
-    fn job_of(&self, Open { attempt, digest, .. }: &Open<W>) -> PasswordJob {
+    fn job_of(&self, PendingAttempt { attempt, digest, .. }: &PendingAttempt<W>) -> PasswordJob {
         let password = attempt.password.clone();
         match &attempt.stored {
             _ if digest.is_none() => PasswordJob::Hash { password },
@@ -349,25 +356,25 @@ impl<W> Logins<W> {
     }
 
     pub fn on_result(&mut self, result: JobResult) {
-        let Some((open, began)) = self.running.take() else { return };
-        match (result, open.caller()) {
-            (JobResult::Hashed(hash), _) => self.answer(open, Verdict::Hashed(hash)),
+        let Some((pending, began)) = self.running.take() else { return };
+        match (result, pending.caller()) {
+            (JobResult::Hashed(hash), _) => self.answer(pending, Verdict::Hashed(hash)),
             (JobResult::Verified(true), Some(caller)) => {
-                self.refund(&open);
-                self.accept(open, caller);
+                self.refund(&pending);
+                self.accept(pending, caller);
             }
             (JobResult::Verified(_), _) => {
-                let strikes = self.strikes.entry(open.attempt.address).or_default();
-                *strikes = (strikes.0 + 1, began);
-                self.answer(open, Verdict::Wrong);
+                let failures = self.failures.entry(pending.attempt.address).or_default();
+                *failures = (failures.0 + 1, began);
+                self.answer(pending, Verdict::Wrong);
             }
         }
     }
 
-    fn refund(&mut self, open: &Open<W>) {
-        for account in &open.accounts {
-            if let Some(paid_at) = self.paid_at.get_mut(account) {
-                *paid_at = *paid_at - account.cost();
+    fn refund(&mut self, pending: &PendingAttempt<W>) {
+        for bucket in &pending.buckets {
+            if let Some(paid_at) = self.paid_at.get_mut(bucket) {
+                *paid_at = *paid_at - bucket.cost();
             }
         }
     }
@@ -383,9 +390,9 @@ impl<W> Logins<W> {
 
     /// The node stops.
     pub fn give_up(&mut self) {
-        let running = self.running.take().map(|(open, _)| open);
+        let running = self.running.take().map(|(pending, _)| pending);
         let all: Vec<_> = self.paced.drain(..).chain(self.hashing.drain(..)).chain(running).collect();
-        all.into_iter().for_each(|open| self.answer(open, Verdict::Busy));
+        all.into_iter().for_each(|pending| self.answer(pending, Verdict::Busy));
     }
 
     pub fn take_answers(&mut self) -> Vec<(W, Verdict)> {

@@ -10,10 +10,10 @@ use raftkv_api::access::limits::QUOTAS_MAX;
 use raftkv_api::access::{AccessRefusal, Quota, QuotaInfo};
 
 #[derive(Debug, Default)]
-pub struct Quotas(BTreeMap<Bytes, Account>);
+pub struct Quotas(BTreeMap<Bytes, QuotaUsage>);
 
 #[derive(Debug, Default)]
-struct Account {
+struct QuotaUsage {
     quota: Quota,
     used: Quota,
 }
@@ -61,7 +61,7 @@ impl Quotas {
     #[cold]
     pub fn count(&mut self, key: &[u8], growth: Growth) {
         let last = self.0.range_mut::<[u8], _>(up_to(key)).next_back();
-        if let Some((_, Account { used, .. })) = last.filter(|(prefix, _)| key.starts_with(prefix)) {
+        if let Some((_, QuotaUsage { used, .. })) = last.filter(|(prefix, _)| key.starts_with(prefix)) {
             used.bytes = used.bytes.strict_add_signed(growth.bytes);
             used.keys = used.keys.strict_add_signed(growth.keys);
         }
@@ -77,7 +77,7 @@ impl Quotas {
         }
         let passes = |most: u64, used: u64, more: i64| most > 0 && more > 0 && used + more.unsigned_abs() > most;
         sums.into_iter().find_map(|(prefix, sum)| {
-            let Account { quota, used } = self.0[prefix];
+            let QuotaUsage { quota, used } = self.0[prefix];
             let is_exceeded = passes(quota.bytes, used.bytes, sum.bytes) || passes(quota.keys, used.keys, sum.keys);
             is_exceeded.then(|| (prefix.clone(), quota))
         })
@@ -106,7 +106,7 @@ impl Quotas {
     pub(crate) fn describe(&self) -> Vec<QuotaInfo> {
         self.0
             .iter()
-            .map(|(prefix, &Account { quota, used })| QuotaInfo { prefix: prefix.clone(), quota, used })
+            .map(|(prefix, &QuotaUsage { quota, used })| QuotaInfo { prefix: prefix.clone(), quota, used })
             .collect()
     }
 }

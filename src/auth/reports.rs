@@ -10,9 +10,9 @@ use raftkv_api::access::{
 use crate::denial;
 use crate::judge::NoLeases;
 use crate::rights::{BUILT_IN_ROLES, ROOT};
-use crate::state::{Access, Role, User};
+use crate::state::{Access, StoredRole, StoredUser};
 
-fn user_info((name, user): (&String, &User)) -> UserInfo {
+fn user_info((name, user): (&String, &StoredUser)) -> UserInfo {
     UserInfo {
         name: name.clone(),
         has_password: user.password.is_some(),
@@ -23,7 +23,7 @@ fn user_info((name, user): (&String, &User)) -> UserInfo {
     }
 }
 
-fn role_info((name, role): (&String, &Role)) -> RoleInfo {
+fn role_info((name, role): (&String, &StoredRole)) -> RoleInfo {
     RoleInfo { name: name.clone(), rules: role.rules.clone() }
 }
 
@@ -89,7 +89,7 @@ impl Access {
         })
     }
 
-    fn explain(&self, (name, user): (&String, &User), Rule { permission, mut range }: Rule) -> AccessReport {
+    fn explain(&self, (name, user): (&String, &StoredUser), Rule { permission, mut range }: Rule) -> AccessReport {
         user.home.enter_range(&mut range);
         let operation = if permission == Permission::ReadWrite { "read and write" } else { permission.as_str() };
         let need = Need { operation, right: Right::Range(permission, &range) };
@@ -97,7 +97,7 @@ impl Access {
             return AccessReport::Explanation { is_allowed: false, sentence: denial.message };
         }
         let suffices = |role: &&String| {
-            let rights = self.rights_for(name, &User { roles: [(*role).clone()].into(), ..user.clone() });
+            let rights = self.rights_for(name, &StoredUser { roles: [(*role).clone()].into(), ..user.clone() });
             self.judge_with(&rights).decide(&need).is_ok()
         };
         let why = match user.roles.iter().find(suffices) {

@@ -1,11 +1,11 @@
-//! What one user may do. Each change of the user, or of one of its roles, makes the user's rights anew.
+//! The rights of one user. Each change of the user, or of one of its roles, makes the user's rights anew.
 
 use std::sync::{Arc, LazyLock};
 
 use raftkv_api::KeyRange;
 use raftkv_api::access::{Home, Permission, Power, Rule, UserId};
 
-use crate::key_index::Head;
+use crate::key_index::KeyHead;
 use crate::key_set::KeySet;
 
 /// The name of a user, and of a role.
@@ -112,7 +112,7 @@ impl Rights {
     /// Whether a role has `key`. It may lie outside the home.
     #[inline(always)]
     pub(crate) fn has_key(&self, key_use: KeyUse, key: &[u8]) -> bool {
-        let head = Head::of(key);
+        let head = KeyHead::of(key);
         for keys in &self.keys {
             if keys.set(key_use).index.surely_contains(head) {
                 return true;

@@ -18,9 +18,9 @@ static OF_RESCUE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(rescue
 /// All users, roles and quotas. The default has none, and adds nothing to a snapshot or a digest.
 #[derive(Debug, Default)]
 pub struct Access {
-    pub(crate) head: Head,
-    pub(crate) users: BTreeMap<String, User>,
-    pub(crate) roles: BTreeMap<String, Role>,
+    pub(crate) head: AccessHeader,
+    pub(crate) users: BTreeMap<String, StoredUser>,
+    pub(crate) roles: BTreeMap<String, StoredRole>,
     pub(crate) quotas: Quotas,
     pub(crate) signing_key: Option<Secret>,
     pub(crate) redis_prefix: Bytes,
@@ -34,7 +34,7 @@ pub struct Access {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Head {
+pub(crate) struct AccessHeader {
     pub mode: AccessMode,
     /// The number of changes so far.
     pub changes: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Head {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct User {
+pub(crate) struct StoredUser {
     pub id: UserId,
     pub password: Option<Secret>,
     pub by_password: Caller,
@@ -52,30 +52,30 @@ pub(crate) struct User {
     pub requests_per_second: u64,
     pub roles: BTreeSet<String>,
     /// By their labels.
-    pub tokens: BTreeMap<String, Token>,
+    pub tokens: BTreeMap<String, StoredToken>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Token {
+pub(crate) struct StoredToken {
     pub digest: Secret,
     pub caller: Caller,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Role {
+pub(crate) struct StoredRole {
     /// In the order of their ranges.
     pub rules: Vec<Rule>,
     pub keys: Arc<RoleKeys>,
 }
 
-impl Head {
+impl AccessHeader {
     pub fn new_caller(&mut self) -> Caller {
         self.last_number += 1;
         Caller(self.last_number)
     }
 }
 
-impl User {
+impl StoredUser {
     pub fn callers(&self) -> impl Iterator<Item = Caller> {
         [self.by_password, self.by_certificate].into_iter().chain(self.tokens.values().map(|token| token.caller))
     }
@@ -152,7 +152,7 @@ impl Access {
         self.users.get(user).map(|user| user.id)
     }
 
-    /// It looks at all users.
+    /// Searches all users, in linear time.
     pub fn name_of(&self, id: UserId) -> Option<&str> {
         self.users.iter().find(|(_, user)| user.id == id).map(|(name, _)| name.as_str())
     }
@@ -191,14 +191,14 @@ impl Access {
         Some((self.identity_of(caller)?, until_s))
     }
 
-    pub(crate) fn rights_for(&self, name: &str, user: &User) -> Rights {
+    pub(crate) fn rights_for(&self, name: &str, user: &StoredUser) -> Rights {
         let mut rights = Rights::new(name, user.id, user.home.clone(), user.requests_per_second);
         user.roles.iter().for_each(|role| rights.add_role(role, self.roles.get(role).map(|stored| &stored.keys)));
         rights
     }
 
     /// Stores a user that has no entry, and makes its credentials live.
-    pub(crate) fn link(&mut self, name: String, user: User) {
+    pub(crate) fn link(&mut self, name: String, user: StoredUser) {
         let rights = Arc::new(self.rights_for(&name, &user));
         self.callers.extend(user.callers().map(|caller| (caller, Arc::clone(&rights))));
         self.tokens.extend(user.tokens.values().map(|token| (token.digest.expose().into(), token.caller)));
@@ -207,7 +207,7 @@ impl Access {
     }
 
     /// The reverse of [`Access::link`].
-    pub(crate) fn unlink(&mut self, name: &str) -> Option<User> {
+    pub(crate) fn unlink(&mut self, name: &str) -> Option<StoredUser> {
         let user = self.users.remove(name)?;
         for caller in user.callers().filter(|_| holds(Guard::CredentialEnds)) {
             self.callers.remove(&caller);

@@ -7,16 +7,16 @@ use raftkv_base::Revision;
 use crate::call::CallHost;
 use crate::state::confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{Context, Continuation, Exchange, Flow, ask, run};
+use crate::step::{CallIo, Context, Continuation, Flow, ask, run};
 
-/// The rights for one look at the node's own state. The handler must look at nothing else.
+/// The rights for one read of the node's own state. The handler must read nothing else.
 #[derive(Clone, Debug)]
 pub enum ReadNeeds {
     /// Revisions and members, but no key.
     Login,
     Range(KeyRange),
     Ranges(Vec<KeyRange>),
-    /// With the operation, for the refusal.
+    /// The text names the operation in the error message.
     Power(&'static str, Power),
 }
 
@@ -71,7 +71,7 @@ fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) ->
 }
 
 /// Tells a client that lacks a login whether to log in again, or to try again.
-pub(crate) fn explain_refusal(status: CallError, call: &Exchange, node: &dyn CallHost) -> CallError {
+pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallHost) -> CallError {
     if !status.requires_login() || status.code == Code::Unauthenticated {
         return status;
     }

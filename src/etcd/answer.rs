@@ -98,12 +98,12 @@ fn put_bytes(field: u32, bytes: &[u8], out: &mut impl BufMut) {
 }
 
 /// A version that outlives the lock of the state.
-pub(crate) struct Pair {
+pub(crate) struct LeasedRecord {
     pub record: Record,
     pub lease: LeaseId,
 }
 
-impl Pair {
+impl LeasedRecord {
     pub fn to_message(&self, home: &Home) -> KeyValue {
         let RecordParts { key, value, create_revision, mod_revision, version } = self.record.parts();
         KeyValue {
@@ -130,7 +130,7 @@ pub(crate) struct Pairs {
     pub content: PairContent,
     /// Each key begins with the home of the caller, which the answer leaves out.
     home_bytes: usize,
-    pairs: VecDeque<Pair>,
+    pairs: VecDeque<LeasedRecord>,
     encoded_bytes: usize,
 }
 
@@ -139,7 +139,7 @@ impl Pairs {
         Pairs { content, home_bytes, ..Pairs::default() }
     }
 
-    fn view<'a>(&self, pair: &'a Pair) -> PairView<'a> {
+    fn view<'a>(&self, pair: &'a LeasedRecord) -> PairView<'a> {
         let parts = pair.record.parts();
         let value = if self.content == PairContent::Whole { parts.value } else { &[] };
         PairView { parts: RecordParts { key: &parts.key[self.home_bytes..], value, ..parts }, lease: pair.lease }
@@ -153,17 +153,17 @@ impl Pairs {
         self.encoded_bytes
     }
 
-    pub fn push_back(&mut self, pair: Pair) {
+    pub fn push_back(&mut self, pair: LeasedRecord) {
         self.encoded_bytes += self.view(&pair).field_bytes();
         self.pairs.push_back(pair);
     }
 
-    pub fn push_front(&mut self, pair: Pair) {
+    pub fn push_front(&mut self, pair: LeasedRecord) {
         self.encoded_bytes += self.view(&pair).field_bytes();
         self.pairs.push_front(pair);
     }
 
-    pub fn pop_front(&mut self) -> Option<Pair> {
+    pub fn pop_front(&mut self) -> Option<LeasedRecord> {
         let pair = self.pairs.pop_front()?;
         self.encoded_bytes -= self.view(&pair).field_bytes();
         Some(pair)
@@ -172,27 +172,27 @@ impl Pairs {
 
 /// A message that is not encoded yet.
 #[derive(Default)]
-pub(crate) struct Pieces {
-    pieces: VecDeque<Piece>,
+pub(crate) struct ChunkedMessage {
+    pieces: VecDeque<MessageChunk>,
     bytes: usize,
 }
 
-enum Piece {
+enum MessageChunk {
     Encoded(Vec<u8>),
     Pairs(u32, Pairs),
 }
 
-impl Pieces {
+impl ChunkedMessage {
     /// The fields of `message`. Later fields must have higher numbers.
-    pub fn of(message: &impl Message) -> Pieces {
-        Pieces::default().with_fields(message)
+    pub fn of(message: &impl Message) -> ChunkedMessage {
+        ChunkedMessage::default().with_fields(message)
     }
 
-    fn with_encoded(mut self, put: impl FnOnce(&mut Vec<u8>)) -> Pieces {
-        if !matches!(self.pieces.back(), Some(Piece::Encoded(_))) {
-            self.pieces.push_back(Piece::Encoded(Vec::with_capacity(64)));
+    fn with_encoded(mut self, put: impl FnOnce(&mut Vec<u8>)) -> ChunkedMessage {
+        if !matches!(self.pieces.back(), Some(MessageChunk::Encoded(_))) {
+            self.pieces.push_back(MessageChunk::Encoded(Vec::with_capacity(64)));
         }
-        if let Some(Piece::Encoded(encoded)) = self.pieces.back_mut() {
+        if let Some(MessageChunk::Encoded(encoded)) = self.pieces.back_mut() {
             let before = encoded.len();
             put(encoded);
             self.bytes += encoded.len() - before;
@@ -200,19 +200,19 @@ impl Pieces {
         self
     }
 
-    pub fn with_fields(self, message: &impl Message) -> Pieces {
+    pub fn with_fields(self, message: &impl Message) -> ChunkedMessage {
         self.with_encoded(|out| message.encode_raw(out))
     }
 
-    pub fn with_pairs(mut self, field: u32, pairs: Pairs) -> Pieces {
+    pub fn with_pairs(mut self, field: u32, pairs: Pairs) -> ChunkedMessage {
         if pairs.len() > 0 {
             self.bytes += pairs.encoded_bytes;
-            self.pieces.push_back(Piece::Pairs(field, pairs));
+            self.pieces.push_back(MessageChunk::Pairs(field, pairs));
         }
         self
     }
 
-    pub fn with_nested(self, field: u32, inner: Pieces) -> Pieces {
+    pub fn with_nested(self, field: u32, inner: ChunkedMessage) -> ChunkedMessage {
         let mut outer = self.with_encoded(|out| put_nested(field, inner.bytes, out));
         outer.bytes += inner.bytes;
         outer.pieces.extend(inner.pieces);
@@ -241,8 +241,8 @@ impl Pieces {
         let out = &mut cx.call.out;
         while let Some(piece) = self.pieces.front_mut() {
             match piece {
-                Piece::Encoded(encoded) => out.put_slice(encoded),
-                Piece::Pairs(field, pairs) => {
+                MessageChunk::Encoded(encoded) => out.put_slice(encoded),
+                MessageChunk::Pairs(field, pairs) => {
                     while out.len() < 2 * OUTPUT_BYTES_TARGET
                         && let Some(pair) = pairs.pairs.pop_front()
                     {

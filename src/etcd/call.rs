@@ -3,12 +3,12 @@
 //! | state | event | next state |
 //! |---|---|---|
 //! | waiting | what it waits for | any, as the handler decides |
-//! | asking | all answers | the same; resting, if the node has done nothing for a passing reason |
+//! | asking | all answers | the same; backing off, if the node has done nothing for a transient reason |
 //! | asking | no answer in time | ended |
-//! | resting | the end of a pause | asking, with the same requests |
+//! | backing off | the end of a pause | asking, with the same requests |
 //! | any | [`Call::cancel`], or the client's deadline | ended |
 //!
-//! etcd's clients repeat no write, and nothing after `too many requests`. So a call of gRPC rests through an election and through
+//! etcd's clients repeat no write, and nothing after `too many requests`. So a call of gRPC retries during an election and during
 //! an overload, unless its client asks for a leader.
 
 use std::sync::Arc;
@@ -27,12 +27,12 @@ use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::methods::{self, Method, Shape};
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, Exchange, Flow, Step, Then, Until};
+use crate::step::{Answer, CallIo, Context, Flow, Step, Then, Until};
 
 /// A handler goes on only while the output holds less.
 pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
-/// How long a call repeats a request that the node has refused for a passing reason. etcd waits about as long.
-const REPEATING_MAX: Duration = Duration::from_secs(5);
+/// How long a call repeats a request that the node has refused for a transient reason. etcd waits about as long.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
 /// Most steps of a call in one run.
 const RUN_STEPS_MAX: usize = 8;
 
@@ -108,21 +108,21 @@ pub struct CallOptions {
     pub requires_leader: bool,
 }
 
-/// What the transport does after [`Call::run`].
+/// The transport's duty after [`Call::run`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It runs the call again when [`Call::is_ready`] says so, and calls [`Call::on_sweep`] about twice a second.
+    /// The transport runs the call again when [`Call::is_ready`] says so, and calls [`Call::on_sweep`] about twice a second.
     Waits,
-    /// The same, and it calls [`Call::on_pause_end`] after about 10 ms.
+    /// Like `Waits`, and the transport also calls [`Call::on_pause_end`] after about 10 ms.
     Pauses,
-    /// It sends the rest of the output, and then this status.
+    /// The transport sends the rest of the output, and then this status.
     Ended(Result<(), CallError>),
 }
 
 pub struct Call {
     method: Method,
     state: CallState,
-    exchange: Exchange,
+    exchange: CallIo,
     /// The memory of the client's messages in the inbox, and of the last one that the handler has taken.
     input_bytes: usize,
     deadline: Option<ClientDeadline>,
@@ -140,9 +140,9 @@ enum CallState {
         is_due: bool,
         next: Then<()>,
     },
-    Asking(Questions),
-    Resting {
-        questions: Questions,
+    Asking(PendingRequests),
+    BackingOff {
+        pending: PendingRequests,
         is_due: bool,
     },
     /// `None` after the transport has taken the status.
@@ -150,9 +150,9 @@ enum CallState {
 }
 
 /// The requests of one step.
-struct Questions {
+struct PendingRequests {
     caller: Caller,
-    parts: Vec<Question>,
+    parts: Vec<SentRequest>,
     open: usize,
     then: Resumption,
     since: Moment,
@@ -161,7 +161,7 @@ struct Questions {
     is_waiting: bool,
 }
 
-struct Question {
+struct SentRequest {
     request: Request,
     answer: Option<Answer>,
 }
@@ -179,7 +179,7 @@ impl Call {
         Call {
             method,
             state: CallState::Waiting { until, is_due: false, next },
-            exchange: Exchange {
+            exchange: CallIo {
                 options,
                 token: None,
                 identity: None,
@@ -227,16 +227,16 @@ impl Call {
     }
 
     pub fn on_answer(&mut self, part: u16, answer: Answer) {
-        if let CallState::Asking(questions) = &mut self.state
-            && let Some(Question { answer: place @ None, .. }) = questions.parts.get_mut(usize::from(part))
+        if let CallState::Asking(pending) = &mut self.state
+            && let Some(SentRequest { answer: place @ None, .. }) = pending.parts.get_mut(usize::from(part))
         {
             *place = Some(answer);
-            questions.open -= 1;
+            pending.open -= 1;
         }
     }
 
     pub fn on_pause_end(&mut self) {
-        if let CallState::Resting { is_due, .. } | CallState::Waiting { until: Until::Pause, is_due, .. } =
+        if let CallState::BackingOff { is_due, .. } | CallState::Waiting { until: Until::Pause, is_due, .. } =
             &mut self.state
         {
             *is_due = true;
@@ -252,7 +252,7 @@ impl Call {
         let has_lost_leader = self.exchange.options.requires_leader
             && node.leaderless_since().is_some_and(|since| now.since(since) >= ELECTION_TAKES_MAX);
         match &mut self.state {
-            CallState::Asking(questions) if questions.open > 0 && now >= questions.deadline => {
+            CallState::Asking(pending) if pending.open > 0 && now >= pending.deadline => {
                 self.fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
             }
             CallState::Waiting { until: Until::Input, .. } if has_lost_leader => {
@@ -283,7 +283,7 @@ impl Call {
 
     /// Ends the call with `status`, unless it has ended.
     pub fn fail(&mut self, node: &mut dyn CallHost, status: CallError) {
-        if let CallState::Asking(Questions { is_waiting: true, .. }) = self.state {
+        if let CallState::Asking(PendingRequests { is_waiting: true, .. }) = self.state {
             node.end_wait();
         }
         if !self.has_ended() {
@@ -317,8 +317,8 @@ impl Call {
             CallState::Waiting { until: Until::Turn, .. } => self.exchange.out.len() < OUTPUT_BYTES_TARGET,
             CallState::Waiting { until: Until::Input, .. } => has_message || self.exchange.input_ended,
             CallState::Waiting { until: Until::Sweep, is_due, .. } => *is_due || has_message,
-            CallState::Waiting { until: Until::Pause, is_due, .. } | CallState::Resting { is_due, .. } => *is_due,
-            CallState::Asking(questions) => questions.open == 0 || (questions.is_waiting && has_message),
+            CallState::Waiting { until: Until::Pause, is_due, .. } | CallState::BackingOff { is_due, .. } => *is_due,
+            CallState::Asking(pending) => pending.open == 0 || (pending.is_waiting && has_message),
             CallState::Ended(status) => status.is_some(),
         }
     }
@@ -331,8 +331,8 @@ impl Call {
             }
             match std::mem::replace(&mut self.state, CallState::Ended(None)) {
                 CallState::Waiting { next, .. } => self.resume(node, |cx| next((), cx)),
-                CallState::Asking(questions) => self.on_questions(questions, node),
-                CallState::Resting { questions, .. } => self.send(questions, node),
+                CallState::Asking(pending) => self.on_pending(pending, node),
+                CallState::BackingOff { pending, .. } => self.send(pending, node),
                 CallState::Ended(status) => return Progress::Ended(status.expect("an ended call is ready once")),
             }
             if let CallState::Waiting { until: Until::Turn, .. } = self.state {
@@ -340,23 +340,23 @@ impl Call {
             }
         }
         match self.state {
-            CallState::Resting { .. } | CallState::Waiting { until: Until::Pause, .. } => Progress::Pauses,
+            CallState::BackingOff { .. } | CallState::Waiting { until: Until::Pause, .. } => Progress::Pauses,
             _ => Progress::Waits,
         }
     }
 
     fn resume(&mut self, node: &mut dyn CallHost, next: impl FnOnce(&mut Context<'_>) -> Flow) {
         let flow = next(&mut Context { node, call: &mut self.exchange });
-        let question = |request| Question { request, answer: None };
+        let sent = |request| SentRequest { request, answer: None };
         let mut caller = self.exchange.caller();
         let (parts, then) = match flow {
             Ok(Step::AskAsNode(request, then)) => {
                 // A cluster without users may have members that know no callers.
                 caller = if node.access_changes() == 0 { Caller::ANONYMOUS } else { Caller::NODE };
-                (vec![question(request)], Resumption::One(then))
+                (vec![sent(request)], Resumption::One(then))
             }
-            Ok(Step::Ask(request, then)) => (vec![question(request)], Resumption::One(then)),
-            Ok(Step::AskAll(requests, then)) => (requests.into_iter().map(question).collect(), Resumption::All(then)),
+            Ok(Step::Ask(request, then)) => (vec![sent(request)], Resumption::One(then)),
+            Ok(Step::AskAll(requests, then)) => (requests.into_iter().map(sent).collect(), Resumption::All(then)),
             Ok(Step::Wait(until, next)) => {
                 self.state = CallState::Waiting { until, is_due: false, next };
                 return;
@@ -365,7 +365,7 @@ impl Call {
             Err(status) => return self.end(Err(status), node),
         };
         let now = node.now();
-        self.send(Questions { caller, parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
+        self.send(PendingRequests { caller, parts, open: 0, then, since: now, deadline: now, is_waiting: false }, node);
     }
 
     fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
@@ -382,60 +382,60 @@ impl Call {
     }
 
     /// Asks the requests that have no answer.
-    fn send(&mut self, mut questions: Questions, node: &mut dyn CallHost) {
+    fn send(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         let now = node.now();
         if let Some(status) = self.expiry(now) {
             return self.end(Err(status), node);
         }
         if let Some(deadline) = &mut self.deadline {
-            deadline.may_have_written |= questions.parts.iter().any(|question| question.request.is_write());
+            deadline.may_have_written |= pending.parts.iter().any(|sent| sent.request.is_write());
         }
-        let wait = questions.parts.first().and_then(|first| first.request.describe().wait());
-        for (part, question) in (0..).zip(&mut questions.parts).filter(|(_, question)| question.answer.is_none()) {
-            question.answer = node.ask(part, questions.caller, question.request.clone());
-            questions.open += usize::from(question.answer.is_none());
+        let wait = pending.parts.first().and_then(|first| first.request.describe().wait());
+        for (part, sent) in (0..).zip(&mut pending.parts).filter(|(_, sent)| sent.answer.is_none()) {
+            sent.answer = node.ask(part, pending.caller, sent.request.clone());
+            pending.open += usize::from(sent.answer.is_none());
         }
-        questions.is_waiting = wait.is_some();
-        questions.deadline = now + node.answers_within() + wait.unwrap_or_default();
-        self.state = CallState::Asking(questions);
+        pending.is_waiting = wait.is_some();
+        pending.deadline = now + node.answers_within() + wait.unwrap_or_default();
+        self.state = CallState::Asking(pending);
     }
 
-    fn on_questions(&mut self, mut questions: Questions, node: &mut dyn CallHost) {
-        if questions.open > 0 {
+    fn on_pending(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
+        if pending.open > 0 {
             node.end_wait();
-            self.state = CallState::Asking(Questions { is_waiting: false, ..questions });
+            self.state = CallState::Asking(PendingRequests { is_waiting: false, ..pending });
             return;
         }
-        if self.forget_passing_refusals(&mut questions, node.now()) {
-            self.state = CallState::Resting { questions, is_due: false };
+        if self.reset_transient_errors(&mut pending, node.now()) {
+            self.state = CallState::BackingOff { pending, is_due: false };
             return;
         }
-        let mut answers = questions.parts.into_iter().filter_map(|question| question.answer);
-        match questions.then {
+        let mut answers = pending.parts.into_iter().filter_map(|sent| sent.answer);
+        match pending.then {
             Resumption::One(then) => self.resume(node, |cx| then(answers.next().expect("it has one part"), cx)),
             Resumption::All(then) => self.resume(node, |cx| then(answers.collect(), cx)),
         }
     }
 
     /// Returns whether a request must be asked again. These errors say that the node has done nothing.
-    fn forget_passing_refusals(&self, questions: &mut Questions, now: Moment) -> bool {
+    fn reset_transient_errors(&self, pending: &mut PendingRequests, now: Moment) -> bool {
         let CallOptions { dialect, requires_leader } = self.exchange.options;
-        let is_passing = |code| match code {
+        let is_transient = |code| match code {
             ErrorCode::NoLeader | ErrorCode::NotLeader => !requires_leader,
             other => other == ErrorCode::Busy,
         };
-        let mut has_forgotten = false;
-        for Question { request, answer } in &mut questions.parts {
+        let mut needs_retry = false;
+        for SentRequest { request, answer } in &mut pending.parts {
             if let Some(Err(error)) = answer
-                && is_passing(error.code)
+                && is_transient(error.code)
                 && dialect == Dialect::Grpc
                 && request.describe().wait().is_none()
-                && now.since(questions.since) < REPEATING_MAX
+                && now.since(pending.since) < RETRY_TIME_MAX
             {
                 *answer = None;
-                has_forgotten = true;
+                needs_retry = true;
             }
         }
-        has_forgotten
+        needs_retry
     }
 }

@@ -6,35 +6,35 @@ use raftkv_base::limits::POLL_WAIT_MAX;
 use raftkv_kv::View;
 
 use crate::access::{ReadNeeds, ask_verdict, needs_verdict};
-use crate::answer::Pair;
+use crate::answer::LeasedRecord;
 use crate::messages::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,
 };
 use crate::methods::request;
-use crate::queue::{Place, Waiter, find, has_held, keys_of};
+use crate::queue::{Contender, QueueEntry, find, has_held, keys_of};
 use crate::range::read::RangeRead;
 use crate::range::require_key;
-use crate::state::{await_change, confirm, glance};
+use crate::state::{await_change, confirm, read_once};
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, Flow, Until, run, wait};
-use crate::txn::end_of_lease;
+use crate::txn::expiry_of_lease;
 
 fn not_leader() -> CallError {
     CallError::new(Code::Unknown, "election: not leader")
 }
 
-fn place_of(leader: Option<LeaderKey>, cx: &Context<'_>) -> Result<Place, CallError> {
+fn place_of(leader: Option<LeaderKey>, cx: &Context<'_>) -> Result<QueueEntry, CallError> {
     let mut leader = leader.ok_or_else(|| CallError::new(Code::Unknown, "\"leader\" field must be provided"))?;
     require_key(&leader.key)?;
     cx.home().enter_key(&mut leader.key);
-    Ok(Place { key: leader.key, created: Revision(leader.rev.cast_unsigned()), lease: leader.lease })
+    Ok(QueueEntry { key: leader.key, created: Revision(leader.rev.cast_unsigned()), lease: leader.lease })
 }
 
 pub(crate) fn campaign(cx: &mut Context<'_>) -> Flow {
     let CampaignRequest { name, lease, value } = request(cx)?;
-    Waiter::join(name.clone(), lease, value, cx, |won, cx| {
-        let (Place { mut key, created, lease }, revision) = won.ok_or_else(not_leader)?;
+    Contender::join(name.clone(), lease, value, cx, |won, cx| {
+        let (QueueEntry { mut key, created, lease }, revision) = won.ok_or_else(not_leader)?;
         cx.home().leave_key(&mut key);
         let leader = LeaderKey { name, key, rev: created.0.cast_signed(), lease };
         cx.finish(&CampaignResponse { header: cx.header(revision), leader: Some(leader) })
@@ -44,7 +44,7 @@ pub(crate) fn campaign(cx: &mut Context<'_>) -> Flow {
 pub(crate) fn proclaim(cx: &mut Context<'_>) -> Flow {
     let ProclaimRequest { leader, value } = request(cx)?;
     let place = place_of(leader, cx)?;
-    let put = Instruction::Put { key: place.key.clone(), value, end: end_of_lease(place.lease) };
+    let put = Instruction::Put { key: place.key.clone(), value, end: expiry_of_lease(place.lease) };
     run(place.if_held(put), |result, cx| {
         if !has_held(&result) {
             return Err(not_leader());
@@ -62,7 +62,7 @@ fn first_of(keys: &KeyRange) -> RangeRead {
     RangeRead::by_creation(keys.clone(), Order::Ascending, None)
 }
 
-fn answer(leader: &Pair, revision: Revision, cx: &Context<'_>) -> LeaderResponse {
+fn answer(leader: &LeasedRecord, revision: Revision, cx: &Context<'_>) -> LeaderResponse {
     LeaderResponse { header: cx.header(revision), kv: Some(leader.to_message(cx.home())) }
 }
 
@@ -99,51 +99,47 @@ fn find_leader(keys: KeyRange, needed: Revision, cx: &mut Context<'_>) -> Flow {
     })
 }
 
-fn announce(keys: KeyRange, leader: Pair, revision: Revision, cx: &mut Context<'_>) -> Flow {
+fn announce(keys: KeyRange, leader: LeasedRecord, revision: Revision, cx: &mut Context<'_>) -> Flow {
     cx.send(&answer(&leader, revision, cx));
     wait(Until::Turn, move |_| follow(keys, leader, revision.next()))
 }
 
-/// What has happened to the leader's key first.
-enum News {
-    /// Nothing, before this revision.
+/// The next change of the leader's key.
+enum LeaderEvent {
+    /// The key has not changed before this revision.
     None(Revision),
-    Value(Pair, Revision),
+    Value(LeasedRecord, Revision),
     /// The key is gone, or the history does not tell.
     End(Revision),
 }
 
 /// Sends each new value of `leader` from the revision `from` on.
-fn follow(keys: KeyRange, leader: Pair, from: Revision) -> Flow {
+fn follow(keys: KeyRange, leader: LeasedRecord, from: Revision) -> Flow {
     let key = leader.record.clone();
     await_change(KeyRange::key(key.key()), from, POLL_WAIT_MAX, move |signal, cx| {
         let next = signal.quiet_before;
         let look = move |view: View<'_>| {
             if next < view.first_watchable() {
-                return News::End(view.revision());
+                return LeaderEvent::End(view.revision());
             }
             if signal.revision.is_none_or(|revision| next > revision) {
-                return News::None(next);
+                return LeaderEvent::None(next);
             }
             match view.version_at(key.key(), next, &mut 0) {
-                None => News::End(next),
-                Some(version) if version.record.parts().mod_revision < next => News::None(next.next()),
+                None => LeaderEvent::End(next),
+                Some(version) if version.record.parts().mod_revision < next => LeaderEvent::None(next.next()),
                 Some(version) => {
                     let record = version.record.to_record(&mut RecordMaker::default());
-                    News::Value(Pair { record, lease: view.lease_of_version(version) }, next)
+                    LeaderEvent::Value(LeasedRecord { record, lease: view.lease_of_version(version) }, next)
                 }
             }
         };
-        glance(
-            signal.revision.unwrap_or(from.prev()),
-            ReadNeeds::Range(keys.clone()),
-            cx,
-            look,
-            |news, cx| match news {
-                News::None(from) => follow(keys, leader, from),
-                News::Value(leader, revision) => announce(keys, leader, revision, cx),
-                News::End(revision) => find_leader(keys, revision, cx),
-            },
-        )
+        read_once(signal.revision.unwrap_or(from.prev()), ReadNeeds::Range(keys.clone()), cx, look, |news, cx| {
+            match news {
+                LeaderEvent::None(from) => follow(keys, leader, from),
+                LeaderEvent::Value(leader, revision) => announce(keys, leader, revision, cx),
+                LeaderEvent::End(revision) => find_leader(keys, revision, cx),
+            }
+        })
     })
 }

@@ -16,7 +16,7 @@
 //! | `call`, `step`, `methods` | runs the steps of a call; the steps; the table of methods |
 //! | `messages`, `schema` | the code for the files in `proto`; their descriptors |
 //! | `status`, `answer` | errors; messages that are written in pieces |
-//! | `state` | how a handler gets at a state that is new enough |
+//! | `state` | waits for a state that is new enough |
 //! | `access`, `auth` | the user of a call, and the rights of its reads; the service Auth |
 //! | `range`, `txn`, `compaction` | the service KV |
 //! | `watch`, `lease` | the services Watch and Lease |

@@ -15,7 +15,7 @@ use crate::messages::etcdserverpb::{
 use crate::messages::grpc_health_v1::health_check_response::ServingStatus;
 use crate::messages::grpc_health_v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::methods::request;
-use crate::state::Reading;
+use crate::state::SlicedRead;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, Context, Continuation, Flow, Step, Until, ask, revision_of, wait};
 
@@ -105,7 +105,7 @@ impl Hashing {
     }
 }
 
-impl Reading for Hashing {
+impl SlicedRead for Hashing {
     fn needs(&self) -> ReadNeeds {
         ReadNeeds::Power("hash all keys", Power::Root)
     }

@@ -46,9 +46,9 @@ impl Shape {
     }
 }
 
-/// What must hold before the handler runs.
+/// The condition that must hold before the handler runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Needs {
+enum Precondition {
     /// The store has a revision. If the client requires a leader, the node knows one.
     Store,
     /// The node knows its revision for the header. The store has a revision if there is a leader who can give it one.
@@ -58,23 +58,23 @@ enum Needs {
     NoCertificate,
 }
 
-/// Who may reach the handler. Each request and each read of the handler is judged as well.
+/// The login that a call needs before its handler runs. The node also authorizes each request and each read of the handler.
 #[derive(Clone, Copy)]
-enum Gate {
+enum LoginCheck {
     /// The call has no user, so a token that has ended does no harm.
     Open,
-    /// The handler's first request or read refuses a stranger.
+    /// The handler's first request or read refuses an unauthenticated client.
     Handler,
     Login,
 }
 
-struct Row {
+struct MethodRow {
     path: &'static str,
     /// The paths of the JSON gateway, after `/v3/`.
     gateway: &'static [&'static str],
     shape: Shape,
-    needs: Needs,
-    gate: Gate,
+    needs: Precondition,
+    login_check: LoginCheck,
     handler: fn(&mut Context<'_>) -> Flow,
 }
 
@@ -82,17 +82,17 @@ const fn row(
     path: &'static str,
     gateway: &'static [&'static str],
     shape: Shape,
-    needs: Needs,
-    gate: Gate,
+    needs: Precondition,
+    login_check: LoginCheck,
     handler: fn(&mut Context<'_>) -> Flow,
-) -> Row {
-    Row { path, gateway, shape, needs, gate, handler }
+) -> MethodRow {
+    MethodRow { path, gateway, shape, needs, login_check, handler }
 }
 
 /// The most frequent methods come first.
 #[rustfmt::skip]
-const METHODS: &[Row] = {
-    use {Gate::*, Needs::*, Shape::*};
+const METHODS: &[MethodRow] = {
+    use {LoginCheck::*, Precondition::*, Shape::*};
     &[
         row("/etcdserverpb.KV/Put", &["kv/put"], Unary, Store, Handler, txn::put),
         row("/etcdserverpb.KV/Range", &["kv/range"], Unary, Store, Handler, range::range),
@@ -205,31 +205,31 @@ impl Method {
     }
 
     pub fn needs_certificate(self) -> bool {
-        METHODS[self.0].needs != Needs::NoCertificate
+        METHODS[self.0].needs != Precondition::NoCertificate
     }
 }
 
 /// The first step of each call.
 pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> Flow {
     let row = &METHODS[method.0];
-    match row.gate {
-        Gate::Open => prepare_store(row, cx),
+    match row.login_check {
+        LoginCheck::Open => prepare_store(row, cx),
         _ if cx.call.token.is_none() && !cx.has_users() => prepare_store(row, cx),
-        Gate::Handler => identify(cx, |(), cx| prepare_store(row, cx)),
-        Gate::Login => identify(cx, |(), cx| require_login(cx, |(), cx| prepare_store(row, cx))),
+        LoginCheck::Handler => identify(cx, |(), cx| prepare_store(row, cx)),
+        LoginCheck::Login => identify(cx, |(), cx| require_login(cx, |(), cx| prepare_store(row, cx))),
     }
 }
 
 /// A store begins at revision 0, and etcd at 1. A node that has just started does not know its revision, and must ask a leader.
-fn prepare_store(&Row { needs, handler, .. }: &Row, cx: &mut Context<'_>) -> Flow {
+fn prepare_store(&MethodRow { needs, handler, .. }: &MethodRow, cx: &mut Context<'_>) -> Flow {
     let has_leader = cx.node.leaderless_since().is_none();
-    if !has_leader && needs == Needs::Store && cx.node.is_removed() {
+    if !has_leader && needs == Precondition::Store && cx.node.is_removed() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));
     }
-    if needs == Needs::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
+    if needs == Precondition::Store && cx.call.options.requires_leader && !has_leader && !cx.is_gateway() {
         return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
     }
-    let needs_store = needs == Needs::Store || needs == Needs::Header;
+    let needs_store = needs == Precondition::Store || needs == Precondition::Header;
     if !needs_store || cx.node.known_revision() > Revision::ZERO {
         return handler(cx);
     }
@@ -238,7 +238,7 @@ fn prepare_store(&Row { needs, handler, .. }: &Row, cx: &mut Context<'_>) -> Flo
         cx.node.note_revision(revision);
         return handler(cx);
     }
-    if needs == Needs::Header && !has_leader {
+    if needs == Precondition::Header && !has_leader {
         let unknown = "this node does not know its revision before it has caught up with a leader";
         return if own.is_some() { handler(cx) } else { Err(CallError::of(ErrorCode::NoLeader, unknown)) };
     }
@@ -246,7 +246,7 @@ fn prepare_store(&Row { needs, handler, .. }: &Row, cx: &mut Context<'_>) -> Flo
         Err(error) if error.code == ErrorCode::UpgradeNeeded => ask(empty_revision().into(), move |_, cx| handler(cx)),
         // The call goes on even if a full cluster refuses the write.
         Err(error) if error.code == ErrorCode::NoSpace => handler(cx),
-        Err(error) if needs == Needs::Store || (own.is_none() && error.code == ErrorCode::NoLeader) => {
+        Err(error) if needs == Precondition::Store || (own.is_none() && error.code == ErrorCode::NoLeader) => {
             Err(error.into())
         }
         Ok(Outcome::Routine(result)) => {

@@ -14,30 +14,30 @@ use raftkv_base::Revision;
 use raftkv_base::limits::POLL_WAIT_MAX;
 
 use crate::access::ReadNeeds;
-use crate::answer::Pair;
+use crate::answer::LeasedRecord;
 use crate::lease::grant_any;
 use crate::messages::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::methods::request;
 use crate::range::read::RangeRead;
 use crate::range::require_key;
-use crate::state::{Reading, await_change, confirm, glance};
+use crate::state::{SlicedRead, await_change, confirm, read_once};
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, Flow, Then, Until, ask, routine_result, run, wait};
-use crate::txn::end_of_lease;
+use crate::txn::expiry_of_lease;
 
 /// The time to live of the lease for a caller that names none, as in etcd.
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
 
 /// A key in a queue.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct QueueEntry {
     pub key: Bytes,
     pub created: Revision,
     pub lease: i64,
 }
 
-impl Place {
-    /// Runs `write` if the key is still this one.
+impl QueueEntry {
+    /// Runs `write` if the key still exists with the same create revision.
     pub fn if_held(&self, write: Instruction) -> Instruction {
         Instruction::when(vec![is_created_at(&self.key, self.created)], vec![write])
     }
@@ -65,9 +65,9 @@ pub(crate) fn find(
     read: RangeRead,
     needed: Revision,
     cx: &mut Context<'_>,
-    then: impl Continuation<(Option<Pair>, Revision)>,
+    then: impl Continuation<(Option<LeasedRecord>, Revision)>,
 ) -> Flow {
-    let fresh = read.anew();
+    let fresh = read.restarted();
     read.run(needed, cx, move |read, cx| match read {
         Ok(mut read) => then((read.take_pairs().pop_front(), read.store_revision()), cx),
         Err(status) if status.is_compacted() => wait(Until::Pause, move |cx| find(fresh, needed, cx, then)),
@@ -75,32 +75,32 @@ pub(crate) fn find(
     })
 }
 
-/// One caller's way to the head of a queue.
-pub(crate) struct Waiter {
+/// A caller that waits until its key is the first in the queue.
+pub(crate) struct Contender {
     keys: KeyRange,
     value: Bytes,
-    place: Place,
+    place: QueueEntry,
     /// The revision at which this call has put the key.
     put_at: Revision,
     /// Gets the place and the revision at which it leads. `None`: its lease has ended before.
-    then: Then<Option<(Place, Revision)>>,
+    then: Then<Option<(QueueEntry, Revision)>>,
 }
 
-impl Waiter {
+impl Contender {
     /// The place has its whole key, with the caller's home.
     pub fn join(
         mut name: Bytes,
         lease: i64,
         value: Bytes,
         cx: &Context<'_>,
-        then: impl Continuation<Option<(Place, Revision)>>,
+        then: impl Continuation<Option<(QueueEntry, Revision)>>,
     ) -> Flow {
         cx.home().enter_key(&mut name);
         let with_lease = move |lease: i64, cx: &Context<'_>| {
             let sign = if lease < 0 { "-" } else { "" };
             let key = [&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into();
-            let place = Place { key, created: Revision::ZERO, lease };
-            Waiter { keys: keys_of(&name), value, place, put_at: Revision::ZERO, then: Box::new(then) }.put_key(cx)
+            let place = QueueEntry { key, created: Revision::ZERO, lease };
+            Contender { keys: keys_of(&name), value, place, put_at: Revision::ZERO, then: Box::new(then) }.put_key(cx)
         };
         if lease == 0 { grant_any(DEFAULT_TTL, |(_, lease), cx| with_lease(lease, cx)) } else { with_lease(lease, cx) }
     }
@@ -109,7 +109,8 @@ impl Waiter {
     /// call can't take the lock away.
     fn put_key(mut self, cx: &Context<'_>) -> Flow {
         let key = self.place.key.clone();
-        let put = Instruction::Put { key: key.clone(), value: self.value.clone(), end: end_of_lease(self.place.lease) };
+        let put =
+            Instruction::Put { key: key.clone(), value: self.value.clone(), end: expiry_of_lease(self.place.lease) };
         let may_read_queue = (!cx.caller().is_anonymous()).then(|| Instruction::RequireRead(self.keys.clone()));
         // Nothing may wait between the result and `if_canceled`, or a deadline would leave the key behind.
         ask(Instruction::all([put].into_iter().chain(may_read_queue).collect()).into(), |answer, cx| {
@@ -118,7 +119,7 @@ impl Waiter {
             // A holder that asks again must keep its lock. So the call withdraws only a new key, until it has to wait.
             cx.call.if_canceled = Some(self.withdrawal(result.revision));
             let look = move |view: raftkv_kv::View<'_>| view.get(&key).map(Record::create_revision);
-            glance(result.revision, self.needs(), cx, look, move |created, cx| {
+            read_once(result.revision, self.needs(), cx, look, move |created, cx| {
                 self.on_placed(created, result.revision, cx)
             })
         })
@@ -144,7 +145,7 @@ impl Waiter {
     fn find_predecessor(self, needed: Revision, cx: &mut Context<'_>) -> Flow {
         let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.place.created));
         find(read, needed, cx, |(predecessor, revision), cx| match predecessor {
-            Some(Pair { record, .. }) => {
+            Some(LeasedRecord { record, .. }) => {
                 cx.call.if_canceled = Some(self.withdrawal(self.place.created));
                 self.await_end_of(record, revision)
             }
@@ -159,7 +160,7 @@ impl Waiter {
                 let is_same = |now: &&Record| now.create_revision() == predecessor.create_revision();
                 (view.get(predecessor.key()).filter(is_same).cloned(), view.revision())
             };
-            glance(revision, self.needs(), cx, look, |(predecessor, revision), cx| match predecessor {
+            read_once(revision, self.needs(), cx, look, |(predecessor, revision), cx| match predecessor {
                 Some(predecessor) => self.await_end_of(predecessor, revision),
                 None => self.find_predecessor(revision, cx),
             })
@@ -167,11 +168,11 @@ impl Waiter {
     }
 
     fn check_place(self, confirmed: Revision, cx: &mut Context<'_>) -> Flow {
-        let Place { key, created, .. } = self.place.clone();
+        let QueueEntry { key, created, .. } = self.place.clone();
         let look = move |view: raftkv_kv::View<'_>| {
             view.get(&key).filter(|record| record.create_revision() == created).map(|_| view.revision())
         };
-        glance(confirmed, self.needs(), cx, look, |revision, cx| {
+        read_once(confirmed, self.needs(), cx, look, |revision, cx| {
             (self.then)(revision.map(|revision| (self.place, revision)), cx)
         })
     }
@@ -179,7 +180,7 @@ impl Waiter {
 
 pub(crate) fn lock(cx: &mut Context<'_>) -> Flow {
     let LockRequest { name, lease } = request(cx)?;
-    Waiter::join(name, lease, Bytes::new(), cx, |won, cx| {
+    Contender::join(name, lease, Bytes::new(), cx, |won, cx| {
         let (mut place, revision) = won.ok_or_else(|| CallError::new(Code::Unknown, "mutex: session is expired"))?;
         cx.home().leave_key(&mut place.key);
         cx.finish(&LockResponse { header: cx.header(revision), key: place.key })

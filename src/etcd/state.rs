@@ -1,4 +1,4 @@
-//! How a handler gets at a state that is new enough, and reads it in slices.
+//! Waits until the node's state is new enough for a handler, and reads the state in slices.
 
 use std::time::Duration;
 
@@ -42,22 +42,22 @@ pub(crate) fn when_applied(revision: Revision, cx: &mut Context<'_>, then: impl 
     let is_applied = move |node: &dyn CallHost| {
         node.known_revision() >= revision || node.sound_revision().is_some_and(|own| own >= revision)
     };
-    let go_on = move |cx: &mut Context<'_>| {
+    let resume = move |cx: &mut Context<'_>| {
         cx.node.note_revision(revision);
         then((), cx)
     };
     if is_applied(cx.node) {
-        return go_on(cx);
+        return resume(cx);
     }
     confirmation(move |answer, cx| match answer {
         Err(error) if !is_applied(cx.node) => Err(CallError::from(error).after_write()),
         // A node that gets a snapshot forwards the confirmation. Its serializable reads wait for the noted revision.
-        _ => go_on(cx),
+        _ => resume(cx),
     })
 }
 
 /// Work on the node's own state, in slices. Consensus waits during each slice.
-pub(crate) trait Reading: Sized + Send + 'static {
+pub(crate) trait SlicedRead: Sized + Send + 'static {
     /// The rules of each slice's state must grant these rights.
     fn needs(&self) -> ReadNeeds;
 
@@ -70,7 +70,7 @@ pub(crate) trait Reading: Sized + Send + 'static {
 
     /// Runs the slices on a state that has the revision `needed`, and passes the result on.
     fn run(self, needed: Revision, cx: &mut Context<'_>, then: impl Continuation<Result<Self, CallError>>) -> Flow {
-        Slices { reading: self, needed, stalled_since: None, has_confirmed_rules: false }.go_on(cx, then)
+        Slices { reading: self, needed, stalled_since: None, has_confirmed_rules: false }.resume(cx, then)
     }
 }
 
@@ -81,8 +81,8 @@ struct Slices<R> {
     has_confirmed_rules: bool,
 }
 
-impl<R: Reading> Slices<R> {
-    fn go_on(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> Flow {
+impl<R: SlicedRead> Slices<R> {
+    fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> Flow {
         // If the first user comes after this look, the read is refused, and runs again with its real needs.
         let needs = if cx.has_users() { self.reading.needs() } else { ReadNeeds::Power("read", Power::Node) };
         let read = cx.read(&needs, |view| (view.revision() >= self.needed).then(|| self.reading.read_some(view)));
@@ -93,14 +93,14 @@ impl<R: Reading> Slices<R> {
             // A grant makes no revision, so a state with the needed revision can still lack it.
             Err(_) => {
                 self.has_confirmed_rules = true;
-                return confirmation(|_, cx| self.go_on(cx, then));
+                return confirmation(|_, cx| self.resume(cx, then));
             }
         };
         self.stalled_since = None;
         cx.call.gathered_bytes = self.reading.gathered_bytes();
         match result.and_then(|is_complete| check_memory(cx).map(|()| is_complete)) {
             Ok(true) => then(Ok(self.reading), cx),
-            Ok(false) => wait(Until::Turn, |cx| self.go_on(cx, then)),
+            Ok(false) => wait(Until::Turn, |cx| self.resume(cx, then)),
             Err(status) => then(Err(status), cx),
         }
     }
@@ -110,13 +110,13 @@ impl<R: Reading> Slices<R> {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
             self.stalled_since = Some(now);
-            return confirmation(|_, cx| self.go_on(cx, then));
+            return confirmation(|_, cx| self.resume(cx, then));
         };
         if now.since(since) >= STATE_AWAITED_MAX {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
             return then(Err(CallError::of(ErrorCode::Timeout, cause)), cx);
         }
-        wait(Until::Pause, |cx| self.go_on(cx, then))
+        wait(Until::Pause, |cx| self.resume(cx, then))
     }
 }
 
@@ -134,34 +134,34 @@ fn check_memory(cx: &Context<'_>) -> Result<(), CallError> {
     }
 }
 
-/// A reading of a single slice.
-pub(crate) struct Glance<F, T> {
+/// A read that needs only one slice.
+pub(crate) struct SingleRead<F, T> {
     needs: ReadNeeds,
-    look: Option<F>,
-    seen: Option<T>,
+    read: Option<F>,
+    result: Option<T>,
 }
 
-impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> Reading for Glance<F, T> {
+impl<T: Send + 'static, F: FnOnce(View<'_>) -> T + Send + 'static> SlicedRead for SingleRead<F, T> {
     fn needs(&self) -> ReadNeeds {
         self.needs.clone()
     }
 
     fn read_some(&mut self, view: View<'_>) -> Result<bool, CallError> {
-        self.seen = self.look.take().map(|look| look(view));
+        self.result = self.read.take().map(|read| read(view));
         Ok(true)
     }
 }
 
-/// Looks once at a state that has the revision `needed`.
-pub(crate) fn glance<T: Send + 'static>(
+/// Runs `read` once, on a state that has the revision `needed`.
+pub(crate) fn read_once<T: Send + 'static>(
     needed: Revision,
     needs: ReadNeeds,
     cx: &mut Context<'_>,
-    look: impl FnOnce(View<'_>) -> T + Send + 'static,
+    read: impl FnOnce(View<'_>) -> T + Send + 'static,
     then: impl Continuation<T>,
 ) -> Flow {
-    let glance = Glance { needs, look: Some(look), seen: None };
-    glance.run(needed, cx, |glance, cx| then(glance?.seen.expect("it has looked"), cx))
+    let read_once = SingleRead { needs, read: Some(read), result: None };
+    read_once.run(needed, cx, |read_once, cx| then(read_once?.result.expect("the read is complete"), cx))
 }
 
 /// How a wait for a change has ended.
@@ -201,7 +201,7 @@ pub(crate) fn await_set(
             ErrorCode::RevisionCompacted => then(unknown, cx),
             ErrorCode::Busy | ErrorCode::Timeout => wait(Until::Pause, move |cx| then(unknown, cx)),
             ErrorCode::NoLeader if !cx.call.options.requires_leader => {
-                outlast(error.into(), move |(), cx| then(unknown, cx))
+                await_leader(error.into(), move |(), cx| then(unknown, cx))
             }
             _ => Err(error.into()),
         },
@@ -210,7 +210,7 @@ pub(crate) fn await_set(
 }
 
 /// Waits a little for a leader. A removed node never gets one again, so its calls end with `status`.
-fn outlast(status: CallError, then: impl Continuation<()>) -> Flow {
+fn await_leader(status: CallError, then: impl Continuation<()>) -> Flow {
     let on_answer = |answer: Answer, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Status(own)) if own.role != Role::Uncounted && !cx.node.is_removed() => {
             Ok(Step::Wait(Until::Sweep, Box::new(then)))

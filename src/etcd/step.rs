@@ -1,4 +1,4 @@
-//! What a handler can do: the steps that it returns, and the context in which it runs.
+//! The steps that a handler returns, and the context in which the handler runs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(crate) enum Until {
 }
 
 /// The part of a call that its handler and its transport share.
-pub(crate) struct Exchange {
+pub(crate) struct CallIo {
     pub options: CallOptions,
     /// The first step of the call replaces it with `identity`.
     pub token: Option<Secret>,
@@ -67,7 +67,7 @@ pub(crate) struct Exchange {
     pub if_canceled: Option<Request>,
 }
 
-impl Exchange {
+impl CallIo {
     pub fn caller(&self) -> Caller {
         self.identity.as_ref().map_or(Caller::ANONYMOUS, |identity| identity.caller)
     }
@@ -75,7 +75,7 @@ impl Exchange {
 
 pub(crate) struct Context<'a> {
     pub node: &'a mut dyn CallHost,
-    pub call: &'a mut Exchange,
+    pub call: &'a mut CallIo,
 }
 
 impl Context<'_> {

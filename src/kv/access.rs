@@ -11,8 +11,8 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REDIS_LEVEL;
 
 use super::backlog::Backlog;
-use super::expiry::Disowning;
-use super::expiry::tables::{Expiries, KeyEnd};
+use super::expiry::OrphanCleanup;
+use super::expiry::tables::{Expiries, KeyExpiry};
 use super::history::labels::AuthorId;
 use super::key_lists::StagedLists;
 use super::result::CommandResult;
@@ -21,7 +21,7 @@ use super::view::View;
 
 /// The caller of the command that the store applies. It is no part of the state.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Acting {
+pub(super) struct CurrentCaller {
     pub caller: Caller,
     /// See [`Judge::owner`] and [`Judge::listed_owner`].
     pub owner: UserId,
@@ -34,7 +34,7 @@ impl LeaseFacts for Expiries {
     }
 
     fn first_key_from(&self, lease: LeaseId, start: &[u8]) -> Option<&[u8]> {
-        self.keys_from(KeyEnd::Lease(lease), start).next().map(|expiring| &*expiring.key)
+        self.keys_from(KeyExpiry::Lease(lease), start).next().map(|expiring| &*expiring.key)
     }
 }
 
@@ -53,7 +53,7 @@ impl<'a> View<'a> {
 
 impl Store {
     /// See [`Store::apply_all`].
-    pub(super) fn apply_judged(
+    pub(super) fn apply_authorized(
         &mut self,
         mut commands: &[LoggedCommand<'_>],
         mut results: Option<&mut Vec<CommandResult>>,
@@ -63,7 +63,7 @@ impl Store {
         while let Some(first) = commands.first() {
             let free = self.free_writes(caller, commands);
             if free > 0 {
-                self.apply_unjudged(&commands[..free], results.as_deref_mut());
+                self.apply_unchecked(&commands[..free], results.as_deref_mut());
             } else if let Some(named) = first.named_caller() {
                 self.label(began, author);
                 began = self.revision;
@@ -113,9 +113,9 @@ impl Store {
         {
             return CommandResult::Denied(Box::new(denial));
         }
-        self.acting = Acting { caller, owner: judge.owner(), listed_owner: judge.listed_owner() };
+        self.current_caller = CurrentCaller { caller, owner: judge.owner(), listed_owner: judge.listed_owner() };
         let result = self.begin(command);
-        self.acting = Acting::default();
+        self.current_caller = CurrentCaller::default();
         result
     }
 
@@ -128,7 +128,7 @@ impl Store {
             return InstructionResult::Access(Box::new(AccessReport::Refused(AccessRefusal::UnknownRole)));
         }
         let removed = if let AccessChange::RemoveUser { user } = change { self.access.id_of(user) } else { None };
-        if let Err(refusal) = self.access.apply(self.acting.caller, change) {
+        if let Err(refusal) = self.access.apply(self.current_caller.caller, change) {
             return InstructionResult::Access(Box::new(AccessReport::Refused(refusal)));
         }
         self.staged = StagedLists::default();
@@ -138,7 +138,7 @@ impl Store {
             self.measure(prefix.clone());
         }
         if let Some(owner) = removed {
-            self.begin_backlog(Backlog::Disowning(Disowning { owner, after: LeaseId(0) }));
+            self.begin_backlog(Backlog::OrphanCleanup(OrphanCleanup { owner, after: LeaseId(0) }));
         }
         InstructionResult::Done
     }

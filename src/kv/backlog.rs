@@ -10,8 +10,8 @@ use std::ops::Bound;
 use bytes::Bytes;
 use raftkv_api::{KeyRange, Order, Record};
 
-use super::expiry::tables::KeyEnd;
-use super::expiry::{Disowning, Extension};
+use super::expiry::tables::KeyExpiry;
+use super::expiry::{Extension, OrphanCleanup};
 use super::key_lists::ListDeletion;
 use super::quotas::Measurement;
 use super::result::CommandResult;
@@ -28,7 +28,7 @@ pub(super) enum Backlog {
     Deletion(ListDeletion),
     Extension(Extension),
     Measurement(Measurement),
-    Disowning(Disowning),
+    OrphanCleanup(OrphanCleanup),
     /// The history holds versions before its oldest revision.
     Trim,
 }
@@ -37,7 +37,7 @@ pub(super) enum Backlog {
 #[derive(Debug)]
 pub(super) struct PendingChanges {
     changes: BTreeMap<Bytes, Option<Record>>,
-    ends: BTreeMap<Bytes, KeyEnd>,
+    ends: BTreeMap<Bytes, KeyExpiry>,
     /// The ranges whose keys are deleted, the first one last.
     cleared: Vec<KeyRange>,
 }
@@ -45,7 +45,7 @@ pub(super) struct PendingChanges {
 impl PendingChanges {
     pub fn new(
         changes: BTreeMap<Bytes, Option<Record>>,
-        ends: BTreeMap<Bytes, KeyEnd>,
+        ends: BTreeMap<Bytes, KeyExpiry>,
         mut cleared: Vec<KeyRange>,
     ) -> PendingChanges {
         cleared.sort_unstable_by(|one, other| other.start.cmp(&one.start));
@@ -59,7 +59,7 @@ impl Store {
         self.backlog.is_none()
     }
 
-    /// Works off a bounded part of the backlog.
+    /// Processes a bounded part of the backlog.
     pub fn settle_some(&mut self) {
         self.settle_some_of(None);
     }
@@ -79,7 +79,7 @@ impl Store {
         }
     }
 
-    /// Works off the whole backlog.
+    /// Processes the whole backlog.
     #[inline]
     pub fn settle(&mut self) {
         self.settle_of(None);
@@ -107,7 +107,7 @@ impl Store {
             Backlog::Deletion(deletion) => self.delete_next_key(deletion),
             Backlog::Extension(extension) => self.extend_next_lease(extension),
             Backlog::Measurement(measurement) => self.measure_next_keys(measurement),
-            Backlog::Disowning(disowning) => self.disown_next_lease(disowning),
+            Backlog::OrphanCleanup(disowning) => self.end_next_orphan(disowning),
             Backlog::Trim => {
                 let Some(history) = &mut self.history else { return false };
                 // Most versions need no work of their own, so the usual trim fits into one slice.

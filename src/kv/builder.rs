@@ -1,4 +1,4 @@
-//! Makes a store from the records and the annex of a snapshot. Pure.
+//! Makes a store from the records and the auxiliary state of a snapshot. Pure.
 
 use std::ops::Bound;
 
@@ -7,9 +7,9 @@ use raftkv_api::{Record, RecordMaker, RecordParts};
 use raftkv_base::Revision;
 use raftkv_base::limits::{KEY_BYTES_MAX, TRANSACTIONS_LEVEL, VALUE_BYTES_MAX};
 
-use super::annex::{Counters, Item};
+use super::auxiliary::{AuxiliaryItem, Counters};
 use super::digest::{self, Digest};
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::history::History;
 use super::size::record_bytes;
 use super::store::Store;
@@ -141,42 +141,42 @@ impl StoreBuilder {
         Ok(())
     }
 
-    /// Adds the next item of the annex.
+    /// Adds the next item of the auxiliary state.
     pub fn push_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         let Store { history, sessions, expiries, maker, revision, readable_from, retention, .. } = &mut *self.store;
         let require = |is_possible: bool| if is_possible { Ok(()) } else { Err(BadRecord::Annex) };
         let history = history.as_mut().ok_or(BadRecord::Annex)?;
-        match Item::unpack(item).ok_or(BadRecord::Annex)? {
-            Item::Counters(Counters { trimmed, last_session }) => {
+        match AuxiliaryItem::unpack(item).ok_or(BadRecord::Annex)? {
+            AuxiliaryItem::Counters(Counters { trimmed, last_session }) => {
                 let oldest = Revision(readable_from.0.saturating_add(trimmed));
                 require(oldest <= *revision && (sessions.last_id..=u64::MAX / 2).contains(&last_session))?;
                 history.restore_oldest(oldest);
                 sessions.last_id = last_session;
             }
-            Item::Version(replacement, parts) => {
+            AuxiliaryItem::Version(replacement, parts) => {
                 require(replacement.revision <= *revision && history.may_follow(replacement.revision, parts.key))?;
                 BadRecord::check(parts, Revision(replacement.revision.0 - 1), None)?;
                 history.push(parts, digest::hash(parts), replacement, || maker.restore(parts));
             }
-            Item::Label(label) => require(label.from <= *revision && history.restore_label(label))?,
-            Item::Session(head) => require(sessions.restore(head))?,
-            Item::Result { session, number, .. } => require(sessions.restore_result(session, number, item))?,
-            Item::Lease(head) => {
+            AuxiliaryItem::Label(label) => require(label.from <= *revision && history.restore_label(label))?,
+            AuxiliaryItem::Session(head) => require(sessions.restore(head))?,
+            AuxiliaryItem::Result { session, number, .. } => require(sessions.restore_result(session, number, item))?,
+            AuxiliaryItem::Lease(head) => {
                 require(head.id.0 > 0 && expiries.lease(head.id).is_none())?;
                 expiries.set_lease(head);
             }
-            Item::Expiring(end, key) => {
+            AuxiliaryItem::Expiring(end, key) => {
                 require((1..=KEY_BYTES_MAX).contains(&key.len()) && expiries.end_of(key).is_none())?;
-                require(if let KeyEnd::Lease(id) = end { expiries.lease(id).is_some() } else { true })?;
+                require(if let KeyExpiry::Lease(id) = end { expiries.lease(id).is_some() } else { true })?;
                 expiries.set_end(key, end);
             }
-            Item::Compaction(compacted) => {
+            AuxiliaryItem::Compaction(compacted) => {
                 require(compacted <= *revision && retention.compacted.replace(compacted).is_none())?;
             }
-            Item::Url(node, url) => self.store.note_url(node, Bytes::copy_from_slice(url)),
-            Item::Staged(part) => self.store.staged.restore(part),
-            Item::Access => require(self.store.access.restore(item).is_some())?,
-            Item::OldestKeys(keys) => {
+            AuxiliaryItem::Url(node, url) => self.store.note_url(node, Bytes::copy_from_slice(url)),
+            AuxiliaryItem::Staged(part) => self.store.staged.restore(part),
+            AuxiliaryItem::Access => require(self.store.access.restore(item).is_some())?,
+            AuxiliaryItem::OldestKeys(keys) => {
                 require(keys.is_sorted_by(|one, other| one < other))?;
                 history.restore_oldest_keys(keys);
             }

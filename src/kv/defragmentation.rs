@@ -35,12 +35,12 @@ impl Default for Defragmentation {
 }
 
 /// The work that is left for one step.
-pub(super) struct Allowance {
+pub(super) struct MoveBudget {
     records: usize,
     bytes: usize,
 }
 
-impl Allowance {
+impl MoveBudget {
     /// Returns false if the step is over. The first record always fits.
     pub fn take(&mut self, value_bytes: usize) -> bool {
         let has_room = self.records > 0 && self.bytes > 0;
@@ -53,15 +53,15 @@ impl Allowance {
 impl Store {
     /// Does the next step of `pass`. Call it only while no frozen copy exists, because the copy keeps the old records.
     pub fn defragment(&mut self, pass: &mut Defragmentation) {
-        let allowance = &mut Allowance { records: DEFRAGMENTATION_STEP_RECORDS, bytes: DEFRAGMENTATION_STEP_BYTES };
+        let budget = &mut MoveBudget { records: DEFRAGMENTATION_STEP_RECORDS, bytes: DEFRAGMENTATION_STEP_BYTES };
         *pass = match pass {
-            Defragmentation::Records { from } => match self.move_records(from, allowance) {
+            Defragmentation::Records { from } => match self.move_records(from, budget) {
                 Some(from) => Defragmentation::Records { from },
                 None => Defragmentation::History { revision: Revision::ZERO, key: Vec::new(), until: self.revision },
             },
             Defragmentation::History { revision, key, until } => {
                 let history = self.history.as_mut();
-                match history.and_then(|history| history.move_versions(*revision, key, allowance, &mut self.maker)) {
+                match history.and_then(|history| history.move_versions(*revision, key, budget, &mut self.maker)) {
                     Some((revision, key)) if revision <= *until => {
                         Defragmentation::History { revision, key, until: *until }
                     }
@@ -79,11 +79,11 @@ impl Store {
     }
 
     /// Returns the first key that is left.
-    fn move_records(&mut self, from: &[u8], allowance: &mut Allowance) -> Option<Vec<u8>> {
+    fn move_records(&mut self, from: &[u8], budget: &mut MoveBudget) -> Option<Vec<u8>> {
         // While this clone lives, each write copies the nodes on its way. So the nodes move, too.
         let old = self.records.clone();
         for record in old.iter_from(Bound::Included(from)) {
-            if !allowance.take(record.value().len()) {
+            if !budget.take(record.value().len()) {
                 return Some(record.key().to_vec());
             }
             let moved = self.maker.restore(record.parts());

@@ -2,7 +2,7 @@
 //!
 //! The digest is the sum, modulo 2^64, of one hash (XXH3, 64 bits) for each record. So it depends on the stored records
 //! and not on the order of the changes. When a record is replaced, the hash of the old record, as it is in memory, is
-//! subtracted. Then the hash of the new record is added. Each item of the annex adds a hash in the same way.
+//! subtracted. Then the hash of the new record is added. Each item of the auxiliary state adds a hash in the same way.
 //!
 //! Two states that differ by chance or by a mistake have the same digest with a probability of 1 in 2^64. The digest
 //! does not protect against malice. The hash is a format constant, because nodes of different versions compare their
@@ -28,7 +28,7 @@ impl Digest {
         hash
     }
 
-    /// The sum for a single item of the annex.
+    /// The sum for a single item of the auxiliary state.
     pub(super) fn of(bytes: &[u8], seed: u64) -> Digest {
         Digest(xxh3_64_with_seed(bytes, seed))
     }

@@ -13,7 +13,7 @@ use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
 use smallvec::SmallVec;
 
 use super::backlog::{Backlog, PendingChanges};
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
 use super::store::Store;
@@ -33,7 +33,7 @@ pub struct Draft<'a> {
     /// Hints for some `changes`, by the address of their key. A wrong path costs only a search.
     paths: SmallVec<[(usize, Path); PATHS_MAX]>,
     /// The changed keys that will expire.
-    pub ends: BTreeMap<Bytes, KeyEnd>,
+    pub ends: BTreeMap<Bytes, KeyExpiry>,
     /// The number of all keys, with the changes.
     pub keys: usize,
     /// The share of [`TRANSACTION_KEYS_MAX`] that the command takes by its size.
@@ -98,7 +98,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    pub fn end_of(&self, key: &[u8]) -> Option<KeyEnd> {
+    pub fn end_of(&self, key: &[u8]) -> Option<KeyExpiry> {
         if self.changes.contains_key(key) || self.is_cleared(key) {
             self.ends.get(key).copied()
         } else {
@@ -106,7 +106,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    pub fn end_for(&self, lifetime: Lifetime) -> Result<KeyEnd, TransactionError> {
+    pub fn end_for(&self, lifetime: Lifetime) -> Result<KeyExpiry, TransactionError> {
         self.stored.store.expiries.end_for(lifetime, self.stored.store.time_ms)
     }
 
@@ -168,7 +168,7 @@ impl<'a> Draft<'a> {
         stored.cloned()
     }
 
-    pub fn put(&mut self, key: &Bytes, value: &[u8], end: Option<KeyEnd>) {
+    pub fn put(&mut self, key: &Bytes, value: &[u8], end: Option<KeyExpiry>) {
         let record = match self.get_for_put(key) {
             Some(mut record) => {
                 self.replaced_bytes += record.value().len();

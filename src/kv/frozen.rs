@@ -14,10 +14,10 @@ use raftkv_api::Record;
 use raftkv_base::Revision;
 use raftkv_base::limits::FREED_NODES_MAX;
 
-use super::annex::{Annex, AnnexCursor};
+use super::auxiliary::{AnnexCursor, AuxiliaryState};
 use super::keys::KEYS_MAX;
 use super::store::Store;
-use super::tree::{Remains, Tree};
+use super::tree::{Tree, TreeDrain};
 
 /// The state at one revision. [`Store::freeze`] makes it.
 ///
@@ -28,25 +28,25 @@ pub struct Frozen {
     revision: Revision,
     readable_from: Revision,
     digest: u64,
-    annex: Box<Annex>,
+    auxiliary: Box<AuxiliaryState>,
     /// The records that [`Frozen::take_records`] has not passed on yet.
-    untaken: Remains<Record>,
+    untaken: TreeDrain<Record>,
     /// The records before the start of [`Frozen::begin_taking`].
-    skipped: Remains<Record>,
+    skipped: TreeDrain<Record>,
     /// See [`Store::has_copies`].
     _counted: Arc<()>,
 }
 
 impl Frozen {
-    pub(super) fn new(store: &Store, annex: Annex, counted: Arc<()>) -> Frozen {
+    pub(super) fn new(store: &Store, auxiliary: AuxiliaryState, counted: Arc<()>) -> Frozen {
         Frozen {
             records: store.records.clone(),
             revision: store.revision,
             readable_from: store.readable_from,
-            digest: store.digest.plus(annex.digest).at(store.revision),
-            annex: Box::new(annex),
-            untaken: Remains::default(),
-            skipped: Remains::default(),
+            digest: store.digest.plus(auxiliary.digest).at(store.revision),
+            auxiliary: Box::new(auxiliary),
+            untaken: TreeDrain::default(),
+            skipped: TreeDrain::default(),
             _counted: counted,
         }
     }
@@ -60,7 +60,7 @@ impl Frozen {
         self.readable_from
     }
 
-    /// Equals [`View::digest`](super::View::digest) at the time of the freeze, if the copy has the annex.
+    /// Equals [`View::digest`](super::View::digest) at the time of the freeze, if the copy has the auxiliary state.
     pub fn digest(&self) -> u64 {
         self.digest
     }
@@ -82,7 +82,7 @@ impl Frozen {
 
     /// Hands the records from `start` on to [`Frozen::take_records`]. The copy is empty for all other readers from then on.
     pub fn begin_taking(&mut self, start: &[u8]) {
-        (self.skipped, self.untaken) = Remains::split_at(mem::take(&mut self.records), start);
+        (self.skipped, self.untaken) = TreeDrain::split_at(mem::take(&mut self.records), start);
     }
 
     /// Passes the next records to `take`, until `take` returns false. The next call begins with the declined record. The
@@ -92,10 +92,10 @@ impl Frozen {
         self.untaken.take_while(take);
     }
 
-    /// Passes the items of the annex to `take`, from `cursor` on, until `take` returns false. The next call begins with the
+    /// Passes the items of the auxiliary state to `take`, from `cursor` on, until `take` returns false. The next call begins with the
     /// declined item.
     pub fn annex_items(&self, cursor: &mut AnnexCursor, take: impl FnMut(&[u8]) -> bool) {
-        self.annex.offer(cursor, take);
+        self.auxiliary.offer(cursor, take);
     }
 
     /// Visits at most `nodes` tree nodes, and frees those that only this copy holds. Returns true if no node is left.
@@ -104,8 +104,8 @@ impl Frozen {
         if !self.records.is_empty() {
             self.untaken = mem::take(&mut self.records).into();
         }
-        self.annex.versions.drop_front(nodes.saturating_mul(KEYS_MAX));
-        self.skipped.free_some(nodes) && self.untaken.free_some(nodes) && self.annex.versions.is_empty()
+        self.auxiliary.versions.drop_front(nodes.saturating_mul(KEYS_MAX));
+        self.skipped.free_some(nodes) && self.untaken.free_some(nodes) && self.auxiliary.versions.is_empty()
     }
 }
 

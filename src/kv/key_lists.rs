@@ -21,7 +21,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_api::routine::ListPart;
 
-use super::annex::{STAGED_PART, item_digest};
+use super::auxiliary::{STAGED_PART, item_digest};
 use super::backlog::Backlog;
 use super::digest::Digest;
 use super::retention::DELETE_HOLD_S;
@@ -31,7 +31,7 @@ const STAGED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const STAGED_PARTS_MAX: usize = 1024;
 const IDLE_MS_MAX: u64 = 60_000;
 
-/// One part, as an item of the annex.
+/// One part, as an item of the auxiliary state.
 #[derive(Debug)]
 pub(super) struct PackedPart {
     /// No caller can add to the list of another one.
@@ -156,11 +156,11 @@ impl Store {
     pub(super) fn delete_list(&mut self, part: &ListPart) -> InstructionResult {
         self.hidden_work += part.keys.len() as u64;
         self.staged.drop_idle(self.time_ms);
-        let mut parts = self.staged.take((self.acting.caller, part.list));
+        let mut parts = self.staged.take((self.current_caller.caller, part.list));
         if parts.len() as u64 != part.number {
             return InstructionResult::Nothing;
         }
-        parts.push(PackedPart::new(self.acting.caller, self.time_ms, part));
+        parts.push(PackedPart::new(self.current_caller.caller, self.time_ms, part));
         if !part.is_last {
             self.staged.push(parts);
             return InstructionResult::Done;

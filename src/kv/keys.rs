@@ -39,7 +39,7 @@ const HEAD_BYTES: usize = size_of::<u64>();
 /// memory access. With the copy, reads among 10,000 keys are 1.2 times as fast.
 const PREFIX_NEAR_BYTES: usize = 24;
 /// Number of slots in a group of [`Keys::lesser`]: as many as fit into a cache line.
-const GROUP: usize = CACHE_LINE_BYTES / size_of::<Slot<Record>>();
+const GROUP: usize = CACHE_LINE_BYTES / size_of::<KeySlot<Record>>();
 
 /// An item that is found by its key. The key never changes.
 pub trait Keyed {
@@ -91,11 +91,11 @@ pub struct Keys<K> {
     prefix_bytes: usize,
     /// A copy of the prefix, if the prefix fits.
     prefix_near: [u8; PREFIX_NEAR_BYTES],
-    slots: Vec<Slot<K>>,
+    slots: Vec<KeySlot<K>>,
 }
 
 #[derive(Clone, Debug)]
-struct Slot<K> {
+struct KeySlot<K> {
     head: u64,
     keyed: K,
 }
@@ -103,7 +103,7 @@ struct Slot<K> {
 /// The items must be in ascending order.
 impl<K: Keyed> FromIterator<K> for Keys<K> {
     fn from_iter<I: IntoIterator<Item = K>>(items: I) -> Keys<K> {
-        Keys::from_slots(items.into_iter().map(|keyed| Slot { head: 0, keyed }).collect())
+        Keys::from_slots(items.into_iter().map(|keyed| KeySlot { head: 0, keyed }).collect())
     }
 }
 
@@ -114,11 +114,11 @@ impl<K: Keyed> Keys<K> {
 
     /// A list of one item.
     pub fn of(keyed: K) -> Keys<K> {
-        Keys::from_slots(vec![Slot { head: 0, keyed }])
+        Keys::from_slots(vec![KeySlot { head: 0, keyed }])
     }
 
     /// Computes the prefix and all heads, whatever heads the `slots` have.
-    fn from_slots(slots: Vec<Slot<K>>) -> Keys<K> {
+    fn from_slots(slots: Vec<KeySlot<K>>) -> Keys<K> {
         let mut keys = Keys { slots, ..Keys::new() };
         keys.renew();
         keys
@@ -137,8 +137,8 @@ impl<K: Keyed> Keys<K> {
         self.slots.get_mut(at).map(|slot| &mut slot.keyed)
     }
 
-    pub fn iter_from(&self, at: usize) -> Iter<'_, K> {
-        Iter(self.slots[at..].iter())
+    pub fn iter_from(&self, at: usize) -> KeysIter<'_, K> {
+        KeysIter(self.slots[at..].iter())
     }
 
     /// The items before position `at`, in descending order.
@@ -157,9 +157,9 @@ impl<K: Keyed> Keys<K> {
 
     /// Searches for `key`, but stops before it compares whole keys, so that the caller can prefetch them. It reads the
     /// first key only if the prefix is longer than [`PREFIX_NEAR_BYTES`].
-    pub fn seek<'k>(&self, key: &'k [u8]) -> Sought<'_, 'k, K> {
+    pub fn seek<'k>(&self, key: &'k [u8]) -> KeySearch<'_, 'k, K> {
         let alike = if self.compare_prefix(key).is_eq() { self.alike(key) } else { 0..0 };
-        Sought { keys: self, key, alike }
+        KeySearch { keys: self, key, alike }
     }
 
     /// Prefetches the slots, which every search reads. A prefix longer than [`PREFIX_NEAR_BYTES`] is not prefetched.
@@ -206,7 +206,7 @@ impl<K: Keyed> Keys<K> {
     /// `at` is the position that a search for the item's key returned.
     pub fn insert(&mut self, at: usize, keyed: K) {
         let is_end = at == 0 || at == self.len();
-        lists::insert(&mut self.slots, at, Slot { head: 0, keyed });
+        lists::insert(&mut self.slots, at, KeySlot { head: 0, keyed });
         if !(is_end && self.renew_if_stale()) {
             self.slots[at].head = head_of(self.slots[at].keyed.key(), self.prefix_bytes);
         }
@@ -277,14 +277,14 @@ impl<K: Keyed> Keys<K> {
 }
 
 /// A search that has not yet compared whole keys. See [`Keys::seek`].
-pub struct Sought<'a, 'k, K> {
+pub struct KeySearch<'a, 'k, K> {
     keys: &'a Keys<K>,
     key: &'k [u8],
     alike: Range<usize>,
 }
 
-impl<'a, K: Keyed> Sought<'a, '_, K> {
-    /// Prefetches the items that [`Sought::found`] will read: nearly always one at most.
+impl<'a, K: Keyed> KeySearch<'a, '_, K> {
+    /// Prefetches the items that [`KeySearch::found`] will read: nearly always one at most.
     #[inline]
     pub fn prefetch(&self) {
         self.keys.slots[self.alike.clone()].iter().for_each(|slot| slot.keyed.prefetch());
@@ -303,9 +303,9 @@ impl<'a, K: Keyed> Sought<'a, '_, K> {
 
 /// See [`Keys::iter_from`].
 #[derive(Debug)]
-pub struct Iter<'a, K>(slice::Iter<'a, Slot<K>>);
+pub struct KeysIter<'a, K>(slice::Iter<'a, KeySlot<K>>);
 
-impl<'a, K> Iterator for Iter<'a, K> {
+impl<'a, K> Iterator for KeysIter<'a, K> {
     type Item = &'a K;
 
     fn next(&mut self) -> Option<&'a K> {

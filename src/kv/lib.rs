@@ -16,24 +16,24 @@
 //! | `store`, `transaction`, `routine`, `draft`, `result` | run commands |
 //! | `script` | turns the commands of a script into conditions and effects |
 //! | `access`, `quotas` | the callers of commands; the use of quotas |
-//! | `until` | stops in the middle of an entry, for a restore |
+//! | `partial_apply` | stops in the middle of an entry, for a restore |
 //! | `backlog` | finishes a long command in slices |
 //! | `key_lists` | deletes a list of keys that comes in several entries |
 //! | `view`, `ranges`, `stored`, `cursors` | read keys and ranges |
 //! | `history`, `changes`, `retention` | the past versions of keys; the pages of watches; compactions and holds |
-//! | `recall` | the versions of a key, the revision of a date, and the differences between two revisions |
+//! | `past_queries` | the versions of a key, the revision of a date, and the differences between two revisions |
 //! | `survey` | the largest and the busiest prefixes |
 //! | `expiry` | leases and lifetimes: their rules, and their tables |
 //! | `sessions`, `fingerprint` | recognize a repeated write |
-//! | `frozen`, `builder`, `annex` | the way into a snapshot, and back |
+//! | `frozen`, `builder`, `auxiliary` | the copy for a snapshot; its loader; the format of the state besides the records |
 //! | `snapshot` | the place of a state in the log |
 //! | `digest`, `size` | the checksum and the memory of the state |
 //! | `defragmentation` | moves the records, so that the allocator can return memory |
 //! | `tree`, `keys`, `lists` | the ordered map |
 
 mod access;
-mod annex;
 pub mod apply;
+mod auxiliary;
 mod backlog;
 mod builder;
 mod changes;
@@ -48,9 +48,10 @@ mod history;
 mod key_lists;
 mod keys;
 mod lists;
+mod partial_apply;
+mod past_queries;
 mod quotas;
 mod ranges;
-mod recall;
 mod result;
 mod retention;
 mod routine;
@@ -66,10 +67,9 @@ mod survey;
 mod tests;
 mod transaction;
 mod tree;
-mod until;
 mod view;
 
-pub use annex::{AnnexCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
+pub use auxiliary::{AnnexCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
 pub use builder::{BadRecord, RecordBatch, StoreBuilder};
 pub use defragmentation::Defragmentation;
 pub use digest::Digest;
@@ -82,4 +82,4 @@ pub use size::record_bytes;
 pub use snapshot::{LoadedState, SnapshotAbout};
 pub use store::Store;
 pub use stored::{StoredRecord, Version};
-pub use view::{Page, RevisionError, View, Walk};
+pub use view::{KeyPage, RevisionError, View, Walk};

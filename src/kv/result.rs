@@ -1,7 +1,7 @@
 //! The result of a command, and the bytes in which a session keeps it. Pure.
 //!
 //! Snapshots and the digest contain these bytes. So they hold no sentences of a node, which could differ between versions.
-//! `base::packing` describes the single values.
+//! `api::packing` describes the single values.
 //!
 //! ```text
 //! result   | 1 written, 2 list | revision | list of: 0 put, 1 deleted, 2 absent |
@@ -42,7 +42,7 @@ pub enum CommandResult {
         revision: Revision,
         written: SmallVec<[Written; 1]>,
     },
-    /// The same for operations with a revision each.
+    /// One result for each operation of a list. Each operation has its own revision.
     List {
         revision: Revision,
         written: Vec<Written>,

@@ -1,4 +1,4 @@
-//! Runs a routine on a draft. `base::routine` defines the instructions. Pure.
+//! Runs a routine on a draft. `api::routine` defines the instructions. Pure.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -21,7 +21,7 @@ use raftkv_base::limits::{
 use raftkv_base::{LeaseId, NodeId, Revision, whole_ms};
 
 use super::draft::Draft;
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::result::TransactionError;
 use super::retention::{DELETE_HOLD_S, READS_HOLD_S};
 use super::script::{hash_of_key, hash_of_names};
@@ -95,10 +95,10 @@ impl Store {
             let returned = self.delete_list(part);
             return Ok(self.view().routine_result(began, returned));
         }
-        let listed_owner = self.acting.listed_owner;
-        let (returned, grants, trim, sequels) = self.drafted(|draft| {
+        let listed_owner = self.current_caller.listed_owner;
+        let (returned, grants, trim, deferred) = self.drafted(|draft| {
             let mut runner = RoutineRunner::new(draft, now_ms, listed_owner);
-            let done = (runner.run(routine.root())?, runner.grants, runner.trim, runner.sequels);
+            let done = (runner.run(routine.root())?, runner.grants, runner.trim, runner.deferred);
             draft.check_quotas()?;
             let stored_bytes: usize = draft.changes.values().flatten().map(|record| record.value().len()).sum();
             if stored_bytes > ROUTINE_STORED_BYTES_MAX { Err(RoutineError::StoresTooMuch) } else { Ok(done) }
@@ -107,7 +107,7 @@ impl Store {
         if !self.is_settled() {
             self.retention.hold(began, now_ms, DELETE_HOLD_S);
         }
-        sequels.into_iter().for_each(|sequel| self.run_sequel(sequel, began));
+        deferred.into_iter().for_each(|effect| self.apply_deferred(effect, began));
         if let Some(oldest) = trim {
             self.settle();
             let bound = self.history.as_ref().and_then(|history| history.trim_bound(ROUTINE_TRIMMED_MAX));
@@ -116,20 +116,22 @@ impl Store {
         Ok(self.view().routine_result(began, returned))
     }
 
-    fn run_sequel(&mut self, sequel: Sequel, began: Revision) {
-        match sequel {
-            Sequel::HoldHistory => self.retention.hold(began, self.time_ms, READS_HOLD_S),
-            Sequel::Compact(revision) => self.retention.compacted = self.retention.compacted.max(Some(revision)),
-            Sequel::BeginRevisions => self.revision = self.revision.max(Revision(1)),
-            Sequel::ExtendLeases { now_ms } => self.extend_leases(now_ms),
-            Sequel::Publish(channel, message) => self.messages.push((channel, message)),
-            Sequel::NoteUrl(node, url) => self.note_url(node, url),
+    fn apply_deferred(&mut self, effect: DeferredEffect, began: Revision) {
+        match effect {
+            DeferredEffect::HoldHistory => self.retention.hold(began, self.time_ms, READS_HOLD_S),
+            DeferredEffect::Compact(revision) => {
+                self.retention.compacted = self.retention.compacted.max(Some(revision))
+            }
+            DeferredEffect::BeginRevisions => self.revision = self.revision.max(Revision(1)),
+            DeferredEffect::ExtendLeases { now_ms } => self.extend_leases(now_ms),
+            DeferredEffect::Publish(channel, message) => self.messages.push((channel, message)),
+            DeferredEffect::NoteUrl(node, url) => self.note_url(node, url),
         }
     }
 }
 
 /// The effect of an instruction that changes no key. It follows after the whole routine has succeeded.
-enum Sequel {
+enum DeferredEffect {
     HoldHistory,
     Compact(Revision),
     BeginRevisions,
@@ -145,12 +147,12 @@ pub(super) struct RoutineRunner<'d, 'a> {
     /// The new leases, each with its time to live.
     grants: BTreeMap<LeaseId, u64>,
     trim: Option<Revision>,
-    sequels: Vec<Sequel>,
+    deferred: Vec<DeferredEffect>,
 }
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
     pub fn new(draft: &'d mut Draft<'a>, now_ms: u64, listed_owner: Option<UserId>) -> Self {
-        RoutineRunner { draft, now_ms, listed_owner, grants: BTreeMap::new(), trim: None, sequels: Vec::new() }
+        RoutineRunner { draft, now_ms, listed_owner, grants: BTreeMap::new(), trim: None, deferred: Vec::new() }
     }
 
     pub fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
@@ -225,13 +227,13 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 InstructionResult::Done
             }
             Compact(revision) => self.compact(*revision).map_err(RoutineError::Revision)?,
-            HoldHistory => self.later(Sequel::HoldHistory),
-            BeginRevisions => self.later(Sequel::BeginRevisions),
-            ExtendLeases { now_ms } => self.later(Sequel::ExtendLeases { now_ms: *now_ms }),
-            NoteUrl { node, url } => self.later(Sequel::NoteUrl(*node, url.clone())),
+            HoldHistory => self.defer(DeferredEffect::HoldHistory),
+            BeginRevisions => self.defer(DeferredEffect::BeginRevisions),
+            ExtendLeases { now_ms } => self.defer(DeferredEffect::ExtendLeases { now_ms: *now_ms }),
+            NoteUrl { node, url } => self.defer(DeferredEffect::NoteUrl(*node, url.clone())),
             Count(range) => number(draft.count(range)?),
             RequireRead(_) | BeginScript => InstructionResult::Done,
-            Publish { channel, message } => self.later(Sequel::Publish(channel.clone(), message.clone())),
+            Publish { channel, message } => self.defer(DeferredEffect::Publish(channel.clone(), message.clone())),
             ScanOn { scan, from } => draft.scan_on(scan, from)?,
             DescribeAccess(query) => InstructionResult::Access(Box::new(draft.stored.access().describe(query))),
             Recall(query) => InstructionResult::Past(Box::new(
@@ -243,8 +245,8 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         })
     }
 
-    fn later(&mut self, sequel: Sequel) -> InstructionResult {
-        self.sequels.push(sequel);
+    fn defer(&mut self, effect: DeferredEffect) -> InstructionResult {
+        self.deferred.push(effect);
         InstructionResult::Done
     }
 
@@ -260,7 +262,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         match stored.compacted() {
             _ if asked > stored.revision() => Err(RevisionError::Future { asked, current: stored.revision() }),
             Some(oldest) if asked <= oldest => Err(RevisionError::Compacted { asked, oldest }),
-            _ => Ok(self.later(Sequel::Compact(asked))),
+            _ => Ok(self.defer(DeferredEffect::Compact(asked))),
         }
     }
 
@@ -353,7 +355,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     /// Stops after the key that passes the limit of the answer, so that the routine fails.
     fn lease(&self, id: LeaseId, keys_max: usize) -> Option<InstructionResult> {
         let (left, expiries) = (self.draft.stored.lease_time_left(id, self.now_ms)?, &self.draft.stored.store.expiries);
-        let keys = expiries.keys_with(KeyEnd::Lease(id)).take(keys_max).scan(0, |bytes, expiring| {
+        let keys = expiries.keys_with(KeyExpiry::Lease(id)).take(keys_max).scan(0, |bytes, expiring| {
             let before = std::mem::replace(bytes, *bytes + expiring.key.len() + FOUND_OVERHEAD_BYTES);
             (before <= ROUTINE_ANSWER_BYTES_MAX).then(|| Bytes::copy_from_slice(&expiring.key))
         });
@@ -366,25 +368,25 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
 
     // ---- writes --------------------------------------------------------------------------------------------
 
-    fn end(&self, key: &[u8], end: NewEnd) -> Result<Option<KeyEnd>, TransactionError> {
+    fn end(&self, key: &[u8], end: NewEnd) -> Result<Option<KeyExpiry>, TransactionError> {
         match end {
             NewEnd::Never => Ok(None),
             NewEnd::Kept => Ok(self.draft.end_of(key)),
             NewEnd::AfterMs(ms) => self.draft.end_for(Lifetime::Ttl(Duration::from_millis(ms))).map(Some),
-            NewEnd::AtMs(ms) => Ok(Some(KeyEnd::DeadlineMs(ms))),
+            NewEnd::AtMs(ms) => Ok(Some(KeyExpiry::DeadlineMs(ms))),
             NewEnd::Lease(id) => self.draft.end_for(Lifetime::Lease(id)).map(Some),
         }
     }
 
     /// A copy gets only the present deadline of another user's lease. A foreign key would keep the owner from ending its lease.
-    fn end_for_copy(&self, from: &[u8]) -> Option<KeyEnd> {
+    fn end_for_copy(&self, from: &[u8]) -> Option<KeyExpiry> {
         let end = self.draft.end_of(from)?;
         let lease = end.lease().and_then(|id| self.draft.stored.store.expiries.lease(id));
         let foreign = lease.filter(|lease| self.listed_owner.is_some_and(|user| user != lease.head.owner));
-        Some(foreign.map_or(end, |lease| KeyEnd::DeadlineMs(lease.head.deadline_ms)))
+        Some(foreign.map_or(end, |lease| KeyExpiry::DeadlineMs(lease.head.deadline_ms)))
     }
 
-    fn copy(&mut self, from: &Bytes, to: &Bytes, end: Option<KeyEnd>) -> InstructionResult {
+    fn copy(&mut self, from: &Bytes, to: &Bytes, end: Option<KeyExpiry>) -> InstructionResult {
         let Some(record) = self.draft.get(from).cloned() else { return InstructionResult::Number(0) };
         self.draft.worked_bytes += record.value().len();
         self.draft.put(to, record.value(), end);

@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::draft::Draft;
 use super::expiry::deadline_ms;
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::result::TransactionError;
 use super::routine::{RoutineError, RoutineRunner};
 use super::view::View;
@@ -30,11 +30,11 @@ use super::view::View;
 const READS_MAX: usize = 2 * TRANSACTION_KEYS_MAX;
 
 /// See [`RoutineCondition::Holds`]. It is part of the data format, like the next function.
-pub(super) fn hash_of_key(record: &Record, end: Option<KeyEnd>) -> u64 {
+pub(super) fn hash_of_key(record: &Record, end: Option<KeyExpiry>) -> u64 {
     let (kind, number) = match end {
         None => (0, 0),
-        Some(KeyEnd::DeadlineMs(deadline_ms)) => (1, deadline_ms),
-        Some(KeyEnd::Lease(id)) => (2, id.0),
+        Some(KeyExpiry::DeadlineMs(deadline_ms)) => (1, deadline_ms),
+        Some(KeyExpiry::Lease(id)) => (2, id.0),
     };
     xxh3_64_with_seed(record.value(), xxh3_64_with_seed(&number.to_le_bytes(), kind))
 }
@@ -44,14 +44,14 @@ pub(super) fn hash_of_names(page: &ScanPage) -> u64 {
 }
 
 #[derive(Clone, Debug)]
-struct KeyState {
+struct ScriptKey {
     /// `None`: the key is absent.
     record: Option<Record>,
-    end: Option<KeyEnd>,
+    end: Option<KeyExpiry>,
 }
 
-impl KeyState {
-    fn lay_on(&self, key: &Bytes, draft: &mut Draft<'_>) {
+impl ScriptKey {
+    fn apply_to(&self, key: &Bytes, draft: &mut Draft<'_>) {
         draft.changes.insert(key.clone(), self.record.clone());
         draft.ends.remove(key);
         draft.ends.extend(self.end.map(|end| (key.clone(), end)));
@@ -70,7 +70,7 @@ impl KeyState {
 
 /// The effects of scripts that the store may still lack. Each key has its last state, and the number of the script that wrote it.
 #[derive(Debug, Default)]
-pub struct PendingEffects(BTreeMap<Bytes, (u64, KeyState)>);
+pub struct PendingEffects(BTreeMap<Bytes, (u64, ScriptKey)>);
 
 impl PendingEffects {
     /// The effects before this number are applied or refused.
@@ -79,14 +79,14 @@ impl PendingEffects {
     }
 }
 
-/// What a complete script needs.
+/// The work that is left before the node may answer a finished script.
 #[derive(Debug)]
 pub enum ScriptEffects {
-    /// It has only read the store. Its answer holds if that node has led meanwhile.
+    /// The script has only read the store. Its answer is valid if this node has stayed the leader meanwhile.
     None,
-    /// The store has changed between its reads. It must run again.
+    /// The store has changed between the script's reads, so the script must run again.
     Outdated,
-    /// Its answer holds if the conditions of this routine do.
+    /// The script's answer is valid if the conditions of this routine hold.
     Routine(Routine),
 }
 
@@ -96,12 +96,12 @@ pub struct ScriptDraft {
     /// The cluster time, which stands still during the script.
     now_ms: u64,
     caller: Caller,
-    seen: BTreeMap<Bytes, KeyState>,
+    seen: BTreeMap<Bytes, ScriptKey>,
     listed: BTreeSet<(KeyRange, u64)>,
     counted: BTreeSet<(KeyRange, u64)>,
     /// The conditions that name no contents.
     others: Vec<RoutineCondition>,
-    written: BTreeMap<Bytes, KeyState>,
+    written: BTreeMap<Bytes, ScriptKey>,
     messages: Vec<Instruction>,
     /// The size of `written` and `messages`.
     effects_bytes: usize,
@@ -167,7 +167,7 @@ impl ScriptDraft {
 
     fn conditions(&self) -> Vec<RoutineCondition> {
         let of_keys =
-            self.seen.iter().filter(|_| holds(Guard::ScriptConditions)).map(|(key, KeyState { record, end })| {
+            self.seen.iter().filter(|_| holds(Guard::ScriptConditions)).map(|(key, ScriptKey { record, end })| {
                 match record {
                     Some(record) => RoutineCondition::Holds { key: key.clone(), hash: hash_of_key(record, *end) },
                     None => RoutineCondition::Absent(key.clone()),
@@ -178,14 +178,14 @@ impl ScriptDraft {
         of_keys.chain(listed).chain(counted).chain(self.others.iter().cloned()).collect()
     }
 
-    fn write_of(&self, key: &Bytes, state: &KeyState) -> Instruction {
+    fn write_of(&self, key: &Bytes, state: &ScriptKey) -> Instruction {
         let Some(record) = &state.record else { return Instruction::Delete(key.clone()) };
         let end = match state.end {
             None => NewEnd::Never,
-            Some(KeyEnd::DeadlineMs(deadline_ms)) => NewEnd::AtMs(deadline_ms),
+            Some(KeyExpiry::DeadlineMs(deadline_ms)) => NewEnd::AtMs(deadline_ms),
             // Keeping a lease needs no right on it.
             end if self.seen.get(key).is_some_and(|seen| seen.end == end) => NewEnd::Kept,
-            Some(KeyEnd::Lease(id)) => NewEnd::Lease(id),
+            Some(KeyExpiry::Lease(id)) => NewEnd::Lease(id),
         };
         Instruction::Put { key: key.clone(), value: Bytes::copy_from_slice(record.value()), end }
     }
@@ -292,9 +292,9 @@ impl<'v> Layers<'_, 'v> {
                 *has_seen_pending = true;
                 state.clone()
             }
-            None => KeyState { record: self.view.get(key).cloned(), end: self.view.store.expiries.end_of(key) },
+            None => ScriptKey { record: self.view.get(key).cloned(), end: self.view.store.expiries.end_of(key) },
         };
-        written.get(key).unwrap_or_else(|| seen.entry(key.clone()).or_insert_with(below)).lay_on(key, draft);
+        written.get(key).unwrap_or_else(|| seen.entry(key.clone()).or_insert_with(below)).apply_to(key, draft);
     }
 
     /// Runs an instruction on `draft`, which has each key that the instruction reads. Takes over its writes.
@@ -303,7 +303,7 @@ impl<'v> Layers<'_, 'v> {
         let listed_owner = self.view.judge(self.own.caller).listed_owner();
         let result = RoutineRunner::new(&mut draft, self.own.now_ms, listed_owner).run(instruction)?;
         for (key, record) in draft.changes {
-            let state = KeyState { record, end: draft.ends.get(&key).copied() };
+            let state = ScriptKey { record, end: draft.ends.get(&key).copied() };
             if before.remove(&key).is_none_or(|old| !state.has_record(&old)) {
                 self.own.effects_bytes += state.bytes(&key);
                 self.own.effects_bytes -= self.own.written.insert(key.clone(), state).map_or(0, |old| old.bytes(&key));
@@ -320,10 +320,10 @@ impl<'v> Layers<'_, 'v> {
                 return Err(TransactionError::TooManyKeys.into());
             }
             self.own.has_seen_pending = true;
-            state.lay_on(key, &mut below);
-            state.lay_on(key, &mut whole);
+            state.apply_to(key, &mut below);
+            state.apply_to(key, &mut whole);
         }
-        self.own.written.range::<[u8], _>(range.bounds()).for_each(|(key, state)| state.lay_on(key, &mut whole));
+        self.own.written.range::<[u8], _>(range.bounds()).for_each(|(key, state)| state.apply_to(key, &mut whole));
         Ok([below, whole])
     }
 

@@ -23,7 +23,7 @@ use raftkv_base::limits::{
     RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
 };
 
-use super::annex::{self, Item};
+use super::auxiliary::{self, AuxiliaryItem};
 use super::digest::Digest;
 use super::fingerprint::fingerprint;
 use super::keys::Keyed;
@@ -35,7 +35,7 @@ const SHARE_BYTES: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;
 
 #[derive(Debug, Default)]
 pub struct Sessions {
-    table: Tree<Arc<KeptSession>>,
+    table: Tree<Arc<StoredSession>>,
     /// The id of each session by its [`SessionHead::used`].
     by_use: BTreeMap<u64, u64>,
     /// The same for the sessions with more than [`SHARE_BYTES`] of results.
@@ -60,32 +60,32 @@ pub struct SessionHead {
 }
 
 #[derive(Clone, Debug)]
-pub struct KeptSession {
+pub struct StoredSession {
     key: [u8; 8],
     pub head: SessionHead,
     /// In ascending order of their numbers.
-    pub results: VecDeque<KeptResult>,
+    pub results: VecDeque<CachedResult>,
     results_bytes: usize,
     results_digest: Digest,
 }
 
 #[derive(Clone, Debug)]
-pub struct KeptResult {
+pub struct CachedResult {
     number: u64,
-    /// An [`Item::Result`], packed.
+    /// An [`AuxiliaryItem::Result`], packed.
     pub item: Arc<[u8]>,
     digest: Digest,
 }
 
-impl Keyed for Arc<KeptSession> {
+impl Keyed for Arc<StoredSession> {
     fn key(&self) -> &[u8] {
         &self.key
     }
 }
 
-impl KeptSession {
+impl StoredSession {
     fn digest(&self) -> Digest {
-        self.results_digest.plus(annex::session_digest(self.head))
+        self.results_digest.plus(auxiliary::session_digest(self.head))
     }
 
     fn place_of(&self, number: u64) -> Result<usize, usize> {
@@ -94,16 +94,16 @@ impl KeptSession {
 
     fn add(&mut self, number: u64, item: &[u8]) {
         let Err(at) = self.place_of(number) else { return };
-        let digest = annex::item_digest(item);
+        let digest = auxiliary::item_digest(item);
         self.results_bytes += item.len() + RESULT_OVERHEAD_BYTES;
         self.results_digest = self.results_digest.plus(digest);
-        self.results.insert(at, KeptResult { number, item: item.into(), digest });
+        self.results.insert(at, CachedResult { number, item: item.into(), digest });
     }
 
     /// Drops the results up to `confirmed`, and further ones while the session is above its limits.
     fn forget(&mut self, confirmed: u64) {
         self.head.forgotten = self.head.forgotten.max(confirmed);
-        while let Some(KeptResult { number, item, digest }) = self.results.front()
+        while let Some(CachedResult { number, item, digest }) = self.results.front()
             && (*number <= confirmed
                 || self.results.len() > SESSION_RESULTS_MAX
                 || self.results_bytes > SESSION_BYTES_MAX)
@@ -124,7 +124,7 @@ impl Sessions {
         self.digest
     }
 
-    pub fn freeze(&self) -> Tree<Arc<KeptSession>> {
+    pub fn freeze(&self) -> Tree<Arc<StoredSession>> {
         self.table.clone()
     }
 
@@ -161,7 +161,7 @@ impl Sessions {
             return holds(Guard::ForgottenNumberRefused).then(|| barred(Barred::Forgotten));
         }
         let at = session.place_of(number).ok().filter(|_| holds(Guard::ResendRecognized))?;
-        let Some(Item::Result { write, result, .. }) = Item::unpack(&session.results[at].item) else {
+        let Some(AuxiliaryItem::Result { write, result, .. }) = AuxiliaryItem::unpack(&session.results[at].item) else {
             unreachable!("the item was packed here, or checked when it was loaded")
         };
         Some(if write == fingerprint(command) { result } else { barred(Barred::NumberTaken) })
@@ -169,7 +169,7 @@ impl Sessions {
 
     /// Keeps the result of a write that has just run.
     pub fn keep(&mut self, command: &Command, result: &CommandResult) {
-        let item = annex::result_item(command.session, command.sequence, fingerprint(command), result);
+        let item = auxiliary::result_item(command.session, command.sequence, fingerprint(command), result);
         let used = self.next_use();
         self.change(command.session, |session| {
             session.head.used = used;
@@ -195,7 +195,7 @@ impl Sessions {
         self.get(session).is_some()
     }
 
-    fn get(&self, id: u64) -> Option<&Arc<KeptSession>> {
+    fn get(&self, id: u64) -> Option<&Arc<StoredSession>> {
         self.table.get(&id.to_be_bytes())
     }
 
@@ -205,7 +205,7 @@ impl Sessions {
 
     fn insert(&mut self, head: SessionHead) {
         let (results, results_bytes, results_digest) = Default::default();
-        let session = KeptSession { key: head.id.to_be_bytes(), head, results, results_bytes, results_digest };
+        let session = StoredSession { key: head.id.to_be_bytes(), head, results, results_bytes, results_digest };
         self.digest = self.digest.plus(session.digest());
         self.by_use.insert(head.used, head.id);
         if head.owner != UserId::NOBODY {
@@ -215,7 +215,7 @@ impl Sessions {
     }
 
     /// Changes a session if it exists, and keeps the totals right.
-    fn change(&mut self, id: u64, change: impl FnOnce(&mut KeptSession)) {
+    fn change(&mut self, id: u64, change: impl FnOnce(&mut StoredSession)) {
         self.table.upsert(&id.to_be_bytes(), |session| {
             let session = Arc::make_mut(session?);
             let (digest, bytes) = (session.digest(), session.results_bytes);

@@ -13,7 +13,7 @@ use raftkv_auth::Growth;
 use raftkv_base::Revision;
 use raftkv_base::limits::KEY_WORK_BYTES;
 
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::history::{Lineage, Replaced};
 use super::quotas::value_bytes;
 use super::result::{CommandResult, TransactionError};
@@ -31,9 +31,9 @@ pub(super) enum SimpleResult {
 
 /// When a written key expires.
 #[derive(Clone, Copy)]
-enum NewLife {
+enum SimpleExpiry {
     Permanent,
-    Until(KeyEnd),
+    Until(KeyExpiry),
     Kept,
 }
 
@@ -81,12 +81,12 @@ impl Store {
 
     /// Puts a permanent value at a new revision.
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.change_value(key, NewLife::Permanent, |_| Some(value));
+        self.change_value(key, SimpleExpiry::Permanent, |_| Some(value));
     }
 
     fn put_if(&mut self, key: &[u8], value: &[u8], expected: &Expected) -> Option<Box<Unmet>> {
         let mut unmet = None;
-        self.change_value(key, NewLife::Permanent, |record| {
+        self.change_value(key, SimpleExpiry::Permanent, |record| {
             unmet = unmet_by(record, 0, expected).map(Box::new);
             unmet.is_none().then_some(value)
         });
@@ -100,7 +100,7 @@ impl Store {
         lifetime: Lifetime,
     ) -> Result<(), TransactionError> {
         let end = self.expiries.end_for(lifetime, self.time_ms)?;
-        self.change_value(key, NewLife::Until(end), |_| Some(value));
+        self.change_value(key, SimpleExpiry::Until(end), |_| Some(value));
         Ok(())
     }
 
@@ -114,7 +114,7 @@ impl Store {
     pub(super) fn add<E>(&mut self, key: &[u8], sum: impl FnOnce(&[u8]) -> Result<i64, E>) -> Result<i64, E> {
         let (mut digits, mut result) = (itoa::Buffer::new(), None);
         let digits = &mut digits;
-        self.change_value(key, NewLife::Kept, |record| {
+        self.change_value(key, SimpleExpiry::Kept, |record| {
             let sum = result.insert(sum(record.map_or(b"0", Record::value))).as_ref().ok()?;
             // The closure runs once, so it can give the buffer away.
             Some({ digits }.format(*sum).as_bytes())
@@ -127,7 +127,7 @@ impl Store {
     fn change_value<'v>(
         &mut self,
         key: &[u8],
-        life: NewLife,
+        life: SimpleExpiry,
         new_value: impl FnOnce(Option<&Record>) -> Option<&'v [u8]>,
     ) {
         let Store {
@@ -148,9 +148,9 @@ impl Store {
         records.upsert_at(std::mem::take(next_path), key, |record| {
             let value = new_value(record.as_deref())?;
             let old_end = match life {
-                NewLife::Permanent => expiries.detach(key),
-                NewLife::Until(end) => expiries.replace_end(key, end),
-                NewLife::Kept => expiries.end_of(key),
+                SimpleExpiry::Permanent => expiries.detach(key),
+                SimpleExpiry::Until(end) => expiries.replace_end(key, end),
+                SimpleExpiry::Kept => expiries.end_of(key),
             };
             if !access.quotas().is_empty() {
                 access.quotas_mut().count(key, Growth::of(key, record.as_deref().map(value_bytes), Some(value.len())));

@@ -25,7 +25,7 @@ const SAMPLES_OF_GROUP: usize = 8;
 const LATEST_CHANGES: usize = 2048;
 
 /// The keys outside all groups count under the surveyed prefix.
-type Groups<'a> = BTreeMap<&'a [u8], KeyGroup>;
+type PrefixGroups<'a> = BTreeMap<&'a [u8], KeyGroup>;
 
 impl<'a> View<'a> {
     /// `reads` are the keys of some recent reads.
@@ -56,11 +56,11 @@ impl<'a> View<'a> {
         Survey { groups: [others].into_iter().chain(listed).collect() }
     }
 
-    fn sizes(self, prefix: &'a [u8]) -> Groups<'a> {
+    fn sizes(self, prefix: &'a [u8]) -> PrefixGroups<'a> {
         let records = &self.store.records;
         let mut place = records.count_below(prefix);
         let end = place + self.count(&KeyRange::prefix(prefix));
-        let (mut groups, mut stride) = (Groups::new(), 1);
+        let (mut groups, mut stride) = (PrefixGroups::new(), 1);
         for step in 0.. {
             let Some(record) = records.at(place).filter(|_| place < end) else { break };
             if step == STEPS {
@@ -90,7 +90,7 @@ impl<'a> View<'a> {
 }
 
 /// The groups that lead in one of the measures.
-fn leading<'a>(groups: &Groups<'a>) -> BTreeSet<&'a [u8]> {
+fn leading<'a>(groups: &PrefixGroups<'a>) -> BTreeSet<&'a [u8]> {
     let measures: [fn(&KeyGroup) -> u64; 3] = [|group| group.bytes, |group| group.writes, |group| group.reads];
     let first_by = |measure: fn(&KeyGroup) -> u64| {
         let mut all: Vec<(u64, &[u8])> = groups.iter().map(|(name, group)| (measure(group), *name)).collect();

@@ -7,9 +7,9 @@ use raftkv_api::{KeyRange, Order, Record, Scan, ScanPage};
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{LeaseId, NodeId, Revision};
 
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::history::History;
-use super::keys::Sought;
+use super::keys::KeySearch;
 use super::ranges::{PageFiller, in_order, merged};
 use super::store::Store;
 use super::stored::{StoredRecord, Version};
@@ -19,7 +19,7 @@ pub(super) const KEY_OVERHEAD_BYTES: usize = 4;
 
 /// A page of a listing. All its keys are as of `revision`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct KeyPage {
     /// In ascending order.
     pub keys: Vec<Bytes>,
     /// Whether the listing has more keys after this page.
@@ -80,12 +80,12 @@ impl<'a> View<'a> {
 
     /// Equal states have equal digests (see `digest`).
     pub fn digest(self) -> u64 {
-        self.store.digest.plus(self.store.annex_digest()).at(self.store.revision)
+        self.store.digest.plus(self.store.auxiliary_digest()).at(self.store.revision)
     }
 
     /// The digest of [`Store::freeze_for_log`].
     pub fn digest_for_log(self) -> u64 {
-        self.store.digest.plus(self.store.annex_digest_for_log()).at(self.store.revision)
+        self.store.digest.plus(self.store.auxiliary_digest_for_log()).at(self.store.revision)
     }
 
     /// The URL that a member has announced for its HTTP port.
@@ -113,7 +113,7 @@ impl<'a> View<'a> {
     }
 
     /// Searches for `key`, but stops before it compares whole keys, so that the caller can prefetch the record.
-    pub fn seek<'k>(self, key: &'k [u8]) -> Sought<'a, 'k, Record> {
+    pub fn seek<'k>(self, key: &'k [u8]) -> KeySearch<'a, 'k, Record> {
         self.store.records.seek(key)
     }
 
@@ -218,11 +218,11 @@ impl<'a> View<'a> {
     /// 0: the version has no lease.
     #[inline]
     pub fn lease_of_version(self, version: Version<'_>) -> LeaseId {
-        self.end_of_version(version).and_then(KeyEnd::lease).unwrap_or(LeaseId(0))
+        self.end_of_version(version).and_then(KeyExpiry::lease).unwrap_or(LeaseId(0))
     }
 
     #[inline]
-    pub(super) fn end_of_version(self, version: Version<'_>) -> Option<KeyEnd> {
+    pub(super) fn end_of_version(self, version: Version<'_>) -> Option<KeyExpiry> {
         match version.replacement {
             Some(replacement) => replacement.end(),
             None => self.store.expiries.end_of(version.record.parts().key),
@@ -237,13 +237,13 @@ impl<'a> View<'a> {
 
     /// The keys that start with `prefix` and are greater than `after`. A page has at most `limit` keys (0: no limit)
     /// and at most `bytes_max` bytes, but always the first key. Each key counts its length and `KEY_OVERHEAD_BYTES`.
-    pub fn list(self, prefix: &[u8], after: Option<&[u8]>, limit: usize, bytes_max: usize) -> Page {
+    pub fn list(self, prefix: &[u8], after: Option<&[u8]>, limit: usize, bytes_max: usize) -> KeyPage {
         let start = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
         let limit = if limit == 0 { usize::MAX } else { limit };
-        let mut page = Page { keys: Vec::new(), more: false, revision: self.revision() };
+        let mut page = KeyPage { keys: Vec::new(), more: false, revision: self.revision() };
         let mut bytes = 0;
         for key in self.store.records.iter_from(start).map(Record::key).take_while(|key| key.starts_with(prefix)) {
             bytes += key.len() + KEY_OVERHEAD_BYTES;

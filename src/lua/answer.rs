@@ -3,7 +3,7 @@
 use mlua::{Lua, LuaString, Result, Table, Value};
 use raftkv_redis::{RespValue, RespVersion};
 
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 use crate::numbers::{COMMAND_DIGITS, as_number, format_number, truncate};
 use crate::{ANSWER_BYTES_MAX, ANSWER_DEPTH_MAX};
 
@@ -11,7 +11,7 @@ use crate::{ANSWER_BYTES_MAX, ANSWER_DEPTH_MAX};
 const VALUE_BYTES: usize = 16;
 
 #[derive(Clone, Copy)]
-enum Field {
+enum SpecialField {
     Err,
     Ok,
     Double,
@@ -22,30 +22,39 @@ enum Field {
 }
 
 /// The fields that give a table a special meaning, in the order in which Redis tries them.
-pub struct Fields(Vec<(Field, LuaString)>);
+pub struct SpecialFields(Vec<(SpecialField, LuaString)>);
 
-impl Fields {
-    pub fn new(lua: &Lua) -> Result<Fields> {
+impl SpecialFields {
+    pub fn new(lua: &Lua) -> Result<SpecialFields> {
         let names = [
-            (Field::Err, "err"),
-            (Field::Ok, "ok"),
-            (Field::Double, "double"),
-            (Field::BigNumber, "big_number"),
-            (Field::Verbatim, "verbatim_string"),
-            (Field::Map, "map"),
-            (Field::Set, "set"),
+            (SpecialField::Err, "err"),
+            (SpecialField::Ok, "ok"),
+            (SpecialField::Double, "double"),
+            (SpecialField::BigNumber, "big_number"),
+            (SpecialField::Verbatim, "verbatim_string"),
+            (SpecialField::Map, "map"),
+            (SpecialField::Set, "set"),
         ];
-        names.into_iter().map(|(field, name)| Ok((field, lua.create_string(name)?))).collect::<Result<_>>().map(Fields)
+        names
+            .into_iter()
+            .map(|(field, name)| Ok((field, lua.create_string(name)?)))
+            .collect::<Result<_>>()
+            .map(SpecialFields)
     }
 }
 
-pub fn to_answer(value: &Value, fields: &Fields, budget: &Budget, version: RespVersion) -> Result<RespValue> {
+pub fn to_answer(
+    value: &Value,
+    fields: &SpecialFields,
+    budget: &ScriptBudget,
+    version: RespVersion,
+) -> Result<RespValue> {
     Conversion { fields, budget, version, bytes: 0 }.value(value, 0)
 }
 
 struct Conversion<'a> {
-    fields: &'a Fields,
-    budget: &'a Budget,
+    fields: &'a SpecialFields,
+    budget: &'a ScriptBudget,
     version: RespVersion,
     bytes: usize,
 }
@@ -82,17 +91,20 @@ impl Conversion<'_> {
         }
     }
 
-    fn special(&mut self, field: Field, content: Value, depth: usize) -> Result<Option<RespValue>> {
+    fn special(&mut self, field: SpecialField, content: Value, depth: usize) -> Result<Option<RespValue>> {
         Ok(match (field, content) {
-            (Field::Err, Value::String(text)) => Some(RespValue::Error(self.text(&text)?)),
-            (Field::Ok, Value::String(text)) => Some(RespValue::Status(self.text(&text)?)),
-            (Field::Double, number) => as_number(&number).map(|n| RespValue::Double(format_number(n, COMMAND_DIGITS))),
-            (Field::BigNumber, Value::String(text)) => Some(self.bulk(&text)?),
-            (Field::Verbatim, Value::Table(parts)) => match (parts.raw_get("format")?, parts.raw_get("string")?) {
+            (SpecialField::Err, Value::String(text)) => Some(RespValue::Error(self.text(&text)?)),
+            (SpecialField::Ok, Value::String(text)) => Some(RespValue::Status(self.text(&text)?)),
+            (SpecialField::Double, number) => {
+                as_number(&number).map(|n| RespValue::Double(format_number(n, COMMAND_DIGITS)))
+            }
+            (SpecialField::BigNumber, Value::String(text)) => Some(self.bulk(&text)?),
+            (SpecialField::Verbatim, Value::Table(parts)) => match (parts.raw_get("format")?, parts.raw_get("string")?)
+            {
                 (Value::String(_), Value::String(text)) => Some(RespValue::Verbatim(self.text(&text)?)),
                 _ => None,
             },
-            (Field::Map, Value::Table(map)) => {
+            (SpecialField::Map, Value::Table(map)) => {
                 let mut pairs = Vec::new();
                 self.for_each(&map, &mut |this, key, value| {
                     pairs.push((this.value(&key, depth)?, this.value(&value, depth)?));
@@ -100,7 +112,7 @@ impl Conversion<'_> {
                 })?;
                 Some(RespValue::Pairs(pairs))
             }
-            (Field::Set, Value::Table(set)) => {
+            (SpecialField::Set, Value::Table(set)) => {
                 let mut members = Vec::new();
                 self.for_each(&set, &mut |this, key, _| this.value(&key, depth).map(|member| members.push(member)))?;
                 Some(RespValue::Set(members))

@@ -6,12 +6,12 @@ use crate::numbers::as_number;
 
 /// The arguments of one call of the named function.
 #[derive(Clone, Copy)]
-pub struct Arguments<'a> {
+pub struct CallArguments<'a> {
     pub lua: &'a Lua,
     pub function: &'a str,
 }
 
-impl Arguments<'_> {
+impl CallArguments<'_> {
     pub fn string(self, position: usize, value: Value) -> Result<LuaString> {
         let found = type_name(&value);
         self.lua.coerce_string(value)?.ok_or_else(|| self.bad(position, &format!("string expected, got {found}")))

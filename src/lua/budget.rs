@@ -25,7 +25,7 @@ pub struct Limits {
     pub steps: u64,
 }
 
-pub struct Budget {
+pub struct ScriptBudget {
     /// The prelude loads before the first run, without limits.
     limits: Cell<Limits>,
     start: Cell<Instant>,
@@ -38,9 +38,9 @@ pub struct Budget {
     abort: OnceCell<Abort>,
 }
 
-impl Budget {
-    pub fn new() -> Rc<Budget> {
-        Rc::new(Budget {
+impl ScriptBudget {
+    pub fn new() -> Rc<ScriptBudget> {
+        Rc::new(ScriptBudget {
             limits: Cell::new(Limits { time: Duration::MAX, steps: u64::MAX }),
             start: Cell::new(Instant::now()),
             steps: Cell::new(0),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mlua::{Error, Function, Lua, MultiValue, Result, Value};
 use raftkv_redis::{Abort, CommandRunner, RespValue, RespVersion};
 
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 use crate::errors::TableError;
 use crate::numbers::{COMMAND_DIGITS, format_number};
 use crate::to_lua::to_lua;
@@ -15,7 +15,7 @@ use crate::{COMMAND_BYTES_MAX, COMMAND_WORDS_MAX};
 
 /// What a script gets for the error of a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum OnError {
+pub enum ErrorMode {
     Raise,
     Return,
 }
@@ -23,7 +23,7 @@ pub enum OnError {
 /// The runner lives for one run, and the libraries live longer. A function of mlua's scope connects them: it reads
 /// `words`, and writes `outcome`.
 #[derive(Default)]
-pub struct Commands {
+pub struct CommandBridge {
     /// The choice of `redis.setresp`.
     pub version: Cell<RespVersion>,
     runner: RefCell<Option<Function>>,
@@ -31,7 +31,7 @@ pub struct Commands {
     outcome: Cell<Option<std::result::Result<RespValue, Abort>>>,
 }
 
-impl Commands {
+impl CommandBridge {
     pub fn with_runner<T>(
         &self,
         lua: &Lua,
@@ -50,7 +50,13 @@ impl Commands {
         })
     }
 
-    pub fn call(&self, lua: &Lua, budget: &Rc<Budget>, arguments: MultiValue, on_error: OnError) -> Result<Value> {
+    pub fn call(
+        &self,
+        lua: &Lua,
+        budget: &Rc<ScriptBudget>,
+        arguments: MultiValue,
+        on_error: ErrorMode,
+    ) -> Result<Value> {
         let answer = match self.collect_words(budget, arguments)? {
             Some(refusal) => refusal,
             None => self.run_words(budget)?,
@@ -58,7 +64,7 @@ impl Commands {
         self.words.borrow_mut().clear();
         budget.check()?;
         match answer {
-            RespValue::Error(sentence) if on_error == OnError::Raise => Err(Error::external(TableError(sentence))),
+            RespValue::Error(sentence) if on_error == ErrorMode::Raise => Err(Error::external(TableError(sentence))),
             answer => {
                 let value = to_lua(lua, budget, &answer, self.version.get())?;
                 budget.adapt_hook(lua)?;
@@ -68,7 +74,7 @@ impl Commands {
     }
 
     /// Returns the refusal of arguments that form no command.
-    fn collect_words(&self, budget: &Budget, arguments: MultiValue) -> Result<Option<RespValue>> {
+    fn collect_words(&self, budget: &ScriptBudget, arguments: MultiValue) -> Result<Option<RespValue>> {
         if arguments.is_empty() {
             return Ok(Some(RespValue::error("Please specify at least one argument for this redis lib call")));
         }
@@ -94,7 +100,7 @@ impl Commands {
         Ok(None)
     }
 
-    fn run_words(&self, budget: &Budget) -> Result<RespValue> {
+    fn run_words(&self, budget: &ScriptBudget) -> Result<RespValue> {
         self.runner.borrow().as_ref().expect("scripts run only within `with_runner`").call::<()>(())?;
         self.outcome.take().expect("the runner has stored its outcome").map_err(|abort| budget.abort(abort))
     }

@@ -8,7 +8,7 @@ use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script, sha1_hex};
 
-use crate::answer::{Fields, to_answer};
+use crate::answer::{SpecialFields, to_answer};
 use crate::budget::Limits;
 use crate::errors::{PRELUDE_CHUNK, SCRIPT_CHUNK, root_cause};
 use crate::library::{self, Host};
@@ -42,7 +42,7 @@ pub struct Engine {
     limits: Limits,
     lua: Lua,
     host: Rc<Host>,
-    fields: Fields,
+    fields: SpecialFields,
     /// The function that `sandbox.lua` returns.
     run_in_sandbox: Function,
     cache: HashMap<Box<[u8]>, Compiled>,
@@ -68,7 +68,7 @@ impl Engine {
         Ok(Engine {
             limits,
             host,
-            fields: Fields::new(&lua)?,
+            fields: SpecialFields::new(&lua)?,
             run_in_sandbox,
             cache: HashMap::new(),
             cached_source_bytes: 0,
@@ -136,7 +136,7 @@ impl Engine {
     }
 
     /// Gives memory back. An abort can interrupt the prelude anywhere, so the state is not used after one.
-    fn tidy(&mut self) {
+    fn release_memory(&mut self) {
         let budget = &self.host.budget;
         if budget.aborted().is_none() {
             if budget.memory_bytes(&self.lua) <= IDLE_BYTES_MAX {
@@ -150,7 +150,7 @@ impl Engine {
     }
 
     #[cfg(test)]
-    pub fn budget(&self) -> &crate::budget::Budget {
+    pub fn budget(&self) -> &crate::budget::ScriptBudget {
         &self.host.budget
     }
 
@@ -163,7 +163,7 @@ impl Engine {
 impl Interpreter for Engine {
     fn compile(&mut self, source: &Bytes) -> Result<(), RespValue> {
         let result = self.compiled(source).map(drop);
-        self.tidy();
+        self.release_memory();
         result
     }
 
@@ -183,7 +183,7 @@ impl Interpreter for Engine {
             Err(refusal) => refusal,
         };
         let result = self.host.budget.aborted().map_or(Ok(answer), Err);
-        self.tidy();
+        self.release_memory();
         result
     }
 }

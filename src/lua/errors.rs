@@ -9,7 +9,7 @@ use std::fmt;
 
 use mlua::{Error, Lua, Result, Value};
 
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 use crate::to_lua::table_with;
 
 pub const SCRIPT_CHUNK: &str = "@user_script";
@@ -46,7 +46,7 @@ pub struct Errors {
 }
 
 impl Errors {
-    pub fn handle(&self, lua: &Lua, budget: &Budget, raised: Value) -> Result<Value> {
+    pub fn handle(&self, lua: &Lua, budget: &ScriptBudget, raised: Value) -> Result<Value> {
         if budget.aborted().is_some() {
             return Ok(Value::Nil);
         }
@@ -61,7 +61,7 @@ impl Errors {
         }
     }
 
-    fn unwrap_error(&self, lua: &Lua, budget: &Budget, error: &Error) -> Result<Value> {
+    fn unwrap_error(&self, lua: &Lua, budget: &ScriptBudget, error: &Error) -> Result<Value> {
         if let Some(TableError(sentence)) = error.downcast_ref() {
             return table_with(lua, "err", sentence.as_str());
         }

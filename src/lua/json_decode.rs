@@ -3,19 +3,19 @@
 use mlua::{Error, Lua, Result, Value};
 
 use crate::JSON_DEPTH_MAX;
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 
-pub fn decode(lua: &Lua, budget: &Budget, text: &[u8]) -> Result<Value> {
+pub fn decode(lua: &Lua, budget: &ScriptBudget, text: &[u8]) -> Result<Value> {
     let mut parser = Parser { lua, budget, text, at: 0, token_start: 0 };
     let first = parser.token()?;
     let value = parser.value(first, 0)?;
     match parser.token()? {
-        Token::End => Ok(value),
+        JsonToken::End => Ok(value),
         other => Err(parser.unexpected("the end", &other)),
     }
 }
 
-enum Token {
+enum JsonToken {
     /// One of `{}[]:,`.
     Mark(u8),
     Scalar(Value),
@@ -23,28 +23,28 @@ enum Token {
     Invalid(&'static str),
 }
 
-impl Token {
+impl JsonToken {
     fn name(&self) -> &'static str {
         match self {
-            Token::Mark(b'{') => "T_OBJ_BEGIN",
-            Token::Mark(b'}') => "T_OBJ_END",
-            Token::Mark(b'[') => "T_ARR_BEGIN",
-            Token::Mark(b']') => "T_ARR_END",
-            Token::Mark(b':') => "T_COLON",
-            Token::Mark(_) => "T_COMMA",
-            Token::Scalar(Value::String(_)) => "T_STRING",
-            Token::Scalar(Value::Number(_)) => "T_NUMBER",
-            Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
-            Token::Scalar(_) => "T_NULL",
-            Token::End => "T_END",
-            Token::Invalid(reason) => reason,
+            JsonToken::Mark(b'{') => "T_OBJ_BEGIN",
+            JsonToken::Mark(b'}') => "T_OBJ_END",
+            JsonToken::Mark(b'[') => "T_ARR_BEGIN",
+            JsonToken::Mark(b']') => "T_ARR_END",
+            JsonToken::Mark(b':') => "T_COLON",
+            JsonToken::Mark(_) => "T_COMMA",
+            JsonToken::Scalar(Value::String(_)) => "T_STRING",
+            JsonToken::Scalar(Value::Number(_)) => "T_NUMBER",
+            JsonToken::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
+            JsonToken::Scalar(_) => "T_NULL",
+            JsonToken::End => "T_END",
+            JsonToken::Invalid(reason) => reason,
         }
     }
 }
 
 struct Parser<'a> {
     lua: &'a Lua,
-    budget: &'a Budget,
+    budget: &'a ScriptBudget,
     text: &'a [u8],
     at: usize,
     /// The position that an error names.
@@ -52,16 +52,16 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn value(&mut self, first: Token, depth: usize) -> Result<Value> {
+    fn value(&mut self, first: JsonToken, depth: usize) -> Result<Value> {
         match first {
-            Token::Scalar(value) => Ok(value),
-            Token::Mark(b'[' | b'{') if depth == JSON_DEPTH_MAX => Err(Error::runtime(format!(
+            JsonToken::Scalar(value) => Ok(value),
+            JsonToken::Mark(b'[' | b'{') if depth == JSON_DEPTH_MAX => Err(Error::runtime(format!(
                 "Found too many nested data structures ({}) at character {}",
                 depth + 1,
                 self.at
             ))),
-            Token::Mark(b'[') => self.array(depth + 1),
-            Token::Mark(b'{') => self.object(depth + 1),
+            JsonToken::Mark(b'[') => self.array(depth + 1),
+            JsonToken::Mark(b'{') => self.object(depth + 1),
             other => Err(self.unexpected("value", &other)),
         }
     }
@@ -82,11 +82,11 @@ impl Parser<'_> {
         let table = self.lua.create_table()?;
         let mut next = self.first_element(b'}')?;
         while let Some(token) = next {
-            let Token::Scalar(key @ Value::String(_)) = token else {
+            let JsonToken::Scalar(key @ Value::String(_)) = token else {
                 return Err(self.unexpected("object key string", &token));
             };
             let first = match self.token()? {
-                Token::Mark(b':') => self.token()?,
+                JsonToken::Mark(b':') => self.token()?,
                 other => return Err(self.unexpected("colon", &other)),
             };
             table.raw_set(key, self.value(first, depth)?)?;
@@ -95,31 +95,31 @@ impl Parser<'_> {
         Ok(Value::Table(table))
     }
 
-    fn first_element(&mut self, closing: u8) -> Result<Option<Token>> {
-        Ok(Some(self.token()?).filter(|token| !matches!(token, Token::Mark(mark) if *mark == closing)))
+    fn first_element(&mut self, closing: u8) -> Result<Option<JsonToken>> {
+        Ok(Some(self.token()?).filter(|token| !matches!(token, JsonToken::Mark(mark) if *mark == closing)))
     }
 
-    fn next_element(&mut self, closing: u8, expected: &str) -> Result<Option<Token>> {
+    fn next_element(&mut self, closing: u8, expected: &str) -> Result<Option<JsonToken>> {
         match self.token()? {
-            Token::Mark(b',') => self.token().map(Some),
-            Token::Mark(mark) if mark == closing => Ok(None),
+            JsonToken::Mark(b',') => self.token().map(Some),
+            JsonToken::Mark(mark) if mark == closing => Ok(None),
             other => Err(self.unexpected(expected, &other)),
         }
     }
 
-    fn unexpected(&self, expected: &str, found: &Token) -> Error {
+    fn unexpected(&self, expected: &str, found: &JsonToken) -> Error {
         Error::runtime(format!("Expected {expected} but found {} at character {}", found.name(), self.token_start + 1))
     }
 
-    fn token(&mut self) -> Result<Token> {
+    fn token(&mut self) -> Result<JsonToken> {
         let before = self.at;
         self.at += self.text[before..].iter().take_while(|byte| b" \t\r\n".contains(byte)).count();
         self.token_start = self.at;
         let token = match self.text.get(self.at) {
-            None => Token::End,
+            None => JsonToken::End,
             Some(mark @ (b'{' | b'}' | b'[' | b']' | b':' | b',')) => {
                 self.at += 1;
-                Token::Mark(*mark)
+                JsonToken::Mark(*mark)
             }
             Some(b'"') => self.string()?,
             Some(_) => self.word(),
@@ -129,23 +129,23 @@ impl Parser<'_> {
     }
 
     /// Like Redis, this accepts `+1`, `01`, `inf` and `nan`.
-    fn word(&mut self) -> Token {
+    fn word(&mut self) -> JsonToken {
         let rest = &self.text[self.at..];
         let length = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
         self.at += length;
         match str::from_utf8(&rest[..length]).expect("the word is ASCII") {
-            "true" => Token::Scalar(Value::Boolean(true)),
-            "false" => Token::Scalar(Value::Boolean(false)),
-            "null" => Token::Scalar(Value::NULL),
+            "true" => JsonToken::Scalar(Value::Boolean(true)),
+            "false" => JsonToken::Scalar(Value::Boolean(false)),
+            "null" => JsonToken::Scalar(Value::NULL),
             word => match (word.parse(), rest[0]) {
-                (Ok(number), first) if first != b'.' => Token::Scalar(Value::Number(number)),
-                (_, b'+' | b'-' | b'0'..=b'9') => Token::Invalid("invalid number"),
-                _ => Token::Invalid("invalid token"),
+                (Ok(number), first) if first != b'.' => JsonToken::Scalar(Value::Number(number)),
+                (_, b'+' | b'-' | b'0'..=b'9') => JsonToken::Invalid("invalid number"),
+                _ => JsonToken::Invalid("invalid token"),
             },
         }
     }
 
-    fn string(&mut self) -> Result<Token> {
+    fn string(&mut self) -> Result<JsonToken> {
         let mut bytes = Vec::new();
         self.at += 1;
         let reason = loop {
@@ -156,7 +156,7 @@ impl Parser<'_> {
             match rest.get(plain) {
                 Some(b'"') => {
                     self.at += 1;
-                    return Ok(Token::Scalar(Value::String(self.lua.create_string(bytes)?)));
+                    return Ok(JsonToken::Scalar(Value::String(self.lua.create_string(bytes)?)));
                 }
                 Some(b'\\') => match unescape(&rest[plain..]) {
                     Ok((character, length)) => {
@@ -169,7 +169,7 @@ impl Parser<'_> {
             }
         };
         self.token_start = self.at;
-        Ok(Token::Invalid(reason))
+        Ok(JsonToken::Invalid(reason))
     }
 }
 

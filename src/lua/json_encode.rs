@@ -4,14 +4,14 @@ use mlua::{Error, Lua, Result, Table, Value};
 
 use crate::JSON_DEPTH_MAX;
 use crate::arguments::type_name;
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 use crate::numbers::{JSON_DIGITS, as_number, format_number};
 use crate::strings::Output;
 
 /// An array up to this length may have any number of holes. A longer array must be at least half full.
 const SPARSE_LENGTH_MAX: f64 = 10.0;
 
-pub fn encode(lua: &Lua, budget: &Budget, value: &Value) -> Result<Vec<u8>> {
+pub fn encode(lua: &Lua, budget: &ScriptBudget, value: &Value) -> Result<Vec<u8>> {
     let mut output = Output { lua, budget, bytes: Vec::new() };
     write_value(value, 0, &mut output)?;
     Ok(output.bytes)
@@ -61,7 +61,7 @@ fn write_object(table: &Table, depth: usize, output: &mut Output<'_>) -> Result<
 }
 
 /// A table is an array if it has keys, and all of them are positive integers.
-fn array_length(table: &Table, budget: &Budget) -> Result<Option<usize>> {
+fn array_length(table: &Table, budget: &ScriptBudget) -> Result<Option<usize>> {
     let mut length = 0.0_f64;
     let mut count = 0.0;
     for pair in table.pairs::<Value, Value>() {

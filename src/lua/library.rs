@@ -8,16 +8,16 @@ use mlua::{FromLuaMulti, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use raftkv_base::random::Random;
 use raftkv_redis::{RespVersion, sha1_hex};
 
-use crate::arguments::Arguments;
-use crate::budget::{Budget, Limits};
-use crate::commands::{Commands, OnError};
+use crate::arguments::CallArguments;
+use crate::budget::{Limits, ScriptBudget};
+use crate::commands::{CommandBridge, ErrorMode};
 use crate::errors::Errors;
 use crate::{json_decode, json_encode, strings};
 
 /// Everything outside Lua that a run reads or changes.
 pub struct Host {
-    pub budget: Rc<Budget>,
-    pub commands: Commands,
+    pub budget: Rc<ScriptBudget>,
+    pub commands: CommandBridge,
     pub errors: Errors,
     /// Each run seeds its own generator on first use. C's `rand` would carry a seed to the next script.
     random: RefCell<Option<Random>>,
@@ -26,8 +26,8 @@ pub struct Host {
 impl Host {
     pub fn new() -> Rc<Host> {
         Rc::new(Host {
-            budget: Budget::new(),
-            commands: Commands::default(),
+            budget: ScriptBudget::new(),
+            commands: CommandBridge::default(),
             errors: Errors::default(),
             random: RefCell::new(None),
         })
@@ -64,13 +64,13 @@ struct Library<'a> {
 
 impl Library<'_> {
     /// `body` is a pointer, so that functions with equal signatures share mlua's generic code.
-    fn add<A, R>(&self, function: &'static str, body: fn(Arguments<'_>, &Host, A) -> Result<R>) -> Result<()>
+    fn add<A, R>(&self, function: &'static str, body: fn(CallArguments<'_>, &Host, A) -> Result<R>) -> Result<()>
     where
         A: FromLuaMulti + 'static,
         R: IntoLuaMulti + 'static,
     {
         let host = Rc::clone(self.host);
-        let callback = move |lua: &Lua, values| body(Arguments { lua, function }, &host, values);
+        let callback = move |lua: &Lua, values| body(CallArguments { lua, function }, &host, values);
         self.table.raw_set(function, self.lua.create_function(callback)?)
     }
 
@@ -83,8 +83,8 @@ impl Library<'_> {
     }
 
     fn add_redis(&self) -> Result<()> {
-        self.add("call", |call, host, words| host.commands.call(call.lua, &host.budget, words, OnError::Raise))?;
-        self.add("pcall", |call, host, words| host.commands.call(call.lua, &host.budget, words, OnError::Return))?;
+        self.add("call", |call, host, words| host.commands.call(call.lua, &host.budget, words, ErrorMode::Raise))?;
+        self.add("pcall", |call, host, words| host.commands.call(call.lua, &host.budget, words, ErrorMode::Return))?;
         self.add("set_version", |_, host, version: f64| {
             host.commands.version.set(if version == 3.0 { RespVersion::Three } else { RespVersion::Two });
             Ok(())
@@ -135,7 +135,7 @@ impl Library<'_> {
 }
 
 /// The library `bit` rounds each operand, and keeps its lowest 32 bits.
-fn on_bits(call: Arguments<'_>, (a, b): (Value, Value), operation: fn(i32, i32) -> i32) -> Result<f64> {
+fn on_bits(call: CallArguments<'_>, (a, b): (Value, Value), operation: fn(i32, i32) -> i32) -> Result<f64> {
     let bits = |position, value| call.number(position, value).map(|number| number.round_ties_even() as i64 as i32);
     Ok(operation(bits(1, a)?, bits(2, b)?).into())
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use mlua::{Error, Result};
 
 use crate::PATTERN_DEPTH_MAX;
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 
 const CAPTURES_MAX: usize = 32;
 
@@ -32,28 +32,28 @@ pub enum Caret {
 }
 
 /// In all methods, `at` is an index into the subject, and `item` is an index into the pattern.
-pub struct Matcher<'a> {
+pub struct PatternMatcher<'a> {
     pub subject: &'a [u8],
     pub captures: Vec<Capture>,
     pub is_anchored: bool,
     pattern: &'a [u8],
-    budget: &'a Budget,
+    budget: &'a ScriptBudget,
     depth: usize,
 }
 
 /// The end of a match.
-type End = Result<Option<usize>>;
+type MatchEnd = Result<Option<usize>>;
 
 /// In Lua 5.1, a zero byte ends a pattern.
 pub fn before_zero(pattern: &[u8]) -> &[u8] {
     &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())]
 }
 
-impl<'a> Matcher<'a> {
-    pub fn new(subject: &'a [u8], pattern: &'a [u8], caret: Caret, budget: &'a Budget) -> Matcher<'a> {
+impl<'a> PatternMatcher<'a> {
+    pub fn new(subject: &'a [u8], pattern: &'a [u8], caret: Caret, budget: &'a ScriptBudget) -> PatternMatcher<'a> {
         let is_anchored = caret == Caret::Anchor && pattern.starts_with(b"^");
         let pattern = &before_zero(pattern)[usize::from(is_anchored)..];
-        Matcher { subject, captures: Vec::new(), is_anchored, pattern, budget, depth: 0 }
+        PatternMatcher { subject, captures: Vec::new(), is_anchored, pattern, budget, depth: 0 }
     }
 
     /// Finds the first match that begins at `from` or later.
@@ -70,7 +70,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    fn descend(&mut self, at: usize, item: usize) -> End {
+    fn descend(&mut self, at: usize, item: usize) -> MatchEnd {
         if self.depth > PATTERN_DEPTH_MAX {
             return Err(Error::runtime("pattern too complex"));
         }
@@ -80,7 +80,7 @@ impl<'a> Matcher<'a> {
         end
     }
 
-    fn match_rest(&mut self, mut at: usize, mut item: usize) -> End {
+    fn match_rest(&mut self, mut at: usize, mut item: usize) -> MatchEnd {
         loop {
             self.budget.spend(1)?;
             let (end, next) = match self.pattern[item..] {
@@ -140,7 +140,7 @@ impl<'a> Matcher<'a> {
         Ok(self.subject.get(at).is_some_and(|byte| is_in_class(*byte, class)))
     }
 
-    fn longest(&mut self, at: usize, class: &[u8], count_min: usize, next: usize) -> End {
+    fn longest(&mut self, at: usize, class: &[u8], count_min: usize, next: usize) -> MatchEnd {
         let mut count = 0;
         while self.accepts(at + count, class)? {
             count += 1;
@@ -153,7 +153,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    fn shortest(&mut self, mut at: usize, class: &[u8], next: usize) -> End {
+    fn shortest(&mut self, mut at: usize, class: &[u8], next: usize) -> MatchEnd {
         loop {
             let end = self.descend(at, next)?;
             if end.is_some() || !self.accepts(at, class)? {
@@ -163,7 +163,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn open_capture(&mut self, capture: Capture, at: usize, next: usize) -> End {
+    fn open_capture(&mut self, capture: Capture, at: usize, next: usize) -> MatchEnd {
         if self.captures.len() == CAPTURES_MAX {
             return Err(Error::runtime("too many captures"));
         }
@@ -175,7 +175,7 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
-    fn close_capture(&mut self, at: usize, next: usize) -> End {
+    fn close_capture(&mut self, at: usize, next: usize) -> MatchEnd {
         for index in (0..self.captures.len()).rev() {
             if let Capture::Open { start } = self.captures[index] {
                 self.captures[index] = Capture::Text { start, end: at };
@@ -189,7 +189,7 @@ impl<'a> Matcher<'a> {
         Err(Error::runtime("invalid pattern capture"))
     }
 
-    fn balanced(&self, at: usize, open: u8, close: u8) -> End {
+    fn balanced(&self, at: usize, open: u8, close: u8) -> MatchEnd {
         if self.subject.get(at) != Some(&open) {
             return Ok(None);
         }
@@ -214,7 +214,7 @@ impl<'a> Matcher<'a> {
         !is_in_class(before, set) && is_in_class(self.subject.get(at).copied().unwrap_or(0), set)
     }
 
-    fn back_reference(&self, at: usize, digit: u8) -> End {
+    fn back_reference(&self, at: usize, digit: u8) -> MatchEnd {
         match digit.checked_sub(b'1').and_then(|index| self.captures.get(usize::from(index))) {
             Some(&Capture::Text { start, end }) => {
                 self.budget.spend_bytes(end - start)?;

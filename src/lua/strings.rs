@@ -6,15 +6,19 @@ use std::ops::Range;
 
 use mlua::{Error, Lua, MultiValue, Result, Value};
 
-use crate::arguments::Arguments;
-use crate::budget::Budget;
-use crate::pattern::{Capture, Caret, Matcher, before_zero};
+use crate::arguments::CallArguments;
+use crate::budget::ScriptBudget;
+use crate::pattern::{Capture, Caret, PatternMatcher, before_zero};
 
 /// The subject, the pattern, and two arguments that depend on the function.
 type Values = (Value, Value, Value, Value);
 
 /// `string.find(subject, pattern, start, plain)`.
-pub fn find(call: Arguments<'_>, budget: &Budget, (subject, pattern, start, plain): Values) -> Result<MultiValue> {
+pub fn find(
+    call: CallArguments<'_>,
+    budget: &ScriptBudget,
+    (subject, pattern, start, plain): Values,
+) -> Result<MultiValue> {
     let subject = call.string(1, subject)?.as_bytes();
     let pattern = call.string(2, pattern)?.as_bytes();
     let from = start_index(call.optional_integer(3, start)?, subject.len());
@@ -23,7 +27,7 @@ pub fn find(call: Arguments<'_>, budget: &Budget, (subject, pattern, start, plai
         budget.spend_bytes(offset.unwrap_or(subject.len() - from) + pattern.len())?;
         return Ok(offset.map_or_else(no_match, |offset| bounds(&(from + offset..from + offset + pattern.len()))));
     }
-    let mut matcher = Matcher::new(&subject, &pattern, Caret::Anchor, budget);
+    let mut matcher = PatternMatcher::new(&subject, &pattern, Caret::Anchor, budget);
     let Some(whole) = matcher.search(from)? else { return Ok(no_match()) };
     let mut results = bounds(&whole);
     if !matcher.captures.is_empty() {
@@ -33,11 +37,15 @@ pub fn find(call: Arguments<'_>, budget: &Budget, (subject, pattern, start, plai
 }
 
 /// `string.match(subject, pattern, start)`.
-pub fn first_match(call: Arguments<'_>, budget: &Budget, (subject, pattern, start, _): Values) -> Result<MultiValue> {
+pub fn first_match(
+    call: CallArguments<'_>,
+    budget: &ScriptBudget,
+    (subject, pattern, start, _): Values,
+) -> Result<MultiValue> {
     let subject = call.string(1, subject)?.as_bytes();
     let pattern = call.string(2, pattern)?.as_bytes();
     let from = start_index(call.optional_integer(3, start)?, subject.len());
-    let mut matcher = Matcher::new(&subject, &pattern, Caret::Anchor, budget);
+    let mut matcher = PatternMatcher::new(&subject, &pattern, Caret::Anchor, budget);
     let Some(whole) = matcher.search(from)? else { return Ok(no_match()) };
     let mut results = MultiValue::new();
     push_captures(call.lua, &matcher, &whole, &mut results)?;
@@ -46,14 +54,14 @@ pub fn first_match(call: Arguments<'_>, budget: &Budget, (subject, pattern, star
 
 /// For the prelude: the bounds of the next match, and then its captures or its text. `start` may pass the end.
 pub fn next_match(
-    call: Arguments<'_>,
-    budget: &Budget,
+    call: CallArguments<'_>,
+    budget: &ScriptBudget,
     (subject, pattern, start, anchors): Values,
 ) -> Result<MultiValue> {
     let subject = call.string(1, subject)?.as_bytes();
     let pattern = call.string(2, pattern)?.as_bytes();
     let caret = if is_true(&anchors) { Caret::Anchor } else { Caret::Literal };
-    let mut matcher = Matcher::new(&subject, &pattern, caret, budget);
+    let mut matcher = PatternMatcher::new(&subject, &pattern, caret, budget);
     let Some(whole) = matcher.search(call.number(3, start)? as usize - 1)? else { return Ok(no_match()) };
     let mut results = bounds(&whole);
     push_captures(call.lua, &matcher, &whole, &mut results)?;
@@ -62,15 +70,15 @@ pub fn next_match(
 
 /// `string.gsub(subject, pattern, template, count_max)`, where the replacement is a string.
 pub fn substitute(
-    call: Arguments<'_>,
-    budget: &Budget,
+    call: CallArguments<'_>,
+    budget: &ScriptBudget,
     (subject, pattern, template, most): Values,
 ) -> Result<MultiValue> {
     let subject = call.string(1, subject)?.as_bytes();
     let pattern = call.string(2, pattern)?.as_bytes();
     let template = call.string(3, template)?.as_bytes();
     let count_max = call.optional_integer(4, most)?.unwrap_or(i64::MAX);
-    let mut matcher = Matcher::new(&subject, &pattern, Caret::Anchor, budget);
+    let mut matcher = PatternMatcher::new(&subject, &pattern, Caret::Anchor, budget);
     let mut output = Output { lua: call.lua, budget, bytes: Vec::new() };
     let mut count = 0;
     let mut copied = 0;
@@ -94,7 +102,7 @@ pub fn substitute(
 /// A buffer that counts against the script's limits.
 pub struct Output<'a> {
     pub lua: &'a Lua,
-    pub budget: &'a Budget,
+    pub budget: &'a ScriptBudget,
     pub bytes: Vec<u8>,
 }
 
@@ -107,7 +115,12 @@ impl Output<'_> {
     }
 }
 
-fn expand(mut template: &[u8], matcher: &Matcher<'_>, whole: &Range<usize>, output: &mut Output<'_>) -> Result<()> {
+fn expand(
+    mut template: &[u8],
+    matcher: &PatternMatcher<'_>,
+    whole: &Range<usize>,
+    output: &mut Output<'_>,
+) -> Result<()> {
     while let Some(escape) = memchr::memchr(b'%', template) {
         output.push(&template[..escape])?;
         // Lua reads the string's terminator after a final `%`.
@@ -130,7 +143,7 @@ enum Captured<'a> {
 }
 
 /// A pattern without captures has the whole match as its first capture.
-fn captured<'a>(matcher: &Matcher<'a>, whole: &Range<usize>, index: usize) -> Result<Captured<'a>> {
+fn captured<'a>(matcher: &PatternMatcher<'a>, whole: &Range<usize>, index: usize) -> Result<Captured<'a>> {
     match matcher.captures.get(index) {
         Some(&Capture::Text { start, end }) => Ok(Captured::Text(&matcher.subject[start..end])),
         Some(&Capture::Position(at)) => Ok(Captured::Position(at as i64 + 1)),
@@ -140,7 +153,12 @@ fn captured<'a>(matcher: &Matcher<'a>, whole: &Range<usize>, index: usize) -> Re
     }
 }
 
-fn push_captures(lua: &Lua, matcher: &Matcher<'_>, whole: &Range<usize>, results: &mut MultiValue) -> Result<()> {
+fn push_captures(
+    lua: &Lua,
+    matcher: &PatternMatcher<'_>,
+    whole: &Range<usize>,
+    results: &mut MultiValue,
+) -> Result<()> {
     for index in 0..matcher.captures.len().max(1) {
         results.push_back(match captured(matcher, whole, index)? {
             Captured::Text(text) => Value::String(lua.create_string(text)?),

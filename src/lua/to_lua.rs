@@ -3,9 +3,9 @@
 use mlua::{IntoLua, Lua, Result, Value};
 use raftkv_redis::{RespValue, RespVersion};
 
-use crate::budget::Budget;
+use crate::budget::ScriptBudget;
 
-pub fn to_lua(lua: &Lua, budget: &Budget, answer: &RespValue, version: RespVersion) -> Result<Value> {
+pub fn to_lua(lua: &Lua, budget: &ScriptBudget, answer: &RespValue, version: RespVersion) -> Result<Value> {
     use RespValue::*;
     use RespVersion::{Three, Two};
     match (answer, version) {
@@ -48,7 +48,7 @@ pub fn table_with(lua: &Lua, field: &str, value: impl IntoLua) -> Result<Value> 
 
 fn array(
     lua: &Lua,
-    budget: &Budget,
+    budget: &ScriptBudget,
     items: &mut dyn Iterator<Item = &RespValue>,
     version: RespVersion,
 ) -> Result<Value> {
@@ -61,7 +61,7 @@ fn array(
 
 fn keyed(
     lua: &Lua,
-    budget: &Budget,
+    budget: &ScriptBudget,
     kind: &str,
     pairs: &mut dyn Iterator<Item = (&RespValue, &RespValue)>,
 ) -> Result<Value> {

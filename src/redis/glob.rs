@@ -44,8 +44,8 @@ impl Glob {
         self.prefix.len() + self.wild.len()
     }
 
-    pub fn matcher(&self) -> Matcher {
-        Matcher { prefix: self.prefix.clone(), automaton: Automaton::new(&self.wild) }
+    pub fn matcher(&self) -> GlobMatcher {
+        GlobMatcher { prefix: self.prefix.clone(), automaton: Automaton::new(&self.wild) }
     }
 
     pub fn keys_in<'a>(&'a self, page: &'a ScanPage) -> impl Iterator<Item = &'a Bytes> {
@@ -56,12 +56,12 @@ impl Glob {
 
 /// A pattern that is ready for many texts. It takes 4 KiB.
 #[derive(Debug)]
-pub struct Matcher {
+pub struct GlobMatcher {
     prefix: Vec<u8>,
     automaton: Automaton,
 }
 
-impl Matcher {
+impl GlobMatcher {
     pub fn matches(&self, text: &[u8]) -> bool {
         text.strip_prefix(&self.prefix[..]).is_some_and(|rest| self.automaton.accepts(rest))
     }

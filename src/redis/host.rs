@@ -1,4 +1,4 @@
-//! What Redis's protocol needs from its node.
+//! The services that Redis's protocol needs from its node.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use raftkv_wire::protocol::UserStanding;
 use crate::commands::databases::Scope;
 use crate::pubsub::channels::Channels;
 
-/// What the plan of a command needs, on a connection or in a script.
+/// The services that the plan of a command needs, on a connection or in a script.
 pub trait PlanHost {
     /// The time of day, for the commands that name a date.
     fn unix_ms(&self) -> i64;
@@ -60,21 +60,21 @@ pub struct NodeFigures {
 
 /// The node's services for the user of one connection. A cursor tells the place of a key, so it serves only its own user.
 #[derive(Debug)]
-pub struct HostOfUser {
+pub struct UserHost {
     pub node: Arc<dyn RespHost>,
-    pub standing: UserStanding,
+    pub user: UserStanding,
 }
 
-impl HostOfUser {
+impl UserHost {
     pub fn needs_login(&self) -> bool {
-        let caller = self.standing.identity.caller;
-        self.standing.is_enforced && (caller.is_anonymous() || caller == Caller::FAILED)
+        let caller = self.user.identity.caller;
+        self.user.is_enforced && (caller.is_anonymous() || caller == Caller::FAILED)
     }
 
     /// The base of `scope`, after the user's home.
     pub fn whole_base(&self, scope: &Scope) -> Bytes {
         let mut base = scope.base.0.clone();
-        self.standing.identity.home.enter_key(&mut base);
+        self.user.identity.home.enter_key(&mut base);
         base
     }
 
@@ -86,11 +86,11 @@ impl HostOfUser {
 
     /// The prefix of the user's cursors. It is unique, because no name has a zero byte.
     fn owner(&self) -> Vec<u8> {
-        [self.standing.identity.user.as_bytes(), &[0]].concat()
+        [self.user.identity.user.as_bytes(), &[0]].concat()
     }
 }
 
-impl PlanHost for HostOfUser {
+impl PlanHost for UserHost {
     fn unix_ms(&self) -> i64 {
         self.node.unix_ms()
     }
@@ -113,7 +113,7 @@ impl PlanHost for HostOfUser {
     }
 
     fn receivers(&self, channel: &[u8]) -> usize {
-        self.node.receivers(&[&self.standing.identity.home.0, channel].concat())
+        self.node.receivers(&[&self.user.identity.home.0, channel].concat())
     }
 
     fn warn_of_flush(&self) {

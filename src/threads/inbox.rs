@@ -53,20 +53,21 @@ pub fn inbox<T>(spin: Spin) -> (InboxSender<T>, Inbox<T>) {
 /// Both ends, for a thread that `wake` wakes.
 pub fn inbox_with<T, W: Wake>(wake: W, spin: Spin) -> (InboxSender<T, W>, Inbox<T, W>) {
     let (to_thread, from_all) = unbounded();
-    let bell = Arc::new(Bell { sleeper: Sleeper::default(), for_quiet: Sleeper::default(), wake });
-    let inbox = Inbox { from_all, bell: Arc::clone(&bell), spin, spins: false, backoff: SpinBackoff::default() };
-    (InboxSender { to_thread: Some(to_thread), bell }, inbox)
+    let notifier = Arc::new(Notifier { sleeper: Sleeper::default(), for_quiet: Sleeper::default(), wake });
+    let inbox =
+        Inbox { from_all, notifier: Arc::clone(&notifier), spin, spins: false, backoff: SpinBackoff::default() };
+    (InboxSender { to_thread: Some(to_thread), notifier }, inbox)
 }
 
 #[derive(Debug)]
-struct Bell<W> {
+struct Notifier<W> {
     sleeper: Sleeper,
     /// The flag that senders of quiet events check.
     for_quiet: Sleeper,
     wake: W,
 }
 
-impl<W: Wake> Bell<W> {
+impl<W: Wake> Notifier<W> {
     fn ring_if_asleep(&self) {
         if self.sleeper.must_wake() {
             self.wake.wake();
@@ -79,7 +80,7 @@ impl<W: Wake> Bell<W> {
 pub struct InboxSender<T, W: Wake = Parked> {
     /// `None` while this sender is dropped.
     to_thread: Option<Sender<T>>,
-    bell: Arc<Bell<W>>,
+    notifier: Arc<Notifier<W>>,
 }
 
 impl<T, W: Wake> InboxSender<T, W> {
@@ -93,8 +94,8 @@ impl<T, W: Wake> InboxSender<T, W> {
     /// Sends an event that can wait, unless the thread sleeps with [`WokenBy::AllEvents`].
     pub fn send_quietly(&self, event: T) {
         self.put(event);
-        if self.bell.for_quiet.must_wake() {
-            self.bell.wake.wake();
+        if self.notifier.for_quiet.must_wake() {
+            self.notifier.wake.wake();
         }
     }
 
@@ -106,13 +107,13 @@ impl<T, W: Wake> InboxSender<T, W> {
 
     /// Wakes the thread if it sleeps.
     pub fn ring(&self) {
-        self.bell.ring_if_asleep();
+        self.notifier.ring_if_asleep();
     }
 }
 
 impl<T, W: Wake> Clone for InboxSender<T, W> {
     fn clone(&self) -> InboxSender<T, W> {
-        InboxSender { to_thread: self.to_thread.clone(), bell: Arc::clone(&self.bell) }
+        InboxSender { to_thread: self.to_thread.clone(), notifier: Arc::clone(&self.notifier) }
     }
 }
 
@@ -120,14 +121,14 @@ impl<T, W: Wake> Drop for InboxSender<T, W> {
     /// Wakes the receiver, so that it notices when the last sender is gone.
     fn drop(&mut self) {
         self.to_thread = None;
-        self.bell.ring_if_asleep();
+        self.notifier.ring_if_asleep();
     }
 }
 
 /// The receiving end, owned by one thread.
 pub struct Inbox<T, W: Wake = Parked> {
     from_all: Receiver<T>,
-    bell: Arc<Bell<W>>,
+    notifier: Arc<Notifier<W>>,
     spin: Spin,
     /// An event ended the last wait, so the next event may be near. After a mere timeout the thread sleeps at once.
     spins: bool,
@@ -158,12 +159,12 @@ impl<T, W: Wake> Inbox<T, W> {
 
     /// Raises the sleeping flag: from now on a send wakes the thread. Returns false if an event is there already.
     pub fn may_sleep(&self) -> bool {
-        self.bell.sleeper.may_sleep(|| self.from_all.is_empty())
+        self.notifier.sleeper.may_sleep(|| self.from_all.is_empty())
     }
 
     /// Lowers the sleeping flag.
     pub fn awake(&self) {
-        self.bell.sleeper.awake();
+        self.notifier.sleeper.awake();
     }
 }
 
@@ -202,21 +203,21 @@ impl<T> Inbox<T> {
                 self.spins = false;
                 return Ok(None);
             }
-            *self.bell.wake.0.lock() = Some(thread::current());
+            *self.notifier.wake.0.lock() = Some(thread::current());
             if woken_by == WokenBy::AllEvents {
                 // The look below follows both flags.
-                self.bell.for_quiet.may_sleep(|| true);
+                self.notifier.for_quiet.may_sleep(|| true);
             }
             let mut seen = None;
-            let may_sleep = self.bell.sleeper.may_sleep(|| {
+            let may_sleep = self.notifier.sleeper.may_sleep(|| {
                 seen = look(&self.from_all);
                 seen.is_none()
             });
             if may_sleep {
                 left.map_or_else(thread::park, thread::park_timeout);
             }
-            self.bell.sleeper.awake();
-            self.bell.for_quiet.awake();
+            self.notifier.sleeper.awake();
+            self.notifier.for_quiet.awake();
             if let Some(received) = seen {
                 return received.map(Some);
             }
@@ -280,9 +281,9 @@ mod tests {
         let (sender, inbox) = inbox_with(Counted(Mutex::new(0)), Spin::OFF);
         assert!(inbox.may_sleep());
         sender.send_quietly(1);
-        assert_eq!(*inbox.bell.wake.0.lock(), 0);
+        assert_eq!(*inbox.notifier.wake.0.lock(), 0);
         sender.send(2);
-        assert_eq!((*inbox.bell.wake.0.lock(), inbox.drain().collect()), (1, vec![1, 2]));
+        assert_eq!((*inbox.notifier.wake.0.lock(), inbox.drain().collect()), (1, vec![1, 2]));
     }
 
     #[test]

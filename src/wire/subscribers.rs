@@ -16,7 +16,7 @@ pub const PAGE_BYTES_MAX: usize = 1024 * 1024;
 const REPORT_TOPICS_MAX: usize = 2 * PAGE_BYTES_MAX / TOPIC_OVERHEAD_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum TopicKind {
     Channel,
     Pattern,
 }
@@ -25,7 +25,7 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Topic {
     pub base: Bytes,
-    pub kind: Kind,
+    pub kind: TopicKind,
     pub name: Bytes,
 }
 
@@ -46,7 +46,7 @@ impl CountReport {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         out.tag(self.is_first.into()).list(&self.counts, |out, (Topic { base, kind, name }, count)| {
-            out.sized(base).tag((*kind == Kind::Pattern).into()).sized(name).number((*count).into())
+            out.sized(base).tag((*kind == TopicKind::Pattern).into()).sized(name).number((*count).into())
         });
         out.into()
     }
@@ -56,7 +56,7 @@ impl CountReport {
         let is_first = from.flag()?;
         let counts = from.list(REPORT_TOPICS_MAX, |from| {
             let base = from.bytes()?;
-            let kind = if from.flag()? { Kind::Pattern } else { Kind::Channel };
+            let kind = if from.flag()? { TopicKind::Pattern } else { TopicKind::Channel };
             Some((Topic { base, kind, name: from.bytes()? }, from.number()?.try_into().ok()?))
         })?;
         from.end(CountReport { is_first, counts })

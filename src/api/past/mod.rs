@@ -1,5 +1,5 @@
 //! Questions about the history, and their answers: who has changed a key, which revision a date has, and which keys differ
-//! between two revisions. They travel as a routine. `kv::recall` answers them.
+//! between two revisions. They travel as a routine. `kv::past_queries` answers them.
 
 mod codec;
 

@@ -23,7 +23,7 @@ pub trait Message {
     /// The number of bytes that the message takes.
     #[inline(always)]
     fn length(&self) -> usize {
-        let mut length = Length(0);
+        let mut length = LengthCounter(0);
         self.write(&mut length);
         length.0
     }
@@ -117,14 +117,14 @@ fn tag(field: u32, form: WireType) -> u64 {
 /// Writes `message` over `place`, which has exactly its length.
 #[inline(always)]
 pub fn write_over(place: &mut [u8], message: &impl Message) {
-    let mut place = Place(place);
+    let mut place = SliceWriter(place);
     message.write(&mut place);
     debug_assert!(place.0.is_empty(), "the message was measured");
 }
 
-struct Length(usize);
+struct LengthCounter(usize);
 
-impl Fields for Length {
+impl Fields for LengthCounter {
     #[inline(always)]
     fn varint(&mut self, value: u64) {
         // Most lengths and ids have one byte.
@@ -143,9 +143,9 @@ impl Fields for Length {
 }
 
 /// Writes fields over zeroed bytes. That is the quickest way for small messages.
-struct Place<'a>(&'a mut [u8]);
+struct SliceWriter<'a>(&'a mut [u8]);
 
-impl Fields for Place<'_> {
+impl Fields for SliceWriter<'_> {
     #[inline(always)]
     fn raw(&mut self, bytes: &[u8]) {
         let place = self.0.split_off_mut(..bytes.len()).expect("the message was measured");

@@ -58,7 +58,7 @@ pub fn encode(routine: &Routine) -> Bytes {
 /// The caller checks the limits of keys and values.
 pub fn decode(code: &[u8]) -> Option<Routine> {
     let mut from = Unpacker(code);
-    let root = Allowance(Cell::new(ROUTINE_PARTS_MAX)).instruction(&mut from, 0)?;
+    let root = ElementBudget(Cell::new(ROUTINE_PARTS_MAX)).instruction(&mut from, 0)?;
     from.end(Routine::new(root))
 }
 
@@ -71,7 +71,7 @@ pub(super) enum SimpleRoutine<'a> {
 impl Message for SimpleRoutine<'_> {
     #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
-        let out = &mut Content(out);
+        let out = &mut FieldPacker(out);
         match *self {
             SimpleRoutine::PutExpiring { key, value, ttl_ms } => {
                 out.tag(8).sized(key).sized(value).tag(2).number(ttl_ms)
@@ -82,9 +82,9 @@ impl Message for SimpleRoutine<'_> {
 }
 
 /// Packs values as the content of a field.
-struct Content<'a, F>(&'a mut F);
+struct FieldPacker<'a, F>(&'a mut F);
 
-impl<F: Fields> Pack for Content<'_, F> {
+impl<F: Fields> Pack for FieldPacker<'_, F> {
     #[inline(always)]
     fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.raw(bytes);
@@ -117,7 +117,7 @@ pub fn encode_result(result: &RoutineResult) -> Bytes {
 
 pub fn decode_result(revision: Revision, bytes: &[u8]) -> Option<RoutineResult> {
     let mut from = Unpacker(bytes);
-    let allowance = Allowance(Cell::new(ROUTINE_PARTS_MAX + ROUTINE_ANSWER_BYTES_MAX / FOUND_OVERHEAD_BYTES));
+    let allowance = ElementBudget(Cell::new(ROUTINE_PARTS_MAX + ROUTINE_ANSWER_BYTES_MAX / FOUND_OVERHEAD_BYTES));
     let (began, oldest, returned) = (from.revision()?, from.revision()?, allowance.returned(&mut from, 0)?);
     from.end(RoutineResult { began, revision, oldest, returned })
 }
@@ -227,9 +227,9 @@ fn pack_result<'o>(out: &'o mut Vec<u8>, returned: &InstructionResult) -> &'o mu
 }
 
 /// The number of elements that all further lists may have together.
-struct Allowance(Cell<usize>);
+struct ElementBudget(Cell<usize>);
 
-impl Allowance {
+impl ElementBudget {
     fn list<'a, T>(&self, from: &mut Unpacker<'a>, unpack: impl Fn(&mut Unpacker<'a>) -> Option<T>) -> Option<Vec<T>> {
         from.list(self.0.get(), |from| {
             self.0.set(self.0.get().checked_sub(1)?);

@@ -14,9 +14,9 @@ use std::num::NonZeroU64;
 use raftkv_base::Revision;
 use raftkv_base::limits::KEY_BYTES_MAX;
 
-/// The size of [`About`].
+/// The size of [`RecordMetadata`].
 pub(super) const ABOUT_BYTES: usize = 24;
-/// The reference count, the [`Header`] and the length.
+/// The reference count, the [`RecordLayout`] and the length.
 const HEADER_BYTES: usize = 40;
 /// Shorter values rarely gain from lying apart, so their puts skip the comparison.
 const APART_BYTES_MIN: usize = 400;
@@ -24,34 +24,34 @@ const APART_BYTES_MIN: usize = 400;
 const KEY_BYTES_BITS: u32 = usize::BITS - KEY_BYTES_MAX.leading_zeros();
 
 // With a fourth word, the allocator would take 32 bytes more for a key of 16 bytes with a value of 128 bytes.
-const _: () = assert!(size_of::<Header>() == ABOUT_BYTES);
+const _: () = assert!(size_of::<RecordLayout>() == ABOUT_BYTES);
 
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum Header {
-    Together(About),
+pub(super) enum RecordLayout {
+    Together(RecordMetadata),
     /// With the value.
     Apart(Box<[u8]>),
 }
 
 /// The numbers of a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct About {
+pub(super) struct RecordMetadata {
     pub create_revision: Revision,
     pub mod_revision: Revision,
-    /// The version, and in the lowest [`KEY_BYTES_BITS`] the length of the key. [`Header`] uses the value 0 as its tag.
+    /// The version, and in the lowest [`KEY_BYTES_BITS`] the length of the key. [`RecordLayout`] uses the value 0 as its tag.
     version_and_key_bytes: NonZeroU64,
 }
 
-impl About {
+impl RecordMetadata {
     pub const VERSION_MAX: u64 = u64::MAX >> KEY_BYTES_BITS;
 
-    /// Panics if the key is longer than [`KEY_BYTES_MAX`], or the version is outside 1 to [`About::VERSION_MAX`].
+    /// Panics if the key is longer than [`KEY_BYTES_MAX`], or the version is outside 1 to [`RecordMetadata::VERSION_MAX`].
     #[inline]
-    pub fn new(create_revision: Revision, mod_revision: Revision, version: u64, key: &[u8]) -> About {
+    pub fn new(create_revision: Revision, mod_revision: Revision, version: u64, key: &[u8]) -> RecordMetadata {
         assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes passed all checks", key.len());
-        assert!((1..=About::VERSION_MAX).contains(&version), "a key of version {version}");
+        assert!((1..=RecordMetadata::VERSION_MAX).contains(&version), "a key of version {version}");
         let both = NonZeroU64::new(version << KEY_BYTES_BITS | key.len() as u64).expect("the version is not 0");
-        About { create_revision, mod_revision, version_and_key_bytes: both }
+        RecordMetadata { create_revision, mod_revision, version_and_key_bytes: both }
     }
 
     #[inline]
@@ -69,13 +69,13 @@ impl About {
         words.map(u64::to_ne_bytes).as_flattened().try_into().expect("three words")
     }
 
-    /// `bytes` begins with the result of [`About::to_bytes`].
+    /// `bytes` begins with the result of [`RecordMetadata::to_bytes`].
     #[inline]
-    pub fn from_bytes(bytes: &[u8]) -> About {
+    pub fn from_bytes(bytes: &[u8]) -> RecordMetadata {
         let words: &[[u8; 8]; 3] = bytes.as_chunks().0.first_chunk().expect("three words");
         let [created, changed, both] = words.map(u64::from_ne_bytes);
         let version_and_key_bytes = NonZeroU64::new(both).expect("the version is not 0");
-        About { create_revision: Revision(created), mod_revision: Revision(changed), version_and_key_bytes }
+        RecordMetadata { create_revision: Revision(created), mod_revision: Revision(changed), version_and_key_bytes }
     }
 }
 

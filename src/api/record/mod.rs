@@ -11,7 +11,7 @@ use raftkv_base::limits::{FOUND_OVERHEAD_BYTES, OLD_VALUE_BYTES_MAX};
 use triomphe::{Arc, ThinArc};
 
 pub use self::layout::allocation_bytes;
-use self::layout::{ABOUT_BYTES, About, Header, is_kept_apart};
+use self::layout::{ABOUT_BYTES, RecordLayout, RecordMetadata, is_kept_apart};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch};
 
 /// A key with its value and revisions. Clones share their memory, and shared memory never changes.
@@ -20,7 +20,7 @@ use super::prefetch::{CACHE_LINE_BYTES, prefetch};
 /// these words side by side, so that many of them fit into a cache line. From there, the whole record is one memory
 /// access away. Only some long values have an allocation of their own: see `layout`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Record(ThinArc<Header, u8>);
+pub struct Record(ThinArc<RecordLayout, u8>);
 
 /// What a record consists of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,14 +55,14 @@ const PREFETCHED_BYTES: usize = 3 * CACHE_LINE_BYTES;
 impl RecordMaker {
     /// The record of a new `key`, which is created with `value` at `revision`.
     pub fn create(&mut self, key: &[u8], value: &[u8], revision: Revision) -> Record {
-        self.make(About::new(revision, revision, 1, key), key, value)
+        self.make(RecordMetadata::new(revision, revision, 1, key), key, value)
     }
 
     /// Puts `value` into `record` at `revision`. The record changes in place, without any allocation, if it is not
     /// shared and the old value has the same length. Compared with a new record for each put, this gives 1.08 to 1.12
     /// times the rate of writes, if all values have the same length.
     pub fn change(&mut self, record: &mut Record, value: &[u8], revision: Revision) {
-        let about = About::new(record.create_revision(), revision, record.version() + 1, record.key());
+        let about = RecordMetadata::new(record.create_revision(), revision, record.version() + 1, record.key());
         if !record.overwrite(about, value) {
             *record = self.make(about, record.key(), value);
         }
@@ -71,14 +71,14 @@ impl RecordMaker {
     /// A record that existed before, with all its numbers.
     pub fn restore(&mut self, parts: RecordParts<'_>) -> Record {
         let RecordParts { key, value, create_revision, mod_revision, version } = parts;
-        self.make(About::new(create_revision, mod_revision, version, key), key, value)
+        self.make(RecordMetadata::new(create_revision, mod_revision, version, key), key, value)
     }
 
-    fn make(&mut self, about: About, key: &[u8], value: &[u8]) -> Record {
+    fn make(&mut self, about: RecordMetadata, key: &[u8], value: &[u8]) -> Record {
         if is_kept_apart(key.len(), value.len()) {
             return self.make_apart(about, key, value);
         }
-        let record = self.join(Header::Together(about), key, value);
+        let record = self.join(RecordLayout::Together(about), key, value);
         if self.buffer.capacity() > KEPT_BYTES {
             self.buffer = Vec::new();
             self.has_exceeded_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
@@ -87,13 +87,13 @@ impl RecordMaker {
     }
 
     #[inline(never)]
-    fn make_apart(&mut self, about: About, key: &[u8], value: &[u8]) -> Record {
+    fn make_apart(&mut self, about: RecordMetadata, key: &[u8], value: &[u8]) -> Record {
         self.has_exceeded_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
-        self.join(Header::Apart(value.into()), &about.to_bytes(), key)
+        self.join(RecordLayout::Apart(value.into()), &about.to_bytes(), key)
     }
 
     #[inline(always)]
-    fn join(&mut self, header: Header, first: &[u8], second: &[u8]) -> Record {
+    fn join(&mut self, header: RecordLayout, first: &[u8], second: &[u8]) -> Record {
         self.buffer.clear();
         self.buffer.extend_from_slice(first);
         self.buffer.extend_from_slice(second);
@@ -113,7 +113,7 @@ impl RecordMaker {
 
 impl Record {
     /// The greatest version. At a million puts per second, a key reaches it after 70 years.
-    pub const VERSION_MAX: u64 = About::VERSION_MAX;
+    pub const VERSION_MAX: u64 = RecordMetadata::VERSION_MAX;
 
     /// Prefetches as many bytes as most records have. The exact size is in the record itself, so it would have to be
     /// fetched first.
@@ -130,16 +130,16 @@ impl Record {
     #[inline]
     pub fn key(&self) -> &[u8] {
         match &self.0.header.header {
-            Header::Together(about) => &self.0.slice[..about.key_bytes()],
-            Header::Apart(_) => &self.0.slice[ABOUT_BYTES..],
+            RecordLayout::Together(about) => &self.0.slice[..about.key_bytes()],
+            RecordLayout::Apart(_) => &self.0.slice[ABOUT_BYTES..],
         }
     }
 
     #[inline]
     pub fn value(&self) -> &[u8] {
         match &self.0.header.header {
-            Header::Together(about) => &self.0.slice[about.key_bytes()..],
-            Header::Apart(value) => value,
+            RecordLayout::Together(about) => &self.0.slice[about.key_bytes()..],
+            RecordLayout::Apart(value) => value,
         }
     }
 
@@ -164,10 +164,12 @@ impl Record {
     #[inline]
     pub fn parts(&self) -> RecordParts<'_> {
         let (about, (key, value)) = match &self.0.header.header {
-            Header::Together(about) => (*about, self.0.slice.split_at(about.key_bytes())),
-            Header::Apart(value) => (About::from_bytes(&self.0.slice), (&self.0.slice[ABOUT_BYTES..], &value[..])),
+            RecordLayout::Together(about) => (*about, self.0.slice.split_at(about.key_bytes())),
+            RecordLayout::Apart(value) => {
+                (RecordMetadata::from_bytes(&self.0.slice), (&self.0.slice[ABOUT_BYTES..], &value[..]))
+            }
         };
-        let About { create_revision, mod_revision, .. } = about;
+        let RecordMetadata { create_revision, mod_revision, .. } = about;
         RecordParts { key, value, create_revision, mod_revision, version: about.version() }
     }
 
@@ -187,33 +189,33 @@ impl Record {
     }
 
     #[inline]
-    fn about(&self) -> About {
+    fn about(&self) -> RecordMetadata {
         match &self.0.header.header {
-            Header::Together(about) => *about,
-            Header::Apart(_) => About::from_bytes(&self.0.slice),
+            RecordLayout::Together(about) => *about,
+            RecordLayout::Apart(_) => RecordMetadata::from_bytes(&self.0.slice),
         }
     }
 
     /// Returns false if the record is shared or its value has another length.
-    fn overwrite(&mut self, about: About, value: &[u8]) -> bool {
+    fn overwrite(&mut self, about: RecordMetadata, value: &[u8]) -> bool {
         self.0.with_arc_mut(|record| {
             let Some(record) = Arc::get_mut(record) else { return false };
             match record.header_mut() {
-                Header::Together(_) => {
+                RecordLayout::Together(_) => {
                     let old = &mut record.slice_mut()[about.key_bytes()..];
                     if old.len() != value.len() {
                         return false;
                     }
                     old.copy_from_slice(value);
-                    if let Header::Together(old) = record.header_mut() {
+                    if let RecordLayout::Together(old) = record.header_mut() {
                         *old = about;
                     }
                 }
-                Header::Apart(old) if old.len() == value.len() => {
+                RecordLayout::Apart(old) if old.len() == value.len() => {
                     old.copy_from_slice(value);
                     record.slice_mut()[..ABOUT_BYTES].copy_from_slice(&about.to_bytes());
                 }
-                Header::Apart(_) => return false,
+                RecordLayout::Apart(_) => return false,
             }
             true
         })
@@ -247,10 +249,10 @@ impl Found {
 
 /// A value. It shares the memory of its record, or of the message that brought it.
 #[derive(Clone)]
-pub struct Value(Source);
+pub struct Value(ValueSource);
 
 #[derive(Clone)]
-enum Source {
+enum ValueSource {
     Message(Bytes),
     Record(Record),
 }
@@ -261,8 +263,8 @@ impl Value {
     #[inline]
     pub fn held_bytes(&self) -> usize {
         match &self.0 {
-            Source::Message(bytes) => bytes.len(),
-            Source::Record(record) => record.key().len() + record.value().len() + ABOUT_BYTES,
+            ValueSource::Message(bytes) => bytes.len(),
+            ValueSource::Record(record) => record.key().len() + record.value().len() + ABOUT_BYTES,
         }
     }
 }
@@ -273,8 +275,8 @@ impl Deref for Value {
     #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Source::Message(bytes) => bytes,
-            Source::Record(record) => record.value(),
+            ValueSource::Message(bytes) => bytes,
+            ValueSource::Record(record) => record.value(),
         }
     }
 }
@@ -287,25 +289,25 @@ impl AsRef<[u8]> for Value {
 
 impl From<Record> for Value {
     fn from(record: Record) -> Value {
-        Value(Source::Record(record))
+        Value(ValueSource::Record(record))
     }
 }
 
 impl From<Bytes> for Value {
     fn from(bytes: Bytes) -> Value {
-        Value(Source::Message(bytes))
+        Value(ValueSource::Message(bytes))
     }
 }
 
 impl From<Vec<u8>> for Value {
     fn from(bytes: Vec<u8>) -> Value {
-        Value(Source::Message(bytes.into()))
+        Value(ValueSource::Message(bytes.into()))
     }
 }
 
 impl From<&[u8]> for Value {
     fn from(bytes: &[u8]) -> Value {
-        Value(Source::Message(Bytes::copy_from_slice(bytes)))
+        Value(ValueSource::Message(Bytes::copy_from_slice(bytes)))
     }
 }
 
@@ -324,8 +326,8 @@ impl From<String> for Value {
 impl From<Value> for Bytes {
     fn from(value: Value) -> Bytes {
         match value.0 {
-            Source::Message(bytes) => bytes,
-            Source::Record(_) => Bytes::from_owner(value),
+            ValueSource::Message(bytes) => bytes,
+            ValueSource::Record(_) => Bytes::from_owner(value),
         }
     }
 }

@@ -65,7 +65,7 @@ fn a_caller_ends_with_its_credential_and_never_returns() {
 }
 
 #[test]
-fn a_credential_from_a_later_state_is_no_stranger() {
+fn a_credential_from_a_later_state_is_not_refused_for_ever() {
     let mut access = protected([add_user("ann", b"", &[])]);
     let (ended, later) = (caller_of(&access, "ann"), Caller(access.head.last_number + 1));
     apply(&mut access, [RemoveUser { user: "ann".into() }]);

@@ -65,7 +65,7 @@ fn an_item_that_is_cut_extended_repeated_or_out_of_place_is_refused() {
 #[test]
 fn a_user_with_a_number_that_is_taken_or_was_never_given_out_is_refused() {
     let access = sample();
-    let is_refused = |forge: &dyn Fn(&mut crate::state::User)| {
+    let is_refused = |forge: &dyn Fn(&mut crate::state::StoredUser)| {
         let mut root = access.users[ROOT].clone();
         forge(&mut root);
         let forged = crate::items::of_user(ROOT, &root);

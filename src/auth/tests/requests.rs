@@ -43,7 +43,7 @@ fn a_request_that_has_entered_a_home_names_only_keys_of_that_home() {
 }
 
 #[test]
-fn a_stranger_may_only_log_in_and_ask_for_the_mode() {
+fn an_unauthenticated_client_may_only_log_in_and_ask_for_the_mode() {
     let access = protected([]);
     let ask_for_mode = Request::from(Instruction::from(raftkv_api::access::AccessQuery::Status));
     for request in requests() {

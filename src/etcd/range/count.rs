@@ -13,13 +13,13 @@ use super::read::ReadAt;
 
 pub(super) struct Counting {
     count: isize,
-    way: Way,
+    strategy: CountStrategy,
 }
 
-enum Way {
+enum CountStrategy {
     /// `count` began as that of the revision `until`. The changes before `next` are undone.
     Undoing { next: (Revision, Bytes), until: Revision },
-    /// `count` lacks the keys of this rest.
+    /// The keys of this range are not counted yet.
     Walking(KeyRange),
 }
 
@@ -27,17 +27,17 @@ impl Counting {
     pub fn begin(view: View<'_>, range: &KeyRange, instant: &ReadAt) -> Counting {
         let (count, earliest) = (view.count(range), instant.earliest());
         if (count as u64) < view.revision().0.saturating_sub(earliest.0) {
-            return Counting { count: 0, way: Way::Walking(range.clone()) };
+            return Counting { count: 0, strategy: CountStrategy::Walking(range.clone()) };
         }
-        let way = Way::Undoing { next: (earliest.next(), Bytes::new()), until: view.revision() };
-        Counting { count: count.cast_signed(), way }
+        let strategy = CountStrategy::Undoing { next: (earliest.next(), Bytes::new()), until: view.revision() };
+        Counting { count: count.cast_signed(), strategy }
     }
 
     /// Returns the count after the last slice. The caller has checked that the instant is readable.
     pub fn count_some(&mut self, view: View<'_>, range: &KeyRange, instant: &ReadAt) -> Option<usize> {
         let (count, visits) = (&mut self.count, &mut 0);
-        match &mut self.way {
-            Way::Walking(rest) => {
+        match &mut self.strategy {
+            CountStrategy::Walking(rest) => {
                 let walk = Walk { range: rest, order: Order::Ascending, earliest: instant.earliest() };
                 let add = |_| {
                     *count += 1;
@@ -48,7 +48,7 @@ impl Counting {
                     return None;
                 }
             }
-            Way::Undoing { next, until } => {
+            CountStrategy::Undoing { next, until } => {
                 for change in view.changes_from(next.0, &next.1).take_while(|change| change.revision <= *until) {
                     if *visits >= SCAN_VISITS_MAX {
                         *next = (change.revision, Bytes::copy_from_slice(change.key));

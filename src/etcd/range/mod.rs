@@ -10,10 +10,10 @@ use raftkv_base::Revision;
 
 use self::read::{RangeRead, ReadAt};
 use crate::access::{ask_verdict, needs_verdict};
-use crate::answer::Pieces;
+use crate::answer::ChunkedMessage;
 use crate::messages::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::methods::request;
-use crate::state::{Reading, confirm};
+use crate::state::{SlicedRead, confirm};
 use crate::status::{CallError, Code};
 use crate::step::{Context, Flow, Until, wait};
 
@@ -72,7 +72,7 @@ pub(crate) fn range(cx: &mut Context<'_>) -> Flow {
 }
 
 fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, cx: &mut Context<'_>) -> Flow {
-    let fresh = read.anew_if_current();
+    let fresh = read.restarted_if_current();
     read.run(needed, cx, move |read, cx| match (read, fresh) {
         (Ok(read), _) => {
             let header = cx.header(read.store_revision());
@@ -98,10 +98,10 @@ fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> Flow {
         let mut read = read?;
         if read.is_complete() {
             let header = cx.header(read.store_revision());
-            return Pieces::default().with_nested(1, read.into_answer(header)).finish(cx);
+            return ChunkedMessage::default().with_nested(1, read.into_answer(header)).finish(cx);
         }
-        let chunk = Pieces::of(&RangeResponse::default()).with_pairs(2, read.take_pairs());
-        Pieces::default()
+        let chunk = ChunkedMessage::of(&RangeResponse::default()).with_pairs(2, read.take_pairs());
+        ChunkedMessage::default()
             .with_nested(1, chunk)
             .send(cx, move |_| wait(Until::Turn, move |cx| read_chunk(read, needed, cx)))
     })
@@ -109,7 +109,7 @@ fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> Flow {
 
 impl RangeRead {
     /// The same read before its first slice, if it reads a range at the current revision.
-    fn anew_if_current(&self) -> Option<RangeRead> {
-        (self.instant() == &ReadAt::Current && !self.is_single_key()).then(|| self.anew())
+    fn restarted_if_current(&self) -> Option<RangeRead> {
+        (self.instant() == &ReadAt::Current && !self.is_single_key()).then(|| self.restarted())
     }
 }

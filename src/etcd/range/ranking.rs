@@ -5,22 +5,22 @@ use std::collections::BinaryHeap;
 
 use raftkv_api::{Order, RecordParts};
 
-use crate::answer::{Pair, Pairs};
+use crate::answer::{LeasedRecord, Pairs};
 use crate::messages::etcdserverpb::range_request::SortTarget;
 
 pub(super) struct Ranking {
-    rule: Rule,
+    rule: SortRule,
     limit: usize,
     /// The last pair of the order is on top.
     heap: BinaryHeap<Ranked>,
 }
 
 #[derive(Clone, Copy)]
-struct Rule(SortTarget, Order);
+struct SortRule(SortTarget, Order);
 
-struct Ranked(Pair, Rule);
+struct Ranked(LeasedRecord, SortRule);
 
-impl Rule {
+impl SortRule {
     /// Equal pairs stay in the order of their keys.
     fn compare(self, one: RecordParts<'_>, other: RecordParts<'_>) -> Ordering {
         let ascending = match self.0 {
@@ -57,7 +57,7 @@ impl Eq for Ranked {}
 
 impl Ranking {
     pub fn new(target: SortTarget, order: Order, limit: usize) -> Ranking {
-        Ranking { rule: Rule(target, order), limit, heap: BinaryHeap::new() }
+        Ranking { rule: SortRule(target, order), limit, heap: BinaryHeap::new() }
     }
 
     /// Whether a pair with these parts is among the first ones so far.
@@ -66,7 +66,7 @@ impl Ranking {
             || self.heap.peek().is_some_and(|last| self.rule.compare(parts, last.0.record.parts()).is_lt())
     }
 
-    pub fn push(&mut self, pair: Pair) {
+    pub fn push(&mut self, pair: LeasedRecord) {
         if self.heap.len() == self.limit {
             self.heap.pop();
         }

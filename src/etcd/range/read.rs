@@ -18,11 +18,11 @@ use super::count::Counting;
 use super::ranking::Ranking;
 use super::{require_key, selected_in};
 use crate::access::ReadNeeds;
-use crate::answer::{Pair, PairContent, Pairs, Pieces};
+use crate::answer::{ChunkedMessage, LeasedRecord, PairContent, Pairs};
 use crate::call::Dialect;
 use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::messages::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
-use crate::state::Reading;
+use crate::state::SlicedRead;
 use crate::status::{CallError, Code};
 use crate::step::revision_of;
 
@@ -58,9 +58,9 @@ impl ReadAt {
     }
 }
 
-/// What the client has asked for.
+/// The checked parameters of a `RangeRequest`.
 #[derive(Clone)]
-struct Query {
+struct RangeQuery {
     range: KeyRange,
     /// The answer leaves out this many bytes of each key.
     home_bytes: usize,
@@ -77,7 +77,7 @@ struct Query {
     chunk_bytes: usize,
 }
 
-impl Query {
+impl RangeQuery {
     fn has_filters(&self) -> bool {
         [&self.modified, &self.created].into_iter().any(|bounds| *bounds != bounds_of(0, 0))
     }
@@ -96,7 +96,7 @@ fn bounds_of(min: i64, max: i64) -> RangeInclusive<i64> {
     min..=if max == 0 { i64::MAX } else { max }
 }
 
-enum Stage {
+enum RangeStage {
     /// With the rest of the range. `None`: the walk has not begun.
     Walking(Option<KeyRange>),
     Ordering,
@@ -105,9 +105,9 @@ enum Stage {
 }
 
 pub(crate) struct RangeRead {
-    query: Query,
+    query: RangeQuery,
     instant: ReadAt,
-    stage: Stage,
+    stage: RangeStage,
     /// The revision of the store at the first slice.
     store_revision: Option<Revision>,
     pairs: Pairs,
@@ -129,7 +129,7 @@ impl RangeRead {
             return Err(CallError::of_etcd(Code::InvalidArgument, "invalid sort option"));
         };
         let content = if asked.keys_only { PairContent::WithoutValue } else { PairContent::Whole };
-        let mut query = Query {
+        let mut query = RangeQuery {
             range: selected_in(home, &asked.key, &asked.range_end),
             home_bytes: home.0.len(),
             content: (!asked.count_only).then_some(content),
@@ -148,7 +148,7 @@ impl RangeRead {
 
     /// Reads all pairs of `range`.
     pub fn all(range: KeyRange, home: &Home, instant: ReadAt) -> RangeRead {
-        let query = Query {
+        let query = RangeQuery {
             range,
             home_bytes: home.0.len(),
             content: Some(PairContent::Whole),
@@ -167,14 +167,14 @@ impl RangeRead {
     pub fn by_creation(range: KeyRange, order: Order, before: Option<Revision>) -> RangeRead {
         let created = 0..=before.map_or(i64::MAX, |before| before.0.cast_signed() - 1);
         let all = RangeRead::all(range, &Home::default(), ReadAt::Current).query;
-        let query = Query { limit: 1, target: SortTarget::Create, order, limits_keys: false, created, ..all };
+        let query = RangeQuery { limit: 1, target: SortTarget::Create, order, limits_keys: false, created, ..all };
         RangeRead::of(query, ReadAt::Current)
     }
 
-    fn of(query: Query, instant: ReadAt) -> RangeRead {
+    fn of(query: RangeQuery, instant: ReadAt) -> RangeRead {
         RangeRead {
             instant,
-            stage: Stage::Walking(None),
+            stage: RangeStage::Walking(None),
             store_revision: None,
             pairs: Pairs::new(query.content.unwrap_or_default(), query.home_bytes),
             ranking: (query.target != SortTarget::Key).then(|| Ranking::new(query.target, query.order, query.limit)),
@@ -198,7 +198,7 @@ impl RangeRead {
         Ok(self)
     }
 
-    pub fn anew(&self) -> RangeRead {
+    pub fn restarted(&self) -> RangeRead {
         RangeRead::of(self.query.clone(), self.instant.clone())
     }
 
@@ -221,7 +221,7 @@ impl RangeRead {
     }
 
     pub fn is_complete(&self) -> bool {
-        matches!(self.stage, Stage::Complete)
+        matches!(self.stage, RangeStage::Complete)
     }
 
     pub fn store_revision(&self) -> Revision {
@@ -235,9 +235,9 @@ impl RangeRead {
     }
 
     /// The fields of a `RangeResponse`.
-    pub fn into_answer(self, header: Option<ResponseHeader>) -> Pieces {
+    pub fn into_answer(self, header: Option<ResponseHeader>) -> ChunkedMessage {
         let more = self.admitted > self.query.limit;
-        Pieces::of(&RangeResponse { header, ..RangeResponse::default() })
+        ChunkedMessage::of(&RangeResponse { header, ..RangeResponse::default() })
             .with_pairs(2, self.pairs)
             .with_fields(&RangeResponse { more, count: self.count as i64, ..RangeResponse::default() })
     }
@@ -250,7 +250,7 @@ impl RangeRead {
             ReadAt::At(_) | ReadAt::Within { .. } => {}
         }
         if self.query.content.is_none() && !self.is_single_key() {
-            self.stage = Stage::Counting(Counting::begin(view, &self.query.range, &self.instant));
+            self.stage = RangeStage::Counting(Counting::begin(view, &self.query.range, &self.instant));
         }
         Ok(())
     }
@@ -275,7 +275,7 @@ impl RangeRead {
             if let StoredRecord::Copied(parts) = version.record {
                 self.copied_bytes += parts.key.len() + parts.value.len() + size_of::<RecordParts<'_>>();
             }
-            let pair = Pair { record: version.record.to_record(maker), lease: view.lease_of_version(version) };
+            let pair = LeasedRecord { record: version.record.to_record(maker), lease: view.lease_of_version(version) };
             match &mut self.ranking {
                 Some(ranking) => ranking.push(pair),
                 None => self.pairs.push_back(pair),
@@ -284,35 +284,35 @@ impl RangeRead {
         true
     }
 
-    fn walk(&mut self, view: View<'_>, rest: Option<KeyRange>) -> Stage {
+    fn walk(&mut self, view: View<'_>, rest: Option<KeyRange>) -> RangeStage {
         let (maker, visits) = (&mut RecordMaker::default(), &mut 0);
         if let Some(key) = self.query.range.only_key() {
             if let Some(version) = view.version_at(key, self.instant.of_key(key), visits) {
                 self.take(view, version, maker);
             }
-            return Stage::Ordering;
+            return RangeStage::Ordering;
         }
         let (range, order) = (rest.unwrap_or_else(|| self.query.range.clone()), self.query.walking_order());
         let instant = self.instant.clone();
         let walk = Walk { range: &range, order, earliest: instant.earliest() };
         match view.walk(walk, |key| instant.of_key(key), visits, |version| self.take(view, version, maker)) {
-            Some(next) if !self.has_ended_early => Stage::Walking(Some(range.clone().starting_at(next, order))),
-            _ => Stage::Ordering,
+            Some(next) if !self.has_ended_early => RangeStage::Walking(Some(range.clone().starting_at(next, order))),
+            _ => RangeStage::Ordering,
         }
     }
 
-    fn order(&mut self, view: View<'_>) -> Stage {
+    fn order(&mut self, view: View<'_>) -> RangeStage {
         if self.ranking.as_mut().is_some_and(|ranking| !ranking.move_some(SCAN_VISITS_MAX, &mut self.pairs)) {
-            Stage::Ordering
+            RangeStage::Ordering
         } else if self.has_ended_early {
-            Stage::Counting(Counting::begin(view, &self.query.range, &self.instant))
+            RangeStage::Counting(Counting::begin(view, &self.query.range, &self.instant))
         } else {
-            Stage::Complete
+            RangeStage::Complete
         }
     }
 }
 
-impl Reading for RangeRead {
+impl SlicedRead for RangeRead {
     fn needs(&self) -> ReadNeeds {
         ReadNeeds::Range(self.query.range.clone())
     }
@@ -322,26 +322,27 @@ impl Reading for RangeRead {
             self.begin(view)?;
         }
         view.check_revision(self.instant.earliest())?;
-        if let Stage::Walking(rest) = &mut self.stage {
+        if let RangeStage::Walking(rest) = &mut self.stage {
             let rest = rest.take();
             self.stage = self.walk(view, rest);
         }
-        if let Stage::Ordering = self.stage {
+        if let RangeStage::Ordering = self.stage {
             self.stage = self.order(view);
         }
-        if let Stage::Counting(counting) = &mut self.stage
+        if let RangeStage::Counting(counting) = &mut self.stage
             && let Some(count) = counting.count_some(view, &self.query.range, &self.instant)
         {
             self.count = count;
-            self.stage = Stage::Complete;
+            self.stage = RangeStage::Complete;
         }
-        let has_chunk = matches!(self.stage, Stage::Walking(_)) && self.pairs.encoded_bytes() >= self.query.chunk_bytes;
+        let has_chunk =
+            matches!(self.stage, RangeStage::Walking(_)) && self.pairs.encoded_bytes() >= self.query.chunk_bytes;
         Ok(self.is_complete() || has_chunk)
     }
 
     fn gathered_bytes(&self) -> usize {
         let ranked_bytes = self.ranking.as_ref().map_or(0, Ranking::held_bytes);
-        self.pairs.len() * size_of::<Pair>() + ranked_bytes + self.copied_bytes.min(self.copied_bytes_max())
+        self.pairs.len() * size_of::<LeasedRecord>() + ranked_bytes + self.copied_bytes.min(self.copied_bytes_max())
     }
 }
 

@@ -22,13 +22,13 @@ use raftkv_kv::{RoutineError, View};
 use self::outcome::TxnReport;
 use self::plan::TxnPlan;
 use self::routine::InstructionSet;
-pub(crate) use self::routine::end_of_lease;
+pub(crate) use self::routine::expiry_of_lease;
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
 use crate::messages::etcdserverpb::{PutRequest, PutResponse};
 use crate::methods::{only_message, request};
 use crate::range::require_key;
-use crate::state::{Reading, glance, when_applied};
+use crate::state::{SlicedRead, read_once, when_applied};
 use crate::status::CallError;
 use crate::step::{Answer, Context, Flow, ask, decode};
 
@@ -82,7 +82,7 @@ impl TxnCall {
         let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
         // No condition depends on the cluster time.
         let compare = move |view: View<'_>| view.read_routine(&routine, 0, None);
-        glance(cx.node.known_revision().max(Revision(1)), needs, cx, compare, |result, cx| match result {
+        read_once(cx.node.known_revision().max(Revision(1)), needs, cx, compare, |result, cx| match result {
             Ok(result) => {
                 let report = TxnReport::of_routine(self.plan.root(), result, cx.home())?;
                 self.respond(report, cx)

@@ -9,10 +9,10 @@ use raftkv_kv::View;
 
 use super::plan::TxnOperation;
 use crate::access::ReadNeeds;
-use crate::answer::{Pairs, Pieces};
+use crate::answer::{ChunkedMessage, Pairs};
 use crate::messages::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader, TxnResponse};
 use crate::range::read::{RangeRead, ReadAt};
-use crate::state::Reading;
+use crate::state::SlicedRead;
 use crate::status::CallError;
 
 /// Most reads of single keys in one slice.
@@ -166,12 +166,12 @@ impl TxnReport {
         !self.reads.is_empty()
     }
 
-    pub fn into_answer(self, header: Option<ResponseHeader>) -> Pieces {
+    pub fn into_answer(self, header: Option<ResponseHeader>) -> ChunkedMessage {
         self.root.answer(header, &mut self.reads.into_iter())
     }
 }
 
-impl Reading for TxnReport {
+impl SlicedRead for TxnReport {
     fn needs(&self) -> ReadNeeds {
         ReadNeeds::Ranges(self.reads.iter().map(|read| read.range().clone()).collect())
     }
@@ -206,25 +206,26 @@ impl PerformedKind {
         }
     }
 
-    fn answer(self, header: Option<ResponseHeader>, reads: &mut vec::IntoIter<RangeRead>) -> Pieces {
+    fn answer(self, header: Option<ResponseHeader>, reads: &mut vec::IntoIter<RangeRead>) -> ChunkedMessage {
         let mut previous = |is_wanted: bool| {
             let read = if is_wanted { reads.next() } else { None };
             read.map_or_else(Pairs::default, |mut read| read.take_pairs())
         };
         match self {
             PerformedKind::Put { with_previous } => {
-                Pieces::of(&PutResponse { header, prev_kv: None }).with_pairs(2, previous(with_previous))
+                ChunkedMessage::of(&PutResponse { header, prev_kv: None }).with_pairs(2, previous(with_previous))
             }
             PerformedKind::Delete { deleted, with_previous } => {
                 let head = DeleteRangeResponse { header, deleted, prev_kvs: Vec::new() };
-                Pieces::of(&head).with_pairs(3, previous(with_previous))
+                ChunkedMessage::of(&head).with_pairs(3, previous(with_previous))
             }
             PerformedKind::Range => reads.next().expect("each range has a read").into_answer(header),
             PerformedKind::Txn { succeeded, operations } => {
-                let mut answer = Pieces::of(&TxnResponse { header, succeeded, responses: Vec::new() });
+                let mut answer = ChunkedMessage::of(&TxnResponse { header, succeeded, responses: Vec::new() });
                 for Performed { revision, kind } in operations {
                     let header = ResponseHeader { revision: revision.0.cast_signed(), ..ResponseHeader::default() };
-                    let operation = Pieces::default().with_nested(kind.field(), kind.answer(Some(header), reads));
+                    let operation =
+                        ChunkedMessage::default().with_nested(kind.field(), kind.answer(Some(header), reads));
                     answer = answer.with_nested(3, operation);
                 }
                 answer

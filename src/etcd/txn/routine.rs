@@ -99,13 +99,13 @@ fn condition(compare: &TxnCompare) -> RoutineCondition {
     RoutineCondition::Each { range: compare.range.clone(), how: compare.how, attribute }
 }
 
-pub(crate) fn end_of_lease(lease: i64) -> NewEnd {
+pub(crate) fn expiry_of_lease(lease: i64) -> NewEnd {
     if lease == 0 { NewEnd::Never } else { NewEnd::Lease(LeaseId(lease.cast_unsigned())) }
 }
 
 fn put_instruction(put: &PutRequest) -> Instruction {
     let key = || put.key.clone();
-    let end = if put.ignore_lease { NewEnd::Kept } else { end_of_lease(put.lease) };
+    let end = if put.ignore_lease { NewEnd::Kept } else { expiry_of_lease(put.lease) };
     let retime = || Instruction::Retime { key: key(), end };
     let write =
         if put.ignore_value { retime() } else { Instruction::Put { key: key(), value: put.value.clone(), end } };

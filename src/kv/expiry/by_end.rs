@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::tables::{ExpiringKey, KeyEnd};
+use super::tables::{ExpiringKey, KeyExpiry};
 
 #[derive(Debug, Default)]
 pub struct KeysByEnd {
@@ -30,7 +30,7 @@ impl KeysByEnd {
     }
 
     /// The keys with this `end`, from `start` on.
-    pub fn with(&self, end: KeyEnd, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
+    pub fn with(&self, end: KeyExpiry, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
         let start = ListedKey::of(Arc::new(ExpiringKey { end, key: start.into() }));
         let keys = if end.lease().is_some() { &self.with_lease } else { &self.with_deadline };
         keys.range(start..).map(|listed| &listed.expiring).take_while(move |expiring| expiring.end == end)
@@ -44,7 +44,7 @@ impl KeysByEnd {
         self.set_for(expiring.end).remove(&ListedKey::of(expiring));
     }
 
-    fn set_for(&mut self, end: KeyEnd) -> &mut BTreeSet<ListedKey> {
+    fn set_for(&mut self, end: KeyExpiry) -> &mut BTreeSet<ListedKey> {
         if end.lease().is_some() { &mut self.with_lease } else { &mut self.with_deadline }
     }
 }
@@ -56,8 +56,8 @@ impl ListedKey {
         start[..length].copy_from_slice(&expiring.key[..length]);
         let start = u128::from_be_bytes(start);
         let end = match expiring.end {
-            KeyEnd::DeadlineMs(deadline_ms) => deadline_ms,
-            KeyEnd::Lease(id) => id.0,
+            KeyExpiry::DeadlineMs(deadline_ms) => deadline_ms,
+            KeyExpiry::Lease(id) => id.0,
         };
         ListedKey { head: [end, (start >> u64::BITS) as u64, start as u64], expiring }
     }
@@ -97,7 +97,7 @@ mod tests {
         let sorted: [&[u8]; 7] =
             [b"\0", b"a", b"a\0", b"a\0\0b", b"aaaaaaaab", b"aaaaaaaabaaaaaaa\0", b"aaaaaaaabaaaaaaa\xff"];
         let (mut keys, ends) =
-            (KeysByEnd::default(), [KeyEnd::DeadlineMs(7), KeyEnd::Lease(LeaseId(7)), KeyEnd::DeadlineMs(8)]);
+            (KeysByEnd::default(), [KeyExpiry::DeadlineMs(7), KeyExpiry::Lease(LeaseId(7)), KeyExpiry::DeadlineMs(8)]);
         for (end, key) in ends.into_iter().flat_map(|end| sorted.into_iter().rev().map(move |key| (end, key))) {
             keys.insert(Arc::new(ExpiringKey { end, key: key.into() }));
         }

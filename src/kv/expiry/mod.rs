@@ -26,7 +26,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
 use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 
-use self::tables::{Expiries, ExpiringKey, KeyEnd, LeaseHead, StoredLease};
+use self::tables::{Expiries, ExpiringKey, KeyExpiry, LeaseHead, StoredLease};
 use super::backlog::Backlog;
 use super::result::TransactionError;
 use super::store::{Store, noted_end};
@@ -45,19 +45,19 @@ pub(super) struct Extension {
 
 /// Ends the leases without keys of a removed user, in the order of their ids. Its other leases keep their keys until their end.
 #[derive(Debug)]
-pub(super) struct Disowning {
+pub(super) struct OrphanCleanup {
     pub owner: UserId,
     pub after: LeaseId,
 }
 
 #[derive(Default)]
-struct Piece {
+struct ExpiryBatch {
     keys: Vec<Arc<ExpiringKey>>,
     leases: usize,
     values_bytes: usize,
 }
 
-impl Piece {
+impl ExpiryBatch {
     fn has_room_for(&self, keys: usize) -> bool {
         let fits = self.keys.len() + self.leases + keys <= EXPIRED_KEYS_MAX;
         (fits && self.values_bytes < TRANSACTION_REPLACED_BYTES_MAX) || !holds(Guard::ExpiredKeysBounded)
@@ -71,10 +71,10 @@ impl Expiries {
     }
 
     /// The end of a key that gets `lifetime` at the cluster time `time_ms`.
-    pub(super) fn end_for(&self, lifetime: Lifetime, time_ms: u64) -> Result<KeyEnd, TransactionError> {
+    pub(super) fn end_for(&self, lifetime: Lifetime, time_ms: u64) -> Result<KeyExpiry, TransactionError> {
         match lifetime.view() {
-            LifetimeView::Ttl(ttl) => Ok(KeyEnd::DeadlineMs(deadline_ms(time_ms, whole_ms(ttl)))),
-            LifetimeView::Lease(id) => self.live_lease(id, time_ms).map(|_| KeyEnd::Lease(id)),
+            LifetimeView::Ttl(ttl) => Ok(KeyExpiry::DeadlineMs(deadline_ms(time_ms, whole_ms(ttl)))),
+            LifetimeView::Lease(id) => self.live_lease(id, time_ms).map(|_| KeyExpiry::Lease(id)),
         }
     }
 }
@@ -104,16 +104,16 @@ impl Store {
             LeaseCommandView::End(id) => {
                 let StoredLease { head, keys, .. } = *self.expiries.live_lease(id, self.time_ms)?;
                 self.expiries.set_lease(LeaseHead { deadline_ms: 0, ..head });
-                let mut piece = Piece::default();
-                self.fill(&mut piece, KeyEnd::Lease(id));
-                self.delete_piece(piece);
+                let mut batch = ExpiryBatch::default();
+                self.fill(&mut batch, KeyExpiry::Lease(id));
+                self.delete_batch(batch);
                 Ok(LeaseResult::Ended { keys })
             }
         }
     }
 
     fn grant(&mut self, ttl_ms: u64, after: SessionId) -> Result<LeaseId, TransactionError> {
-        if !self.expiries.has_room_for_lease(0, self.acting.listed_owner) {
+        if !self.expiries.has_room_for_lease(0, self.current_caller.listed_owner) {
             return Err(TransactionError::TooManyLeases);
         }
         // The leases of a restored backup have ids of another series.
@@ -129,7 +129,7 @@ impl Store {
             ttl_ms,
             deadline_ms: deadline_ms(self.time_ms, ttl_ms),
             is_extended: false,
-            owner: self.acting.owner,
+            owner: self.current_caller.owner,
         });
     }
 
@@ -152,7 +152,7 @@ impl Store {
     }
 
     /// Returns whether further leases may be left.
-    pub(super) fn disown_next_lease(&mut self, Disowning { owner, after }: &mut Disowning) -> bool {
+    pub(super) fn end_next_orphan(&mut self, OrphanCleanup { owner, after }: &mut OrphanCleanup) -> bool {
         let Some(&StoredLease { head, keys, .. }) = self.expiries.owned_after(*owner, *after) else { return false };
         *after = head.id;
         self.hidden_work += 1;
@@ -164,45 +164,45 @@ impl Store {
 
     /// Ends one piece of the keys and leases whose time is over, the earliest first.
     pub(super) fn expire(&mut self) {
-        let mut piece = Piece::default();
+        let mut batch = ExpiryBatch::default();
         while let Some((_, end)) = self.expiries.next_end().filter(|(deadline_ms, _)| *deadline_ms <= self.time_ms) {
             let keys = self.view().time_left(end, 0).map_or(0, |left| left.keys as usize);
-            let is_first = piece.keys.is_empty() && piece.leases == 0;
-            if !(is_first || piece.has_room_for(keys.max(1)) && self.values_fit(&piece, end)) {
+            let is_first = batch.keys.is_empty() && batch.leases == 0;
+            if !(is_first || batch.has_room_for(keys.max(1)) && self.values_fit(&batch, end)) {
                 break;
             }
-            self.fill(&mut piece, end);
+            self.fill(&mut batch, end);
         }
-        self.delete_piece(piece);
+        self.delete_batch(batch);
     }
 
-    fn values_fit(&self, piece: &Piece, end: KeyEnd) -> bool {
+    fn values_fit(&self, batch: &ExpiryBatch, end: KeyExpiry) -> bool {
         let values = self.expiries.keys_with(end).map(|expiring| self.value_bytes(&expiring.key));
-        matches!(end, KeyEnd::DeadlineMs(_))
-            || piece.values_bytes + values.sum::<usize>() < TRANSACTION_REPLACED_BYTES_MAX
+        matches!(end, KeyExpiry::DeadlineMs(_))
+            || batch.values_bytes + values.sum::<usize>() < TRANSACTION_REPLACED_BYTES_MAX
     }
 
     fn value_bytes(&self, key: &[u8]) -> usize {
         self.records.get(key).map_or(0, |record| record.value().len())
     }
 
-    /// Moves the keys with this `end` into `piece`, while it has room. Forgets a lease after its last key.
-    fn fill(&mut self, piece: &mut Piece, end: KeyEnd) {
+    /// Moves the keys with this `end` into `batch`, while it has room. Forgets a lease after its last key.
+    fn fill(&mut self, batch: &mut ExpiryBatch, end: KeyExpiry) {
         while let Some(expiring) = self.expiries.first_key(end) {
-            if !piece.has_room_for(1) {
+            if !batch.has_room_for(1) {
                 return;
             }
             self.expiries.detach(&expiring.key);
-            piece.values_bytes += self.value_bytes(&expiring.key);
-            piece.keys.push(expiring);
+            batch.values_bytes += self.value_bytes(&expiring.key);
+            batch.keys.push(expiring);
         }
-        if let KeyEnd::Lease(id) = end {
+        if let KeyExpiry::Lease(id) = end {
             self.expiries.remove_lease(id);
-            piece.leases += 1;
+            batch.leases += 1;
         }
     }
 
-    fn delete_piece(&mut self, Piece { mut keys, leases, .. }: Piece) {
+    fn delete_batch(&mut self, ExpiryBatch { mut keys, leases, .. }: ExpiryBatch) {
         self.hidden_work += (keys.len() + leases) as u64;
         if !keys.is_empty() {
             self.revision = self.revision.next();
@@ -234,10 +234,10 @@ impl View<'_> {
         self.time_left(self.store.expiries.end_of(key)?, now_ms)
     }
 
-    /// The same for a lease. `None`: no keep-alive can succeed any more.
+    /// The remaining time of a lease. `None`: no keep-alive can succeed any more.
     pub fn lease_time_left(self, id: LeaseId, now_ms: u64) -> Option<TimeLeft> {
         self.store.expiries.live_lease(id, self.store.time_ms).ok()?;
-        self.time_left(KeyEnd::Lease(id), now_ms)
+        self.time_left(KeyExpiry::Lease(id), now_ms)
     }
 
     /// The lease of `key`, if `revision` has written its current value.
@@ -249,10 +249,10 @@ impl View<'_> {
             .filter(|_| self.get(key).is_some_and(|record| record.mod_revision() == revision))
     }
 
-    pub(super) fn time_left(self, end: KeyEnd, now_ms: u64) -> Option<TimeLeft> {
+    pub(super) fn time_left(self, end: KeyExpiry, now_ms: u64) -> Option<TimeLeft> {
         let (end_ms, lease, keys) = match end {
-            KeyEnd::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
-            KeyEnd::Lease(id) => {
+            KeyExpiry::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
+            KeyExpiry::Lease(id) => {
                 self.store.expiries.lease(id).map(|lease| (lease.head.deadline_ms, Some(id), lease.keys))?
             }
         };

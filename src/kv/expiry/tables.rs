@@ -13,28 +13,28 @@ use raftkv_base::LeaseId;
 use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX};
 
 use super::by_end::KeysByEnd;
-use crate::annex;
+use crate::auxiliary;
 use crate::digest::Digest;
 use crate::keys::Keyed;
 use crate::tree::Tree;
 
 /// When a key expires. All deadlines sort before all leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum KeyEnd {
+pub enum KeyExpiry {
     /// In cluster time.
     DeadlineMs(u64),
     Lease(LeaseId),
 }
 
-impl KeyEnd {
+impl KeyExpiry {
     pub fn lease(self) -> Option<LeaseId> {
-        if let KeyEnd::Lease(id) = self { Some(id) } else { None }
+        if let KeyExpiry::Lease(id) = self { Some(id) } else { None }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiringKey {
-    pub end: KeyEnd,
+    pub end: KeyExpiry,
     pub key: Box<[u8]>,
 }
 
@@ -149,7 +149,7 @@ impl Expiries {
     }
 
     #[inline]
-    pub fn end_of(&self, key: &[u8]) -> Option<KeyEnd> {
+    pub fn end_of(&self, key: &[u8]) -> Option<KeyExpiry> {
         if self.keys_by_end.is_empty() {
             return None;
         }
@@ -157,23 +157,23 @@ impl Expiries {
     }
 
     /// The end with the earliest deadline, and that deadline.
-    pub fn next_end(&self) -> Option<(u64, KeyEnd)> {
+    pub fn next_end(&self) -> Option<(u64, KeyExpiry)> {
         let of_key =
-            self.keys_by_end.first_deadline_ms().map(|deadline_ms| (deadline_ms, KeyEnd::DeadlineMs(deadline_ms)));
-        let of_lease = self.leases_by_deadline.first().map(|(deadline_ms, id)| (*deadline_ms, KeyEnd::Lease(*id)));
+            self.keys_by_end.first_deadline_ms().map(|deadline_ms| (deadline_ms, KeyExpiry::DeadlineMs(deadline_ms)));
+        let of_lease = self.leases_by_deadline.first().map(|(deadline_ms, id)| (*deadline_ms, KeyExpiry::Lease(*id)));
         of_key.into_iter().chain(of_lease).min()
     }
 
     /// The least key with this end.
-    pub fn first_key(&self, end: KeyEnd) -> Option<Arc<ExpiringKey>> {
+    pub fn first_key(&self, end: KeyExpiry) -> Option<Arc<ExpiringKey>> {
         self.keys_with(end).next().cloned()
     }
 
-    pub fn keys_with(&self, end: KeyEnd) -> impl Iterator<Item = &Arc<ExpiringKey>> {
+    pub fn keys_with(&self, end: KeyExpiry) -> impl Iterator<Item = &Arc<ExpiringKey>> {
         self.keys_from(end, &[])
     }
 
-    pub fn keys_from(&self, end: KeyEnd, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
+    pub fn keys_from(&self, end: KeyExpiry, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
         self.keys_by_end.with(end, start)
     }
 
@@ -184,8 +184,8 @@ impl Expiries {
             self.owned.entry(head.owner).or_default().insert(head.id);
         }
         let keys = old.map_or(0, |old| old.keys);
-        self.digest = self.digest.plus(annex::lease_digest(head));
-        self.extensions_digest = self.extensions_digest.plus(annex::extension_digest(head));
+        self.digest = self.digest.plus(auxiliary::lease_digest(head));
+        self.extensions_digest = self.extensions_digest.plus(auxiliary::extension_digest(head));
         self.leases_by_deadline.insert((head.deadline_ms, head.id));
         self.trees.leases.insert(&StoredLease { key: head.id.0.to_be_bytes(), head, keys });
     }
@@ -199,22 +199,22 @@ impl Expiries {
 
     fn take_lease(&mut self, id: LeaseId) -> Option<StoredLease> {
         let lease = self.trees.leases.remove(&id.0.to_be_bytes())?;
-        self.digest = self.digest.minus(annex::lease_digest(lease.head));
-        self.extensions_digest = self.extensions_digest.minus(annex::extension_digest(lease.head));
+        self.digest = self.digest.minus(auxiliary::lease_digest(lease.head));
+        self.extensions_digest = self.extensions_digest.minus(auxiliary::extension_digest(lease.head));
         self.leases_by_deadline.remove(&(lease.head.deadline_ms, id));
         Some(lease)
     }
 
     /// Gives `key` this end, in place of any other. The lease in `end` must exist.
-    pub fn set_end(&mut self, key: &[u8], end: KeyEnd) {
+    pub fn set_end(&mut self, key: &[u8], end: KeyExpiry) {
         self.replace_end(key, end);
     }
 
     /// Like [`Expiries::set_end`]. Returns the end that the key had.
-    pub fn replace_end(&mut self, key: &[u8], end: KeyEnd) -> Option<KeyEnd> {
+    pub fn replace_end(&mut self, key: &[u8], end: KeyExpiry) -> Option<KeyExpiry> {
         let new = Arc::new(ExpiringKey { end, key: key.into() });
         let old = self.trees.keys.insert(&new).map(|old| self.forget(old));
-        self.digest = self.digest.plus(annex::expiring_digest(end, key));
+        self.digest = self.digest.plus(auxiliary::expiring_digest(end, key));
         self.keys_bytes += key.len();
         self.count_key(end, 1);
         self.keys_by_end.insert(new);
@@ -223,7 +223,7 @@ impl Expiries {
 
     /// Makes `key` permanent, and returns the end that it had. Every write calls this.
     #[inline]
-    pub fn detach(&mut self, key: &[u8]) -> Option<KeyEnd> {
+    pub fn detach(&mut self, key: &[u8]) -> Option<KeyExpiry> {
         if self.keys_by_end.is_empty() {
             return None;
         }
@@ -231,17 +231,17 @@ impl Expiries {
     }
 
     /// Updates all other tables after the tree has lost `expiring`. Returns its end.
-    fn forget(&mut self, expiring: Arc<ExpiringKey>) -> KeyEnd {
+    fn forget(&mut self, expiring: Arc<ExpiringKey>) -> KeyExpiry {
         let end = expiring.end;
-        self.digest = self.digest.minus(annex::expiring_digest(expiring.end, &expiring.key));
+        self.digest = self.digest.minus(auxiliary::expiring_digest(expiring.end, &expiring.key));
         self.keys_bytes -= expiring.key.len();
         self.count_key(expiring.end, -1);
         self.keys_by_end.remove(expiring);
         end
     }
 
-    fn count_key(&mut self, end: KeyEnd, change: i64) {
-        let KeyEnd::Lease(id) = end else { return };
+    fn count_key(&mut self, end: KeyExpiry, change: i64) {
+        let KeyExpiry::Lease(id) = end else { return };
         self.trees.leases.upsert(&id.0.to_be_bytes(), |lease| {
             let lease = lease.expect("a lease outlives its keys");
             lease.keys = lease.keys.strict_add_signed(change);

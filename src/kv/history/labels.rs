@@ -17,7 +17,7 @@ use std::ops::Range;
 use raftkv_api::access::UserId;
 use raftkv_base::{ChunkedQueue, Revision};
 
-use crate::annex;
+use crate::auxiliary;
 use crate::digest::Digest;
 
 /// A user's id, or one of the constants.
@@ -41,7 +41,7 @@ pub(crate) struct Label {
 /// A clone shares nearly all memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Labels {
-    slots: ChunkedQueue<Slot>,
+    slots: ChunkedQueue<LabelSlot>,
     /// The sum over all labels so far, dropped or not.
     sum: Digest,
     /// The labels whose date is before that of the label before them. Between two of these, a search can bisect.
@@ -49,7 +49,7 @@ pub(crate) struct Labels {
 }
 
 #[derive(Clone, Debug)]
-struct Slot {
+struct LabelSlot {
     label: Label,
     /// The sum over all earlier labels.
     before: Digest,
@@ -57,7 +57,7 @@ struct Slot {
 
 /// The place of a date among the labels. Unless a clock has gone back, `last_until` comes before `first_after`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct DatePosition {
     /// The first label with a later date.
     pub first_after: Option<Label>,
     /// The last label with this date or an earlier one.
@@ -73,8 +73,8 @@ impl Labels {
             Some(last) if label.date_ms < last.date_ms => self.setbacks.push_back(label.from),
             _ => {}
         }
-        self.slots.push_back(Slot { label, before: self.sum });
-        self.sum = self.sum.plus(annex::label_digest(label));
+        self.slots.push_back(LabelSlot { label, before: self.sum });
+        self.sum = self.sum.plus(auxiliary::label_digest(label));
     }
 
     pub fn may_follow(&self, label: Label) -> bool {
@@ -93,7 +93,7 @@ impl Labels {
 
     /// The memory of the labels that begin after `revision`.
     pub fn bytes_after(&self, revision: Revision) -> u64 {
-        ((self.slots.len() - self.count_until(revision)) * size_of::<Slot>()) as u64
+        ((self.slots.len() - self.count_until(revision)) * size_of::<LabelSlot>()) as u64
     }
 
     pub fn iter_from(&self, at: usize) -> impl Iterator<Item = Label> {
@@ -110,12 +110,12 @@ impl Labels {
         self.get(self.count_until(revision))
     }
 
-    pub fn place_of(&self, date_ms: u64) -> Place {
-        let mut place = Place::default();
-        for stretch in self.ascending_stretches() {
+    pub fn place_of(&self, date_ms: u64) -> DatePosition {
+        let mut place = DatePosition::default();
+        for stretch in self.ascending_ranges() {
             let (first, end) = (self.revision_at_position(stretch.start), self.revision_at_position(stretch.end));
             let is_until =
-                |slot: &Slot| slot.label.from < first || (slot.label.from < end && slot.label.date_ms <= date_ms);
+                |slot: &LabelSlot| slot.label.from < first || (slot.label.from < end && slot.label.date_ms <= date_ms);
             let after = self.slots.partition_point(is_until);
             if after > stretch.start {
                 place.last_until = self.get(after - 1).filter(|label| label.date_ms > 0).or(place.last_until);
@@ -128,7 +128,7 @@ impl Labels {
     }
 
     /// The positions of the labels, in stretches whose dates never go back.
-    fn ascending_stretches(&self) -> impl Iterator<Item = Range<usize>> {
+    fn ascending_ranges(&self) -> impl Iterator<Item = Range<usize>> {
         let ends = self.setbacks.iter().map(|from| self.count_until(*from) - 1).chain([self.slots.len()]);
         ends.scan(0, |start, end| Some(std::mem::replace(start, end)..end))
     }
@@ -166,7 +166,7 @@ mod tests {
             for date_ms in 900..1300 {
                 let first_after = kept.iter().copied().find(|label| label.date_ms > date_ms);
                 let last_until = kept.iter().copied().rfind(|label| label.date_ms <= date_ms);
-                assert_eq!(labels.place_of(date_ms), Place { first_after, last_until }, "seed {seed}");
+                assert_eq!(labels.place_of(date_ms), DatePosition { first_after, last_until }, "seed {seed}");
             }
             let mut copy = Labels::default();
             kept.into_iter().for_each(|label| copy.push(label));

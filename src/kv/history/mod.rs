@@ -37,7 +37,7 @@ use self::labels::{Label, Labels};
 use self::versions::PastVersion;
 pub(super) use self::versions::{PastVersions, Replacement};
 use super::digest::Digest;
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::stored::{StoredRecord, Version};
 
 /// The longest walk of a read. A format constant, because the digest covers which versions are indexed.
@@ -74,7 +74,7 @@ pub(super) struct Replaced<'a> {
     pub record: &'a Record,
     pub hash: u64,
     /// See [`Replacement::end`].
-    pub end: Option<KeyEnd>,
+    pub end: Option<KeyExpiry>,
 }
 
 /// The place of a record among the versions of its key.

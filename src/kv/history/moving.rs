@@ -4,7 +4,7 @@ use raftkv_api::{Record, RecordMaker};
 use raftkv_base::Revision;
 
 use super::History;
-use crate::defragmentation::Allowance;
+use crate::defragmentation::MoveBudget;
 use crate::stored::StoredRecord;
 
 impl History {
@@ -13,7 +13,7 @@ impl History {
         &mut self,
         revision: Revision,
         key: &[u8],
-        allowance: &mut Allowance,
+        budget: &mut MoveBudget,
         maker: &mut RecordMaker,
     ) -> Option<(Revision, Vec<u8>)> {
         let mut at = self.versions.partition_point(|version| version.is_before(revision, key));
@@ -21,7 +21,7 @@ impl History {
             let version = self.versions.get(at)?;
             let parts = version.record().parts();
             let is_shared = matches!(version.record(), StoredRecord::Shared(_));
-            if !allowance.take(if is_shared { parts.value.len() } else { 0 }) {
+            if !budget.take(if is_shared { parts.value.len() } else { 0 }) {
                 return Some((version.replacement().revision, parts.key.to_vec()));
             }
             if let Some(record) = self.versions.shared_mut(at) {

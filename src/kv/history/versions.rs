@@ -11,9 +11,9 @@ use raftkv_api::{Record, RecordParts};
 use raftkv_base::{ChunkedQueue, LeaseId, Revision};
 
 use super::blocks::Blocks;
-use crate::annex;
+use crate::auxiliary;
 use crate::digest::Digest;
-use crate::expiry::tables::KeyEnd;
+use crate::expiry::tables::KeyExpiry;
 use crate::stored::{StoredRecord, Version};
 
 /// The longest key and value that are copied.
@@ -37,22 +37,22 @@ pub(crate) struct Replacement {
 
 impl Replacement {
     #[inline]
-    pub fn new(revision: Revision, time_s: u32, is_indexed: bool, end: Option<KeyEnd>) -> Replacement {
+    pub fn new(revision: Revision, time_s: u32, is_indexed: bool, end: Option<KeyExpiry>) -> Replacement {
         let (is_deadline, deadline_or_lease) = match end {
             None => (false, 0),
-            Some(KeyEnd::Lease(id)) => (false, id.0),
-            Some(KeyEnd::DeadlineMs(deadline_ms)) => (true, deadline_ms),
+            Some(KeyExpiry::Lease(id)) => (false, id.0),
+            Some(KeyExpiry::DeadlineMs(deadline_ms)) => (true, deadline_ms),
         };
         Replacement { revision, time_s, is_indexed, is_deadline, deadline_or_lease }
     }
 
     /// The end that the record had. The history notes leases from `ETCD_LEVEL` on, and deadlines from `LABELS_LEVEL` on.
     #[inline]
-    pub fn end(self) -> Option<KeyEnd> {
+    pub fn end(self) -> Option<KeyExpiry> {
         match (self.is_deadline, self.deadline_or_lease) {
             (false, 0) => None,
-            (false, id) => Some(KeyEnd::Lease(LeaseId(id))),
-            (true, deadline_ms) => Some(KeyEnd::DeadlineMs(deadline_ms)),
+            (false, id) => Some(KeyExpiry::Lease(LeaseId(id))),
+            (true, deadline_ms) => Some(KeyExpiry::DeadlineMs(deadline_ms)),
         }
     }
 }
@@ -60,31 +60,31 @@ impl Replacement {
 /// A clone shares nearly all memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PastVersions {
-    slots: ChunkedQueue<Slot>,
+    slots: ChunkedQueue<VersionSlot>,
     blocks: Blocks,
     /// The sums over all versions so far, dropped or not.
-    sums: Sums,
+    sums: RunningTotals,
 }
 
-/// Only differences have a meaning.
+/// Running totals over the versions. Subtract two totals to get the size and the digest of the versions between them.
 #[derive(Clone, Copy, Debug, Default)]
-struct Sums {
+struct RunningTotals {
     bytes: u64,
     digest: Digest,
 }
 
 #[derive(Clone, Debug)]
-struct Slot {
+struct VersionSlot {
     replacement: Replacement,
     /// The sums over all earlier versions.
-    before: Sums,
+    before: RunningTotals,
     /// The place of the copy in `blocks`. For a shared record, a place between those of its neighbours.
     address: u64,
-    content: Content,
+    content: VersionContent,
 }
 
 #[derive(Clone, Debug)]
-enum Content {
+enum VersionContent {
     Copied { create_revision: Revision, mod_revision: Revision, version: u64, key_bytes: u16, value_bytes: u16 },
     Shared(Record),
 }
@@ -92,7 +92,7 @@ enum Content {
 /// One version in the queue.
 #[derive(Clone, Copy)]
 pub(crate) struct PastVersion<'a> {
-    slot: &'a Slot,
+    slot: &'a VersionSlot,
     blocks: &'a Blocks,
 }
 
@@ -104,8 +104,8 @@ impl<'a> PastVersion<'a> {
     #[inline]
     pub fn record(self) -> StoredRecord<'a> {
         match self.slot.content {
-            Content::Shared(ref record) => StoredRecord::Shared(record),
-            Content::Copied { create_revision, mod_revision, version, key_bytes, value_bytes } => {
+            VersionContent::Shared(ref record) => StoredRecord::Shared(record),
+            VersionContent::Copied { create_revision, mod_revision, version, key_bytes, value_bytes } => {
                 let bytes = self.blocks.get(self.slot.address, usize::from(key_bytes + value_bytes));
                 let (key, value) = bytes.split_at(key_bytes.into());
                 StoredRecord::Copied(RecordParts { key, value, create_revision, mod_revision, version })
@@ -135,7 +135,7 @@ impl PastVersions {
     ) {
         let RecordParts { key, value, create_revision, mod_revision, version } = parts;
         let before = self.sums;
-        self.sums.digest = before.digest.plus(annex::version_digest(replacement, hash));
+        self.sums.digest = before.digest.plus(auxiliary::version_digest(replacement, hash));
         self.sums.bytes += allocation_bytes(key.len(), value.len());
         if replacement.is_indexed {
             self.sums.bytes += INDEX_BYTES + key.len() as u64;
@@ -143,13 +143,13 @@ impl PastVersions {
         let (address, content) = if key.len() + value.len() <= COPIED_BYTES_MAX && mod_revision != create_revision {
             self.sums.bytes += COPIED_OVERHEAD_BYTES;
             let (key_bytes, value_bytes) = (key.len() as u16, value.len() as u16);
-            let content = Content::Copied { create_revision, mod_revision, version, key_bytes, value_bytes };
+            let content = VersionContent::Copied { create_revision, mod_revision, version, key_bytes, value_bytes };
             (self.blocks.push(key, value), content)
         } else {
-            self.sums.bytes += size_of::<Slot>() as u64;
-            (self.blocks.end(), Content::Shared(share()))
+            self.sums.bytes += size_of::<VersionSlot>() as u64;
+            (self.blocks.end(), VersionContent::Shared(share()))
         };
-        self.slots.push_back(Slot { replacement, before, address, content });
+        self.slots.push_back(VersionSlot { replacement, before, address, content });
     }
 
     /// Drops at most `count` versions from the front.
@@ -181,8 +181,8 @@ impl PastVersions {
     /// The record at position `at`, if the queue shares it. The caller may only replace it with an equal record.
     pub fn shared_mut(&mut self, at: usize) -> Option<&mut Record> {
         match &mut self.slots.get_mut(at)?.content {
-            Content::Shared(record) => Some(record),
-            Content::Copied { .. } => None,
+            VersionContent::Shared(record) => Some(record),
+            VersionContent::Copied { .. } => None,
         }
     }
 
@@ -199,7 +199,7 @@ impl PastVersions {
         self.slots.partition_point(|slot| is_before(self.version_of(slot)))
     }
 
-    fn version_of<'a>(&'a self, slot: &'a Slot) -> PastVersion<'a> {
+    fn version_of<'a>(&'a self, slot: &'a VersionSlot) -> PastVersion<'a> {
         PastVersion { slot, blocks: &self.blocks }
     }
 }
@@ -267,7 +267,7 @@ mod tests {
         (10..20_010).for_each(|revision| push(&mut versions, &record(random, revision)));
         for _ in 0..9 {
             versions.drop_front(2000);
-            let held_bytes = versions.blocks.held_bytes() + versions.slots.len() * size_of::<Slot>();
+            let held_bytes = versions.blocks.held_bytes() + versions.slots.len() * size_of::<VersionSlot>();
             assert!(held_bytes as u64 <= versions.bytes_from(0), "{held_bytes}");
         }
         versions.drop_front(2000);

@@ -8,7 +8,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::ETCD_LEVEL;
 
 use super::Store;
-use crate::annex::{self, Annex, Counters};
+use crate::auxiliary::{self, AuxiliaryState, Counters};
 use crate::digest::Digest;
 use crate::frozen::Frozen;
 use crate::history::History;
@@ -20,63 +20,64 @@ impl Store {
     }
 
     /// The part of the digest that covers everything except the current records.
-    pub(crate) fn annex_digest(&self) -> Digest {
+    pub(crate) fn auxiliary_digest(&self) -> Digest {
         let history = self.history.as_ref().map(History::digest).unwrap_or_default();
         let compaction =
-            self.retention.compacted.map(|compacted| annex::item_digest(&annex::compaction_item(compacted)));
+            self.retention.compacted.map(|compacted| auxiliary::item_digest(&auxiliary::compaction_item(compacted)));
         let for_etcd = compaction.unwrap_or_default().plus(self.urls_digest).plus(self.expiries.extensions_digest());
         let others = self.sessions.digest().plus(self.counters().digest()).plus(self.expiries.digest());
         history.plus(others).plus(for_etcd).plus(Digest::of_access(&self.access)).plus(self.staged.digest())
     }
 
-    /// The last items of the annex, which need [`ETCD_LEVEL`] or more.
+    /// The last items of the auxiliary state, which need [`ETCD_LEVEL`] or more.
     fn other_items(&self) -> Vec<Bytes> {
         let oldest_keys = self.history.as_ref().and_then(History::oldest_keys).filter(|_| self.level >= ETCD_LEVEL);
-        let urls = self.urls.iter().map(|(node, url)| annex::url_item(*node, url));
-        let compaction = self.retention.compacted.map(annex::compaction_item);
-        let for_etcd = compaction.into_iter().chain(urls).chain(oldest_keys.map(annex::oldest_keys_item));
+        let urls = self.urls.iter().map(|(node, url)| auxiliary::url_item(*node, url));
+        let compaction = self.retention.compacted.map(auxiliary::compaction_item);
+        let for_etcd = compaction.into_iter().chain(urls).chain(oldest_keys.map(auxiliary::oldest_keys_item));
         for_etcd.map(Bytes::from).chain(self.access.items().chain(self.staged.items()).cloned()).collect()
     }
 
     /// A copy of the current state that never changes. It costs next to nothing now; each later write copies the tree
     /// nodes that it changes.
     pub fn freeze(&self) -> Frozen {
-        Frozen::new(self, self.freeze_annex(), Arc::clone(&self.copies))
+        Frozen::new(self, self.freeze_auxiliary(), Arc::clone(&self.copies))
     }
 
     /// Like [`Store::freeze`], with a blank signing key. Whoever has the real key can act as any user.
     pub fn freeze_for_log(&self) -> Frozen {
-        let mut annex = Annex { digest: self.annex_digest_for_log(), ..self.freeze_annex() };
+        let mut auxiliary = AuxiliaryState { digest: self.auxiliary_digest_for_log(), ..self.freeze_auxiliary() };
         if let Some((real, blank)) = self.access.signing_items() {
-            annex.others.iter_mut().filter(|item| *item == real).for_each(|item| *item = blank.clone());
+            auxiliary.others.iter_mut().filter(|item| *item == real).for_each(|item| *item = blank.clone());
         }
-        Frozen::new(self, annex, Arc::clone(&self.copies))
+        Frozen::new(self, auxiliary, Arc::clone(&self.copies))
     }
 
-    pub(crate) fn annex_digest_for_log(&self) -> Digest {
-        let digest = self.annex_digest();
+    pub(crate) fn auxiliary_digest_for_log(&self) -> Digest {
+        let digest = self.auxiliary_digest();
         let Some((real, blank)) = self.access.signing_items() else { return digest };
-        digest.minus(annex::item_digest(real)).plus(annex::item_digest(&blank))
+        digest.minus(auxiliary::item_digest(real)).plus(auxiliary::item_digest(&blank))
     }
 
-    fn freeze_annex(&self) -> Annex {
+    fn freeze_auxiliary(&self) -> AuxiliaryState {
         assert!(self.is_settled(), "a part of a revision must not be frozen");
         let labels = self.history.as_ref().map(|history| history.labels().clone()).unwrap_or_default();
         let versions = self.history.as_ref().map(History::freeze).unwrap_or_default();
-        let (counters, sessions, digest) = (self.counters(), self.sessions.freeze(), self.annex_digest());
+        let (counters, sessions, digest) = (self.counters(), self.sessions.freeze(), self.auxiliary_digest());
         let expiries = self.expiries.freeze();
         let others = self.other_items();
-        Annex { counters, versions, labels, sessions, expiries, with_extensions: true, others, digest }
+        AuxiliaryState { counters, versions, labels, sessions, expiries, with_extensions: true, others, digest }
     }
 
     /// Like [`Store::freeze`], without the history and the sessions. A backup has neither.
     pub fn freeze_for_backup(&self) -> Frozen {
-        let mut annex = Annex::default();
+        let mut auxiliary = AuxiliaryState::default();
         if holds(Guard::ExpiryInBackup) {
-            (annex.expiries, annex.digest) = (self.expiries.freeze(), self.expiries.digest());
+            (auxiliary.expiries, auxiliary.digest) = (self.expiries.freeze(), self.expiries.digest());
         }
-        annex.others = self.access.items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
-        annex.digest = annex.others.iter().map(|item| annex::item_digest(item)).fold(annex.digest, Digest::plus);
-        Frozen::new(self, annex, Arc::clone(&self.copies))
+        auxiliary.others = self.access.items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
+        auxiliary.digest =
+            auxiliary.others.iter().map(|item| auxiliary::item_digest(item)).fold(auxiliary.digest, Digest::plus);
+        Frozen::new(self, auxiliary, Arc::clone(&self.copies))
     }
 }

@@ -18,11 +18,11 @@ use raftkv_auth::{Access, Growth};
 use raftkv_base::limits::{ETCD_LEVEL, KEY_WORK_BYTES, LABELS_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{NodeId, Revision};
 
-use super::access::Acting;
-use super::annex;
+use super::access::CurrentCaller;
+use super::auxiliary;
 use super::backlog::Backlog;
 use super::digest::Digest;
-use super::expiry::tables::{Expiries, KeyEnd};
+use super::expiry::tables::{Expiries, KeyExpiry};
 use super::history::labels::{AuthorId, Label};
 use super::history::{History, Lineage, Replaced};
 use super::key_lists::StagedLists;
@@ -63,7 +63,7 @@ pub struct Store {
     pub(super) sessions: Sessions,
     pub(super) expiries: Expiries,
     pub(super) access: Access,
-    pub(super) acting: Acting,
+    pub(super) current_caller: CurrentCaller,
     /// See [`Store::take_messages`].
     pub(super) messages: Vec<(Bytes, Bytes)>,
     /// The latest cluster time of the applied entries.
@@ -144,7 +144,7 @@ impl Store {
         if command.session == 0 {
             return self.run(command);
         }
-        let result = self.sessions.answer_without_running(command, self.acting.owner).unwrap_or_else(|| {
+        let result = self.sessions.answer_without_running(command, self.current_caller.owner).unwrap_or_else(|| {
             let result = self.run(command);
             self.sessions.keep(command, &result);
             result
@@ -160,9 +160,9 @@ impl Store {
         let began = self.revision;
         // An envelope with callers begins with one. A change of users has an entry of its own.
         if self.access.is_in_use() || commands.first().and_then(LoggedCommand::named_caller).is_some() {
-            self.apply_judged(commands, results);
+            self.apply_authorized(commands, results);
         } else {
-            self.apply_unjudged(commands, results);
+            self.apply_unchecked(commands, results);
             self.label(began, author_without_caller(commands));
         }
     }
@@ -170,7 +170,7 @@ impl Store {
     /// The memory for several commands is prefetched together. In a store of 1,000,000 keys, 64 puts take half the time that
     /// way. A busy node gains with few keys too, because the history and the other threads empty the processor's cache. Doing
     /// the same for the reads that a client has pipelined gained nothing.
-    pub(super) fn apply_unjudged(
+    pub(super) fn apply_unchecked(
         &mut self,
         commands: &[LoggedCommand<'_>],
         mut results: Option<&mut Vec<CommandResult>>,
@@ -225,9 +225,10 @@ impl Store {
                 Ok(result) => CommandResult::Transaction(Box::new(result)),
                 Err(refusal) => CommandResult::Refused(Box::new(refusal)),
             },
-            CommandKind::OpenSession { after } => {
-                CommandResult::Session { revision: self.revision, id: self.sessions.open(*after, self.acting.owner) }
-            }
+            CommandKind::OpenSession { after } => CommandResult::Session {
+                revision: self.revision,
+                id: self.sessions.open(*after, self.current_caller.owner),
+            },
             CommandKind::Lease { command, after } => match self.run_lease(*command, *after) {
                 Ok(result) => CommandResult::Lease { revision: self.revision, result },
                 Err(refusal) => CommandResult::Refused(Box::new(refusal)),
@@ -262,13 +263,13 @@ impl Store {
         if self.urls.len() > URLS_MAX {
             self.urls.pop_first();
         }
-        let items = self.urls.iter().map(|(node, url)| annex::item_digest(&annex::url_item(*node, url)));
+        let items = self.urls.iter().map(|(node, url)| auxiliary::item_digest(&auxiliary::url_item(*node, url)));
         self.urls_digest = items.fold(Digest::default(), Digest::plus);
     }
 
     /// Makes `key` permanent. Returns the end that the history notes for its present version.
     #[inline]
-    pub(super) fn detach(&mut self, key: &[u8]) -> Option<KeyEnd> {
+    pub(super) fn detach(&mut self, key: &[u8]) -> Option<KeyExpiry> {
         noted_end(self.expiries.detach(key), self.level)
     }
 
@@ -291,7 +292,7 @@ impl Store {
     }
 
     /// Like [`Store::set`], after [`Store::detach`] has returned `end`.
-    pub(super) fn set_detached(&mut self, key: &[u8], new: Option<&Record>, end: Option<KeyEnd>) -> bool {
+    pub(super) fn set_detached(&mut self, key: &[u8], new: Option<&Record>, end: Option<KeyExpiry>) -> bool {
         let old = match new {
             Some(new) => {
                 self.digest.add(new.parts());
@@ -342,7 +343,7 @@ impl Store {
 
 /// The end that the history notes for a version that had this `end`.
 #[inline]
-pub(super) fn noted_end(end: Option<KeyEnd>, level: u32) -> Option<KeyEnd> {
+pub(super) fn noted_end(end: Option<KeyExpiry>, level: u32) -> Option<KeyExpiry> {
     end.filter(|end| level >= if end.lease().is_some() { ETCD_LEVEL } else { LABELS_LEVEL })
 }
 

@@ -9,7 +9,7 @@ use raftkv_base::Random;
 
 use super::*;
 use crate::view::KEY_OVERHEAD_BYTES;
-use crate::{Page, RevisionError, StoreBuilder};
+use crate::{KeyPage, RevisionError, StoreBuilder};
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -222,13 +222,13 @@ impl Model {
         }
     }
 
-    fn list(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Page {
+    fn list(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> KeyPage {
         let mut keys: Vec<Bytes> = self.rows.iter().map(|row| row.0.clone()).collect();
         keys.sort();
         keys.retain(|key| key.starts_with(prefix) && after.is_none_or(|after| &key[..] > after));
         let more = limit != 0 && keys.len() > limit;
         keys.truncate(if limit == 0 { usize::MAX } else { limit });
-        Page { keys, more, revision: self.revision }
+        KeyPage { keys, more, revision: self.revision }
     }
 }
 

@@ -8,8 +8,8 @@ mod expiry;
 mod key_lists;
 mod limits;
 mod model;
+mod past_queries;
 mod quotas;
-mod recall;
 mod scripts;
 mod sessions;
 mod single_key;
@@ -60,7 +60,7 @@ fn pages(store: &Store, scan: &Scan, at: Revision) -> Vec<ScanPage> {
     pages
 }
 
-/// The items of the annex, taken one at a time as if each filled a chunk.
+/// The items of the auxiliary state, taken one at a time as if each filled a chunk.
 fn items(store: &Store) -> Vec<Vec<u8>> {
     let (frozen, mut cursor) = (store.freeze(), AnnexCursor::default());
     let next = || {

@@ -13,7 +13,7 @@ use raftkv_base::limits::{ACCESS_LEVEL, REDIS_LEVEL};
 use super::callers::{change, returned, routine};
 use super::expiry::lease_with_keys;
 use super::*;
-use crate::expiry::tables::KeyEnd;
+use crate::expiry::tables::KeyExpiry;
 use crate::{PendingEffects, ScriptDraft, ScriptEffects};
 
 const NOW_MS: u64 = 1000;
@@ -107,7 +107,7 @@ fn visible(result: &InstructionResult) -> String {
     }
 }
 
-fn contents(store: &Store) -> Vec<(Bytes, Vec<u8>, Option<KeyEnd>)> {
+fn contents(store: &Store) -> Vec<(Bytes, Vec<u8>, Option<KeyExpiry>)> {
     let page = store.view().scan(&Scan::pairs(KeyRange::default()), store.view().revision()).unwrap();
     let with_end = |(key, found): (Bytes, raftkv_api::Found)| {
         let end = store.expiries.end_of(&key);

@@ -3,7 +3,7 @@
 
 use triomphe::Arc;
 
-use super::{Inner, KEYS_MAX, KEYS_MIN, Keyed, Node, Separator, Tree, separator_between};
+use super::{InnerNode, KEYS_MAX, KEYS_MIN, Keyed, Separator, Tree, TreeNode, separator_between};
 
 /// The builder keeps this many items back: more than one leaf can hold, so that the last leaf gets at least
 /// [`KEYS_MIN`].
@@ -11,21 +11,21 @@ const PENDING_MAX: usize = KEYS_MAX + KEYS_MIN;
 
 #[derive(Debug)]
 pub struct TreeBuilder<R> {
-    level: Level<R>,
+    level: TreeLevel<R>,
     /// The items after the last finished leaf.
     pending: Vec<R>,
 }
 
 /// Nodes of the same depth, in order. Separator n is between node n and node n + 1.
 #[derive(Debug)]
-struct Level<R> {
-    nodes: Vec<Arc<Node<R>>>,
+struct TreeLevel<R> {
+    nodes: Vec<Arc<TreeNode<R>>>,
     separators: Vec<Separator>,
 }
 
 impl<R> Default for TreeBuilder<R> {
     fn default() -> TreeBuilder<R> {
-        let level = Level { nodes: Vec::new(), separators: Vec::new() };
+        let level = TreeLevel { nodes: Vec::new(), separators: Vec::new() };
         TreeBuilder { level, pending: Vec::with_capacity(PENDING_MAX) }
     }
 }
@@ -50,7 +50,7 @@ impl<R: Keyed> TreeBuilder<R> {
         if let Some(next) = self.pending.get(items) {
             self.level.separators.push(separator_between(&self.pending[items - 1], next));
         }
-        self.level.nodes.push(Arc::new(Node::Leaf(self.pending.drain(..items).collect())));
+        self.level.nodes.push(Arc::new(TreeNode::Leaf(self.pending.drain(..items).collect())));
     }
 
     pub fn finish(mut self) -> Tree<R> {
@@ -66,18 +66,18 @@ impl<R: Keyed> TreeBuilder<R> {
     }
 }
 
-impl<R: Keyed> Level<R> {
+impl<R: Keyed> TreeLevel<R> {
     /// As few nodes as can hold all nodes of this level as children.
-    fn parents(self) -> Level<R> {
+    fn parents(self) -> TreeLevel<R> {
         let children = self.nodes.len();
         let parents = children.div_ceil(KEYS_MAX + 1);
         let (mut nodes, mut separators) = (self.nodes.into_iter(), self.separators.into_iter());
-        let mut above = Level { nodes: Vec::with_capacity(parents), separators: Vec::with_capacity(parents - 1) };
+        let mut above = TreeLevel { nodes: Vec::with_capacity(parents), separators: Vec::with_capacity(parents - 1) };
         for parent in 0..parents {
             let count = children * (parent + 1) / parents - children * parent / parents;
             let separators_within = separators.by_ref().take(count - 1).collect();
-            let inner = Inner::new(separators_within, nodes.by_ref().take(count).collect());
-            above.nodes.push(Arc::new(Node::Inner(inner)));
+            let inner = InnerNode::new(separators_within, nodes.by_ref().take(count).collect());
+            above.nodes.push(Arc::new(TreeNode::Inner(inner)));
             above.separators.extend(separators.next());
         }
         above

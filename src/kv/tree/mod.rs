@@ -8,7 +8,7 @@
 //! A clone costs nothing, because it shares all nodes, and it never changes. On its way down to the key, a write copies
 //! each node that a clone shares before it changes that node. So a write changes or copies one node on each level, and
 //! a few more for a split or merge. No table grows or is freed in one step. Only the drop of a tree frees all
-//! nodes that no clone shares; [`Remains`] frees them in steps. The height of the tree and [`KEYS_MAX`] limit the cost of a write.
+//! nodes that no clone shares; [`TreeDrain`] frees them in steps. The height of the tree and [`KEYS_MAX`] limit the cost of a write.
 //!
 //! A node has at least a quarter of [`KEYS_MAX`] keys; only the root may have fewer. A node that falls below is merged
 //! with a neighbour, or the two share their keys evenly, so that deletes free memory. A full node is split in the
@@ -28,14 +28,14 @@ use raftkv_api::prefetch::prefetch;
 use triomphe::Arc;
 
 pub use self::build::TreeBuilder;
+pub use self::drain::TreeDrain;
 pub use self::path::Path;
-pub use self::remains::Remains;
-use super::keys::{self, KEYS_MAX, Keyed, Keys, Separator, Sought, shared_bytes};
+use super::keys::{self, KEYS_MAX, KeySearch, Keyed, Keys, Separator, shared_bytes};
 use super::lists;
 
 mod build;
+mod drain;
 mod path;
-mod remains;
 
 /// Most keys that are prefetched together. With more, the data for the last key could evict the data for the first from
 /// the cache.
@@ -49,19 +49,19 @@ const MERGED_KEYS_MAX: usize = KEYS_MAX * 3 / 4;
 /// A clone is a frozen copy and costs nothing (see the module).
 #[derive(Clone, Debug)]
 pub struct Tree<R> {
-    root: Arc<Node<R>>,
+    root: Arc<TreeNode<R>>,
 }
 
 #[derive(Clone, Debug)]
-enum Node<R> {
+enum TreeNode<R> {
     Leaf(Keys<R>),
-    Inner(Inner<R>),
+    Inner(InnerNode<R>),
 }
 
 #[derive(Clone, Debug)]
-struct Inner<R> {
+struct InnerNode<R> {
     separators: Keys<Separator>,
-    children: Vec<Arc<Node<R>>>,
+    children: Vec<Arc<TreeNode<R>>>,
     /// The number of items below this node.
     len: usize,
 }
@@ -69,12 +69,12 @@ struct Inner<R> {
 /// The part that a node with too many keys hands over to its parent.
 struct Split<R> {
     separator: Separator,
-    right: Arc<Node<R>>,
+    right: Arc<TreeNode<R>>,
 }
 
 impl<R: Keyed> Default for Tree<R> {
     fn default() -> Tree<R> {
-        Tree { root: Arc::new(Node::Leaf(Keys::new())) }
+        Tree { root: Arc::new(TreeNode::Leaf(Keys::new())) }
     }
 }
 
@@ -92,12 +92,12 @@ impl<R: Keyed> Tree<R> {
         let (mut node, mut count) = (&*self.root, 0);
         loop {
             match node {
-                Node::Inner(inner) => {
+                TreeNode::Inner(inner) => {
                     let at = inner.child_of(key);
                     count += len_of(&inner.children[..at]);
                     node = &inner.children[at];
                 }
-                Node::Leaf(leaf) => {
+                TreeNode::Leaf(leaf) => {
                     let (Ok(at) | Err(at)) = leaf.search(key);
                     return count + at;
                 }
@@ -110,7 +110,7 @@ impl<R: Keyed> Tree<R> {
         let mut node = &*self.root;
         loop {
             match node {
-                Node::Inner(inner) => {
+                TreeNode::Inner(inner) => {
                     let mut children = inner.children.iter();
                     node = children.next()?;
                     while place >= node.len() {
@@ -118,7 +118,7 @@ impl<R: Keyed> Tree<R> {
                         node = children.next()?;
                     }
                 }
-                Node::Leaf(leaf) => return leaf.get(place),
+                TreeNode::Leaf(leaf) => return leaf.get(place),
             }
         }
     }
@@ -128,12 +128,12 @@ impl<R: Keyed> Tree<R> {
     }
 
     /// Searches for `key`, but stops before it compares whole keys. See [`Keys::seek`].
-    pub fn seek<'k>(&self, key: &'k [u8]) -> Sought<'_, 'k, R> {
+    pub fn seek<'k>(&self, key: &'k [u8]) -> KeySearch<'_, 'k, R> {
         let mut node = &*self.root;
         loop {
             match node {
-                Node::Inner(inner) => node = &inner.children[inner.child_of(key)],
-                Node::Leaf(leaf) => return leaf.seek(key),
+                TreeNode::Inner(inner) => node = &inner.children[inner.child_of(key)],
+                TreeNode::Leaf(leaf) => return leaf.seek(key),
             }
         }
     }
@@ -146,19 +146,19 @@ impl<R: Keyed> Tree<R> {
         let count = ways.iter_mut().zip(keys).map(|(way, key)| way.0 = key).count();
         let (ways, mut paths) = (&mut ways[..count], [Path::default(); PREFETCHED_MAX]);
         for level in 0.. {
-            let at_leaves = ways.first().is_none_or(|(_, first)| matches!(first, Node::Leaf(_)));
+            let at_leaves = ways.first().is_none_or(|(_, first)| matches!(first, TreeNode::Leaf(_)));
             for ((key, node), path) in ways.iter_mut().zip(&mut paths) {
                 match node {
-                    Node::Leaf(leaf) => {
+                    TreeNode::Leaf(leaf) => {
                         let sought = leaf.seek(key);
                         sought.prefetch();
                         *path = sought.only_place().map_or_else(Path::default, |at| path.with(level, at));
                     }
-                    Node::Inner(inner) => {
+                    TreeNode::Inner(inner) => {
                         let at = inner.child_of(key);
                         *path = path.with(level, at);
                         *node = &inner.children[at];
-                        prefetch(*node, size_of::<Node<R>>());
+                        prefetch(*node, size_of::<TreeNode<R>>());
                     }
                 }
             }
@@ -177,11 +177,11 @@ impl<R: Keyed> Tree<R> {
             loop {
                 match levels.last_mut()?.next_back().map(|node| &**node) {
                     // Only the way to the first leaf needs `end`.
-                    Some(Node::Leaf(leaf)) => {
+                    Some(TreeNode::Leaf(leaf)) => {
                         let (Ok(at) | Err(at)) = end.take().map_or(Err(leaf.len()), |end| leaf.search(end));
                         return Some(leaf.iter_below(at));
                     }
-                    Some(Node::Inner(inner)) => {
+                    Some(TreeNode::Inner(inner)) => {
                         let last = end.map_or(inner.separators.len(), |end| inner.child_of(end));
                         levels.push(inner.children[..=last].iter());
                     }
@@ -201,12 +201,12 @@ impl<R: Keyed> Tree<R> {
         let mut node = &*self.root;
         loop {
             match node {
-                Node::Inner(inner) => {
+                TreeNode::Inner(inner) => {
                     let at = inner.child_of(key);
                     behind.push(inner.children[at + 1..].iter());
                     node = &inner.children[at];
                 }
-                Node::Leaf(leaf) => {
+                TreeNode::Leaf(leaf) => {
                     let from = match leaf.search(key) {
                         Ok(at) => at + usize::from(start == Bound::Excluded(key)),
                         Err(at) => at,
@@ -223,9 +223,9 @@ impl<R: Keyed + Clone> Tree<R> {
     /// return a new one. `write` must not change the item's key. Its change must not show in clones of the item,
     /// because a frozen tree may hold such a clone.
     pub fn upsert(&mut self, key: &[u8], write: impl FnOnce(Option<&mut R>) -> Option<R>) {
-        if let Some(Split { separator, right }) = Node::upsert(&mut self.root, key, write) {
+        if let Some(Split { separator, right }) = TreeNode::upsert(&mut self.root, key, write) {
             let children = vec![Arc::clone(&self.root), right];
-            self.root = Arc::new(Node::Inner(Inner::new(Keys::of(separator), children)));
+            self.root = Arc::new(TreeNode::Inner(InnerNode::new(Keys::of(separator), children)));
         }
     }
 
@@ -242,9 +242,9 @@ impl<R: Keyed + Clone> Tree<R> {
         let mut node = &mut self.root;
         loop {
             let at = path.take_step()?;
-            match Node::unshared(node) {
-                Node::Inner(inner) => node = inner.children.get_mut(at)?,
-                Node::Leaf(leaf) => return leaf.get_mut(at),
+            match TreeNode::unshared(node) {
+                TreeNode::Inner(inner) => node = inner.children.get_mut(at)?,
+                TreeNode::Leaf(leaf) => return leaf.get_mut(at),
             }
         }
     }
@@ -254,11 +254,11 @@ impl<R: Keyed + Clone> Tree<R> {
         let (mut node, mut path, mut level) = (&*self.root, Path::default(), 0);
         loop {
             match node {
-                Node::Inner(inner) => {
+                TreeNode::Inner(inner) => {
                     let at = inner.child_of(key);
                     (node, path) = (&inner.children[at], path.with(level, at));
                 }
-                Node::Leaf(leaf) => {
+                TreeNode::Leaf(leaf) => {
                     let sought = leaf.seek(key);
                     let path = sought.only_place().map_or_else(Path::default, |at| path.with(level, at));
                     return (sought.found(), path);
@@ -287,8 +287,8 @@ impl<R: Keyed + Clone> Tree<R> {
     /// Removes and returns the item under `key`. If there is none, no node is copied.
     pub fn remove(&mut self, key: &[u8]) -> Option<R> {
         self.get(key)?;
-        let removed = Node::remove(&mut self.root, key)?;
-        while let Node::Inner(Inner { children, .. }) = &*self.root
+        let removed = TreeNode::remove(&mut self.root, key)?;
+        while let TreeNode::Inner(InnerNode { children, .. }) = &*self.root
             && let [only] = &children[..]
         {
             self.root = Arc::clone(only);
@@ -297,12 +297,12 @@ impl<R: Keyed + Clone> Tree<R> {
     }
 }
 
-impl<R: Keyed + Clone> Node<R> {
+impl<R: Keyed + Clone> TreeNode<R> {
     /// Copies the node if a clone of the tree shares it.
     #[inline(always)]
-    fn unshared(node: &mut Arc<Node<R>>) -> &mut Node<R> {
+    fn unshared(node: &mut Arc<TreeNode<R>>) -> &mut TreeNode<R> {
         if !node.is_unique() {
-            Node::unshare(node);
+            TreeNode::unshare(node);
         }
         Arc::get_mut(node).expect("only this tree can share the node again")
     }
@@ -310,36 +310,36 @@ impl<R: Keyed + Clone> Node<R> {
     /// The copy changes the reference count of every item, and each count is in other memory. So all counts are
     /// prefetched together.
     #[cold]
-    fn unshare(node: &mut Arc<Node<R>>) {
-        if let Node::Leaf(leaf) = &**node {
+    fn unshare(node: &mut Arc<TreeNode<R>>) {
+        if let TreeNode::Leaf(leaf) = &**node {
             leaf.iter_from(0).for_each(Keyed::prefetch_count);
         }
         Arc::make_mut(node);
     }
 
     fn upsert(
-        node: &mut Arc<Node<R>>,
+        node: &mut Arc<TreeNode<R>>,
         key: &[u8],
         write: impl FnOnce(Option<&mut R>) -> Option<R>,
     ) -> Option<Split<R>> {
-        match Node::unshared(node) {
-            Node::Leaf(leaf) => upsert_in_leaf(leaf, key, write),
-            Node::Inner(inner) => {
+        match TreeNode::unshared(node) {
+            TreeNode::Leaf(leaf) => upsert_in_leaf(leaf, key, write),
+            TreeNode::Inner(inner) => {
                 let at = inner.child_of(key);
                 let len_before = inner.children[at].len();
-                let split = Node::upsert(&mut inner.children[at], key, write);
+                let split = TreeNode::upsert(&mut inner.children[at], key, write);
                 inner.len += usize::from(split.is_some() || inner.children[at].len() > len_before);
                 inner.insert(at, split?)
             }
         }
     }
 
-    fn remove(node: &mut Arc<Node<R>>, key: &[u8]) -> Option<R> {
-        match Node::unshared(node) {
-            Node::Leaf(leaf) => leaf.search(key).ok().map(|at| leaf.remove(at)),
-            Node::Inner(inner) => {
+    fn remove(node: &mut Arc<TreeNode<R>>, key: &[u8]) -> Option<R> {
+        match TreeNode::unshared(node) {
+            TreeNode::Leaf(leaf) => leaf.search(key).ok().map(|at| leaf.remove(at)),
+            TreeNode::Inner(inner) => {
                 let at = inner.child_of(key);
-                let removed = Node::remove(&mut inner.children[at], key);
+                let removed = TreeNode::remove(&mut inner.children[at], key);
                 inner.len -= usize::from(removed.is_some());
                 if inner.children[at].keys() < KEYS_MIN {
                     inner.level(at);
@@ -350,41 +350,41 @@ impl<R: Keyed + Clone> Node<R> {
     }
 }
 
-impl<R: Keyed> Node<R> {
+impl<R: Keyed> TreeNode<R> {
     fn prefetch_keys(&self) {
         match self {
-            Node::Leaf(leaf) => leaf.prefetch(),
-            Node::Inner(inner) => inner.separators.prefetch(),
+            TreeNode::Leaf(leaf) => leaf.prefetch(),
+            TreeNode::Inner(inner) => inner.separators.prefetch(),
         }
     }
 
     /// The number of items in this node, or below it.
     fn len(&self) -> usize {
         match self {
-            Node::Leaf(leaf) => leaf.len(),
-            Node::Inner(inner) => inner.len,
+            TreeNode::Leaf(leaf) => leaf.len(),
+            TreeNode::Inner(inner) => inner.len,
         }
     }
 
     /// The number of items of a leaf, or of separators of an inner node.
     fn keys(&self) -> usize {
         match self {
-            Node::Leaf(leaf) => leaf.len(),
-            Node::Inner(inner) => inner.separators.len(),
+            TreeNode::Leaf(leaf) => leaf.len(),
+            TreeNode::Inner(inner) => inner.separators.len(),
         }
     }
 
     /// Appends `right` to this node. If the result is too large, it is split into two nodes of equal size, and the
     /// second is returned.
-    fn merge(&mut self, separator: Separator, right: Node<R>) -> Option<Split<R>> {
+    fn merge(&mut self, separator: Separator, right: TreeNode<R>) -> Option<Split<R>> {
         let keys = self.keys() + right.keys();
         let cut = (keys > MERGED_KEYS_MAX).then_some(keys / 2);
         match (self, right) {
-            (Node::Leaf(left), Node::Leaf(right)) => {
+            (TreeNode::Leaf(left), TreeNode::Leaf(right)) => {
                 left.append(right);
                 cut.map(|cut| split_leaf(left, cut))
             }
-            (Node::Inner(left), Node::Inner(right)) => {
+            (TreeNode::Inner(left), TreeNode::Inner(right)) => {
                 left.separators.insert(left.separators.len(), separator);
                 left.separators.append(right.separators);
                 lists::append(&mut left.children, right.children);
@@ -421,7 +421,7 @@ fn split_leaf<R: Keyed>(leaf: &mut Keys<R>, cut: usize) -> Split<R> {
         (Some(last), Some(first)) => separator_between(last, first),
         _ => unreachable!("a leaf is split between two keys"),
     };
-    Split { separator, right: Arc::new(Node::Leaf(right)) }
+    Split { separator, right: Arc::new(TreeNode::Leaf(right)) }
 }
 
 /// The shortest key that separates a leaf which ends with `last` from a leaf which starts with `first`.
@@ -429,13 +429,13 @@ fn separator_between<R: Keyed>(last: &R, first: &R) -> Separator {
     Separator::new(&first.key()[..=shared_bytes(last.key(), first.key())])
 }
 
-fn len_of<R: Keyed>(nodes: &[Arc<Node<R>>]) -> usize {
+fn len_of<R: Keyed>(nodes: &[Arc<TreeNode<R>>]) -> usize {
     nodes.iter().map(|node| node.len()).sum()
 }
 
-impl<R: Keyed> Inner<R> {
-    fn new(separators: Keys<Separator>, children: Vec<Arc<Node<R>>>) -> Inner<R> {
-        Inner { len: len_of(&children), separators, children }
+impl<R: Keyed> InnerNode<R> {
+    fn new(separators: Keys<Separator>, children: Vec<Arc<TreeNode<R>>>) -> InnerNode<R> {
+        InnerNode { len: len_of(&children), separators, children }
     }
 
     fn child_of(&self, key: &[u8]) -> usize {
@@ -457,13 +457,13 @@ impl<R: Keyed> Inner<R> {
         let children = lists::split_off(&mut self.children, cut + 1);
         let mut separators = self.separators.split_off(cut);
         let separator = separators.remove(0);
-        let right = Inner::new(separators, children);
+        let right = InnerNode::new(separators, children);
         self.len -= right.len;
-        Split { separator, right: Arc::new(Node::Inner(right)) }
+        Split { separator, right: Arc::new(TreeNode::Inner(right)) }
     }
 }
 
-impl<R: Keyed + Clone> Inner<R> {
+impl<R: Keyed + Clone> InnerNode<R> {
     /// Merges the child at `at`, which has too few keys, with a neighbour, or shares their keys evenly.
     fn level(&mut self, at: usize) {
         let left = at.saturating_sub(1);
@@ -489,9 +489,9 @@ fn cut(at: usize) -> usize {
 #[derive(Debug)]
 pub struct Iter<'a, R> {
     /// For each level, the nodes after the path to the current leaf. The root's children come first.
-    behind: Vec<slice::Iter<'a, Arc<Node<R>>>>,
+    behind: Vec<slice::Iter<'a, Arc<TreeNode<R>>>>,
     /// The rest of the current leaf.
-    leaf: Option<keys::Iter<'a, R>>,
+    leaf: Option<keys::KeysIter<'a, R>>,
 }
 
 impl<'a, R: Keyed> Iterator for Iter<'a, R> {
@@ -503,8 +503,8 @@ impl<'a, R: Keyed> Iterator for Iter<'a, R> {
                 return Some(found);
             }
             match self.behind.last_mut()?.next().map(|node| &**node) {
-                Some(Node::Leaf(leaf)) => self.leaf = Some(leaf.iter_from(0)),
-                Some(Node::Inner(inner)) => self.behind.push(inner.children.iter()),
+                Some(TreeNode::Leaf(leaf)) => self.leaf = Some(leaf.iter_from(0)),
+                Some(TreeNode::Inner(inner)) => self.behind.push(inner.children.iter()),
                 None => drop(self.behind.pop()),
             }
         }

@@ -51,13 +51,13 @@ fn check(tree: &Tree<Row>) {
     assert_eq!(keys, tree.len(), "wrong number of keys");
     assert_eq!(tree.is_empty(), keys == 0);
     assert!(depths.windows(2).all(|pair| pair[0] == pair[1]), "leaves at different depths: {depths:?}");
-    let inner_without_keys = matches!(&*tree.root, Node::Inner(inner) if inner.separators.len() == 0);
+    let inner_without_keys = matches!(&*tree.root, TreeNode::Inner(inner) if inner.separators.len() == 0);
     assert!(!inner_without_keys, "the root has one child");
 }
 
 /// Counts the keys below `node`, all of which must be in `from..to`.
 fn check_node(
-    node: &Node<Row>,
+    node: &TreeNode<Row>,
     from: Option<&[u8]>,
     to: Option<&[u8]>,
     depth: usize,
@@ -67,13 +67,13 @@ fn check_node(
     assert!(depth == 0 || node.keys() >= KEYS_MIN, "too few keys: {}", node.keys());
     let lies_within = |key: &[u8]| from.is_none_or(|from| from <= key) && to.is_none_or(|to| key < to);
     match node {
-        Node::Leaf(leaf) => {
+        TreeNode::Leaf(leaf) => {
             depths.push(depth);
             leaf.check();
             assert!(leaf.iter_from(0).all(|row| lies_within(&row.key)), "a key is out of its node's range");
             leaf.len()
         }
-        Node::Inner(inner) => {
+        TreeNode::Inner(inner) => {
             inner.separators.check();
             assert!(
                 inner.separators.iter_from(0).all(|separator| lies_within(separator.key())),
@@ -81,7 +81,7 @@ fn check_node(
             );
             assert_eq!(inner.children.len(), inner.separators.len() + 1);
             let ends = |at: usize| inner.separators.get(at).map(Keyed::key);
-            let child = |(at, child): (usize, &Arc<Node<Row>>)| {
+            let child = |(at, child): (usize, &Arc<TreeNode<Row>>)| {
                 let from = at.checked_sub(1).and_then(ends).or(from);
                 check_node(child, from, ends(at).or(to), depth + 1, depths)
             };
@@ -173,17 +173,17 @@ fn a_tree_of_any_size_can_be_built_and_has_full_nodes() {
     }
 }
 
-fn leaves_of(node: &Node<Row>) -> u64 {
+fn leaves_of(node: &TreeNode<Row>) -> u64 {
     match node {
-        Node::Leaf(_) => 1,
-        Node::Inner(inner) => inner.children.iter().map(|child| leaves_of(child)).sum(),
+        TreeNode::Leaf(_) => 1,
+        TreeNode::Inner(inner) => inner.children.iter().map(|child| leaves_of(child)).sum(),
     }
 }
 
 #[test]
 fn a_reader_gets_all_items_from_its_start_and_holds_only_the_nodes_that_it_has_not_read() {
     for start in [0, 1, 63, 64, 7_777, 19_999, 20_000] {
-        let (mut before, mut rest) = Remains::split_at(numbered(shuffled(20_000)), &number(start));
+        let (mut before, mut rest) = TreeDrain::split_at(numbered(shuffled(20_000)), &number(start));
         while !before.free_some(5) {}
         let mut next = start;
         while !rest.nodes.is_empty() {
@@ -209,12 +209,12 @@ fn a_tree_is_freed_in_bounded_steps_without_the_nodes_that_another_tree_shares()
         put(&mut tree, &number(at), 0);
     }
     let of_tree = addresses_below(slice::from_ref(&tree.root));
-    let unshared = |remains: &Remains<Row>| addresses_below(&remains.nodes).difference(&of_tree).count();
-    let mut remains = Remains::from(frozen);
-    let (all, mut before) = (addresses_below(&remains.nodes).len(), unshared(&remains));
+    let unshared = |drain: &TreeDrain<Row>| addresses_below(&drain.nodes).difference(&of_tree).count();
+    let mut drain = TreeDrain::from(frozen);
+    let (all, mut before) = (addresses_below(&drain.nodes).len(), unshared(&drain));
     assert!(before > 50 && all - before > 100, "{before} of {all} nodes are not shared");
-    while !remains.free_some(STEP) {
-        let after = unshared(&remains);
+    while !drain.free_some(STEP) {
+        let after = unshared(&drain);
         assert!(before - after <= STEP, "one step freed {} nodes", before - after);
         before = after;
     }
@@ -224,11 +224,11 @@ fn a_tree_is_freed_in_bounded_steps_without_the_nodes_that_another_tree_shares()
 }
 
 /// The addresses of these nodes, and of all nodes below them.
-fn addresses_below(nodes: &[Arc<Node<Row>>]) -> BTreeSet<*const Node<Row>> {
+fn addresses_below(nodes: &[Arc<TreeNode<Row>>]) -> BTreeSet<*const TreeNode<Row>> {
     let mut addresses = BTreeSet::new();
     for node in nodes {
         addresses.insert(Arc::as_ptr(node));
-        if let Node::Inner(inner) = &**node {
+        if let TreeNode::Inner(inner) = &**node {
             addresses.extend(addresses_below(&inner.children));
         }
     }
@@ -275,9 +275,9 @@ fn a_write_below_a_clone_copies_one_node_on_each_level_and_a_removal_of_nothing_
 }
 
 /// Counts the nodes that the trees do not share, and the levels.
-fn unshared(a: &Arc<Node<Row>>, b: &Arc<Node<Row>>) -> (usize, usize) {
+fn unshared(a: &Arc<TreeNode<Row>>, b: &Arc<TreeNode<Row>>) -> (usize, usize) {
     match (&**a, &**b) {
-        (Node::Inner(a_inner), Node::Inner(b_inner)) => {
+        (TreeNode::Inner(a_inner), TreeNode::Inner(b_inner)) => {
             let below: Vec<_> = a_inner.children.iter().zip(&b_inner.children).map(|(a, b)| unshared(a, b)).collect();
             let nodes: usize = below.iter().map(|below| below.0).sum();
             (nodes + usize::from(!Arc::ptr_eq(a, b)), below[0].1 + 1)
@@ -330,10 +330,10 @@ fn keys_may_come_and_go_in_any_order() {
     }
 }
 
-fn nodes(node: &Node<Row>) -> usize {
+fn nodes(node: &TreeNode<Row>) -> usize {
     match node {
-        Node::Leaf(_) => 1,
-        Node::Inner(inner) => 1 + inner.children.iter().map(|child| nodes(child)).sum::<usize>(),
+        TreeNode::Leaf(_) => 1,
+        TreeNode::Inner(inner) => 1 + inner.children.iter().map(|child| nodes(child)).sum::<usize>(),
     }
 }
 
@@ -354,7 +354,7 @@ fn separators_are_no_longer_than_they_have_to_be() {
         let key = format!("{at:03}/and/what/tells/nothing/apart");
         put(&mut tree, key.as_bytes(), at);
     }
-    let Node::Inner(root) = &*tree.root else { panic!("1000 keys fit into no leaf") };
+    let TreeNode::Inner(root) = &*tree.root else { panic!("1000 keys fit into no leaf") };
     assert!(root.separators.iter_from(0).all(|separator| separator.key().len() <= 3), "{:?}", root.separators);
 }
 

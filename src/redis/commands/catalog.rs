@@ -7,11 +7,11 @@
 //! | `NX`, `EX:seconds` | a keyword, a keyword with a value |
 //! | a name that ends in `key` | a key |
 
-use super::table::{self, Handler, Report, RespCommand, unknown_subcommand};
+use super::table::{self, Handler, ReportInput, RespCommand, unknown_subcommand};
 use crate::resp::value::RespValue::{self, Array, Integer, Map, Set, Simple};
 use crate::resp::words::keyword;
 
-pub fn command(Report { arguments, .. }: Report) -> Result<RespValue, RespValue> {
+pub fn command(ReportInput { arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
     let (subcommand, names) =
         arguments.split_first().map_or(("info".into(), arguments), |(first, rest)| (keyword(first), rest));
     let commands: Vec<_> = match names.len() {

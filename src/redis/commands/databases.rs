@@ -18,7 +18,7 @@ use raftkv_api::redis::DATABASES;
 use raftkv_api::{Error, ErrorCode, Instruction, KeyRange, NewEnd, Order, RoutineCondition};
 use raftkv_base::limits::REDIS_LEVEL;
 
-use super::plan::{CommandPlan, Planned, Reach, Shape};
+use super::plan::{AnswerShape, CommandPlan, KeyPrefix, PlanResult};
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword};
 
@@ -30,7 +30,7 @@ pub const OCCUPIED: &str =
 /// The keys that a client's commands name.
 #[derive(Clone, Debug, Default)]
 pub struct Scope {
-    /// A connection leaves the user's home out, because its session adds that.
+    /// On a connection, the base lacks the user's home. The net thread adds the home to each request.
     pub base: Home,
     pub has_home: bool,
     pub database: u8,
@@ -61,7 +61,7 @@ impl Scope {
 
     /// Gives the plan's keys their prefix.
     pub fn place(&self, mut plan: CommandPlan) -> CommandPlan {
-        let prefix = if plan.reach == Reach::Database { self.prefix() } else { self.base.clone() };
+        let prefix = if plan.key_prefix == KeyPrefix::Database { self.prefix() } else { self.base.clone() };
         if !prefix.is_none() {
             prefix.enter_instruction(&mut plan.instruction);
             plan.shape = plan.shape.within(prefix);
@@ -96,7 +96,12 @@ pub fn require_level(level: u32) -> Result<(), RespValue> {
 }
 
 /// The plan of a command that works on a `range` of the database.
-pub fn over_range(call: RespCall, range: KeyRange, shape: Shape, work: impl Fn(KeyRange) -> Instruction) -> Planned {
+pub fn over_range(
+    call: RespCall,
+    range: KeyRange,
+    shape: AnswerShape,
+    work: impl Fn(KeyRange) -> Instruction,
+) -> PlanResult {
     let may_reach_mark = range.end.as_ref().is_none_or(|end| *end > MARK);
     if call.scope.database > 0 || call.host.level() < REDIS_LEVEL || !may_reach_mark {
         return shape.of(work(range));
@@ -105,7 +110,7 @@ pub fn over_range(call: RespCall, range: KeyRange, shape: Shape, work: impl Fn(K
     if call.scope.is_confined() {
         return shape.of(own);
     }
-    Shape::Last(Box::new(shape)).of(if_marked(vec![own], vec![work(range)]))
+    AnswerShape::Last(Box::new(shape)).of(if_marked(vec![own], vec![work(range)]))
 }
 
 pub fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruction {
@@ -123,15 +128,15 @@ pub fn claim(if_taken: Instruction) -> Instruction {
 }
 
 /// The plan of a command that names its keys with [`key_in`], and may write into `database`.
-pub fn across(call: RespCall, database: u8, shape: Shape, instruction: Instruction) -> Planned {
+pub fn across(call: RespCall, database: u8, shape: AnswerShape, instruction: Instruction) -> PlanResult {
     if database > 0 {
         require_level(call.host.level())?;
     }
     if database == 0 || database == call.scope.database || call.scope.is_confined() {
-        return Ok(CommandPlan { instruction, shape, reach: Reach::Base });
+        return Ok(CommandPlan { instruction, shape, key_prefix: KeyPrefix::Base });
     }
     let instruction = Instruction::all(vec![claim(Instruction::Refuse(OCCUPIED.into())), instruction]);
-    Ok(CommandPlan { instruction, shape: Shape::Last(Box::new(shape)), reach: Reach::Base })
+    Ok(CommandPlan { instruction, shape: AnswerShape::Last(Box::new(shape)), key_prefix: KeyPrefix::Base })
 }
 
 pub fn key_in(database: u8, mut key: Bytes) -> Bytes {
@@ -139,25 +144,25 @@ pub fn key_in(database: u8, mut key: Bytes) -> Bytes {
     key
 }
 
-pub fn move_key(call: RespCall) -> Planned {
+pub fn move_key(call: RespCall) -> PlanResult {
     let target = parse_number(&call.word(1))?;
     if target == call.scope.database {
         return Err(RespValue::error("source and destination objects are the same"));
     }
     let (from, to) = (key_in(call.scope.database, call.key()), key_in(target, call.key()));
     let moving = Instruction::when(vec![RoutineCondition::Absent(to.clone())], vec![Instruction::Move { from, to }]);
-    across(call, target, Shape::Count, moving)
+    across(call, target, AnswerShape::Count, moving)
 }
 
-pub fn dbsize(call: RespCall) -> Planned {
+pub fn dbsize(call: RespCall) -> PlanResult {
     if call.host.level() < REDIS_LEVEL {
-        return Shape::Plain.of(Instruction::CountKeys);
+        return AnswerShape::Plain.of(Instruction::CountKeys);
     }
-    over_range(call, KeyRange::default(), Shape::Plain, Instruction::Count)
+    over_range(call, KeyRange::default(), AnswerShape::Plain, Instruction::Count)
 }
 
 /// The mark stays, because other connections go on in their databases.
-pub fn flush(call: RespCall) -> Planned {
+pub fn flush(call: RespCall) -> PlanResult {
     if call.arguments.len() > 1 || call.arguments.iter().any(|mode| !matches!(keyword(mode).as_str(), "sync" | "async"))
     {
         return Err(RespValue::syntax_error());
@@ -172,7 +177,7 @@ pub fn flush(call: RespCall) -> Planned {
         call.host.warn_of_flush();
     }
     if call.host.level() < REDIS_LEVEL {
-        return Shape::Flushed.of(Instruction::DeleteRange(all));
+        return AnswerShape::Flushed.of(Instruction::DeleteRange(all));
     }
     let clear = if is_all && call.scope.is_confined() {
         Instruction::Clear(all)
@@ -187,11 +192,11 @@ pub fn flush(call: RespCall) -> Planned {
     let is_current = (!call.scope.has_home).then(|| RoutineCondition::RedisPrefix(call.scope.base.0.clone()));
     let outdated = RespValue::error("the prefix of Redis's clients has just changed; nothing was deleted; try again");
     let instruction = Instruction::when(Vec::from_iter(is_current), vec![clear]);
-    Ok(CommandPlan { instruction, shape: Shape::either(RespValue::OK, outdated), reach: Reach::Base })
+    Ok(CommandPlan { instruction, shape: AnswerShape::either(RespValue::OK, outdated), key_prefix: KeyPrefix::Base })
 }
 
 /// A `SELECT` within a transaction or a script. Returns the new database too.
 pub fn plan_select(call: RespCall) -> Result<(CommandPlan, u8), RespValue> {
     let database = parse_number(&call.word(0))?;
-    Ok((across(call, database, Shape::Fixed(RespValue::OK), Instruction::nothing())?, database))
+    Ok((across(call, database, AnswerShape::Fixed(RespValue::OK), Instruction::nothing())?, database))
 }

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use raftkv_api::{Comparison, Instruction, NewEnd, RoutineCondition};
 
-use super::plan::{Planned, Shape};
+use super::plan::{AnswerShape, PlanResult};
 use crate::host::PlanHost;
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword, shown};
@@ -72,7 +72,7 @@ pub fn end_after(key: Bytes, ms: i64) -> Instruction {
     if ms > 0 { Instruction::Retime { key, end: NewEnd::AfterMs(ms.unsigned_abs()) } } else { Instruction::Delete(key) }
 }
 
-pub fn expire(call: RespCall, form: TimeForm) -> Planned {
+pub fn expire(call: RespCall, form: TimeForm) -> PlanResult {
     let mut given = [false; 4];
     for word in &call.arguments[2..] {
         let option = keyword(word);
@@ -94,14 +94,15 @@ pub fn expire(call: RespCall, form: TimeForm) -> Planned {
     ];
     let conditions = comparisons.into_iter().zip(given).filter(|(_, is_given)| *is_given);
     let conditions = conditions.map(|((how, ms), _)| RoutineCondition::Life { key: call.key(), how, ms }).collect();
-    Shape::Count.of(Instruction::when(conditions, vec![end_after(call.key(), ms)]))
+    AnswerShape::Count.of(Instruction::when(conditions, vec![end_after(call.key(), ms)]))
 }
 
-pub fn persist(call: RespCall) -> Planned {
+pub fn persist(call: RespCall) -> PlanResult {
     let expires = RoutineCondition::Life { key: call.key(), how: Comparison::NotEqual, ms: None };
-    Shape::Count.of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), end: NewEnd::Never }]))
+    AnswerShape::Count
+        .of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), end: NewEnd::Never }]))
 }
 
-pub fn time_left(call: RespCall, form: TimeForm) -> Planned {
-    Shape::Time(form).of(Instruction::TimeLeft(call.key()))
+pub fn time_left(call: RespCall, form: TimeForm) -> PlanResult {
+    AnswerShape::Time(form).of(Instruction::TimeLeft(call.key()))
 }

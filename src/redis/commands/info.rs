@@ -6,15 +6,15 @@ use raftkv_api::{KeyRange, Outcome, Status};
 
 use super::databases::{MARK, Scope};
 use super::server::REDIS_VERSION;
-use super::table::Report;
-use crate::host::{HostOfUser, NodeFigures};
+use super::table::ReportInput;
+use crate::host::{NodeFigures, UserHost};
 use crate::resp::value::RespValue;
 
-pub fn info(Report { host, scope, outcome, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+pub fn info(ReportInput { host, scope, outcome, arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
     let Outcome::Status(status) = outcome else { return Err(RespValue::unexpected()) };
     let uptime_s = status.uptime.as_secs();
     let server = format!("redis_version:{REDIS_VERSION}\nredis_mode:standalone\nuptime_in_seconds:{uptime_s}\n");
-    let figures = host.node.figures(host.standing.identity.caller);
+    let figures = host.node.figures(host.user.identity.caller);
     let sections = [("Server", server)].into_iter().chain(figures.into_iter().flat_map(of_figures)).chain([
         ("Persistence", "loading:0\naof_enabled:1\n".into()),
         ("Replication", "role:master\nconnected_slaves:0\n".into()),
@@ -50,7 +50,7 @@ fn of_status(Status { version, id, role, leader, revision, .. }: &Status) -> Str
 }
 
 /// Redis writes `avg_ttl:0` too while it has no estimate, and its clients need the field.
-fn keyspace(host: &HostOfUser, scope: &Scope) -> String {
+fn keyspace(host: &UserHost, scope: &Scope) -> String {
     let base = Home(host.whole_base(scope));
     let count = |mut range: KeyRange| {
         base.enter_range(&mut range);

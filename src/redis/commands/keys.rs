@@ -6,7 +6,7 @@ use raftkv_api::{Instruction, KeyRange, Order, RoutineCondition, Scan};
 use raftkv_base::limits::{REDIS_LEVEL, RESP_SCAN_KEYS_MAX};
 
 use super::databases::{across, key_in, over_range, parse_number};
-use super::plan::{Planned, Shape};
+use super::plan::{AnswerShape, PlanResult};
 use crate::glob::Glob;
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword, shown};
@@ -19,18 +19,18 @@ pub fn existence(key: &Bytes) -> Instruction {
     Instruction::when(vec![RoutineCondition::Exists(key.clone())], Vec::new())
 }
 
-pub fn exists(call: RespCall) -> Planned {
-    Shape::Count.of(Instruction::all(call.arguments.iter().map(existence).collect()))
+pub fn exists(call: RespCall) -> PlanResult {
+    AnswerShape::Count.of(Instruction::all(call.arguments.iter().map(existence).collect()))
 }
 
-pub fn type_of(call: RespCall) -> Planned {
-    Shape::either(RespValue::Simple("string"), RespValue::Simple("none")).of(existence(&call.key()))
+pub fn type_of(call: RespCall) -> PlanResult {
+    AnswerShape::either(RespValue::Simple("string"), RespValue::Simple("none")).of(existence(&call.key()))
 }
 
-pub fn del(call: RespCall) -> Planned {
+pub fn del(call: RespCall) -> PlanResult {
     match call.arguments {
-        [key] => Shape::Plain.of(Instruction::Delete(key.clone())),
-        keys => Shape::Count.of(Instruction::all(keys.iter().cloned().map(Instruction::Delete).collect())),
+        [key] => AnswerShape::Plain.of(Instruction::Delete(key.clone())),
+        keys => AnswerShape::Count.of(Instruction::all(keys.iter().cloned().map(Instruction::Delete).collect())),
     }
 }
 
@@ -39,17 +39,17 @@ fn moving(call: RespCall) -> Vec<Instruction> {
     if from == to { Vec::new() } else { vec![Instruction::Move { from, to }] }
 }
 
-pub fn rename(call: RespCall) -> Planned {
-    Shape::either(RespValue::OK, RespValue::error("no such key"))
+pub fn rename(call: RespCall) -> PlanResult {
+    AnswerShape::either(RespValue::OK, RespValue::error("no such key"))
         .of(Instruction::when(vec![RoutineCondition::Exists(call.key())], moving(call)))
 }
 
-pub fn renamenx(call: RespCall) -> Planned {
+pub fn renamenx(call: RespCall) -> PlanResult {
     let unless_taken = Instruction::when(vec![RoutineCondition::Absent(call.word(1))], moving(call));
-    Shape::Renamed.of(Instruction::when(vec![RoutineCondition::Exists(call.key())], vec![unless_taken]))
+    AnswerShape::Renamed.of(Instruction::when(vec![RoutineCondition::Exists(call.key())], vec![unless_taken]))
 }
 
-pub fn copy(call: RespCall) -> Planned {
+pub fn copy(call: RespCall) -> PlanResult {
     let (mut options, mut target, mut replaces) = (call.arguments[2..].iter(), call.scope.database, false);
     while let Some(option) = options.next() {
         match keyword(option).as_str() {
@@ -63,19 +63,19 @@ pub fn copy(call: RespCall) -> Planned {
         return Err(RespValue::error("source and destination objects are the same"));
     }
     let conditions = Vec::from_iter((!replaces).then(|| RoutineCondition::Absent(to.clone())));
-    across(call, target, Shape::Count, Instruction::when(conditions, vec![Instruction::Copy { from, to }]))
+    across(call, target, AnswerShape::Count, Instruction::when(conditions, vec![Instruction::Copy { from, to }]))
 }
 
 fn listing(range: KeyRange, limit: u64) -> Instruction {
     Instruction::Scan { scan: Box::new(Scan::keys(range).limit(limit)), at: None }
 }
 
-pub fn keys(call: RespCall) -> Planned {
+pub fn keys(call: RespCall) -> PlanResult {
     let glob = Glob::new(&call.key())?;
-    over_range(call, glob.range(), Shape::Keys(glob), |range| listing(range, 0))
+    over_range(call, glob.range(), AnswerShape::Keys(glob), |range| listing(range, 0))
 }
 
-pub fn scan(call: RespCall) -> Planned {
+pub fn scan(call: RespCall) -> PlanResult {
     let cursor = Cursor(shown(&call.key()).parse().map_err(|_| RespValue::error("invalid cursor"))?);
     let (mut pattern, mut count, mut wants_strings) = (&b"*"[..], SCAN_KEYS, true);
     for option in call.arguments[1..].chunks(2) {
@@ -90,7 +90,7 @@ pub fn scan(call: RespCall) -> Planned {
     }
     let (glob, known) = (Glob::new(pattern)?, call.host.key_of_cursor(cursor));
     let range = glob.range();
-    let shape = Shape::Scanned { cursor, glob: wants_strings.then_some(glob) };
+    let shape = AnswerShape::Scanned { cursor, glob: wants_strings.then_some(glob) };
     if call.host.level() >= REDIS_LEVEL {
         let from = known.map_or(Resume::Cursor(cursor), Resume::Key);
         let scan_on =
@@ -105,6 +105,6 @@ pub fn scan(call: RespCall) -> Planned {
     shape.of(listing(range.starting_at(&known.unwrap_or_default(), Order::Ascending), count))
 }
 
-pub fn randomkey(call: RespCall) -> Planned {
-    over_range(call, KeyRange::default(), Shape::RandomKey, |range| listing(range, RESP_SCAN_KEYS_MAX))
+pub fn randomkey(call: RespCall) -> PlanResult {
+    over_range(call, KeyRange::default(), AnswerShape::RandomKey, |range| listing(range, RESP_SCAN_KEYS_MAX))
 }

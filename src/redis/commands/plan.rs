@@ -13,30 +13,34 @@ use crate::resp::value::RespValue;
 
 pub struct CommandPlan {
     pub instruction: Instruction,
-    pub shape: Shape,
-    pub reach: Reach,
+    pub shape: AnswerShape,
+    pub key_prefix: KeyPrefix,
 }
 
 /// The prefix that the keys of a plan still lack: see `databases`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum KeyPrefix {
     Database,
     Base,
 }
 
 /// The error is the answer to wrong arguments.
-pub type Planned = Result<CommandPlan, RespValue>;
+pub type PlanResult = Result<CommandPlan, RespValue>;
 
 impl CommandPlan {
     /// A command that needs no store.
     pub fn fixed(answer: RespValue) -> CommandPlan {
-        CommandPlan { instruction: Instruction::nothing(), shape: Shape::Fixed(answer), reach: Reach::Base }
+        CommandPlan {
+            instruction: Instruction::nothing(),
+            shape: AnswerShape::Fixed(answer),
+            key_prefix: KeyPrefix::Base,
+        }
     }
 }
 
 /// How a [`InstructionResult`] becomes an answer.
 #[derive(Debug)]
-pub enum Shape {
+pub enum AnswerShape {
     Fixed(RespValue),
     /// The result itself. A branch is an array.
     Plain,
@@ -65,50 +69,54 @@ pub enum Shape {
     /// The number of subscriptions in the cluster.
     Published(Bytes),
     /// The inner shape gets the last result of a branch.
-    Last(Box<Shape>),
+    Last(Box<AnswerShape>),
     /// The inner shape gets the keys without this prefix.
-    Within(Home, Box<Shape>),
+    Within(Home, Box<AnswerShape>),
     /// One shape for each command of a transaction.
-    Exec(Vec<Shape>),
+    Exec(Vec<AnswerShape>),
 }
 
-impl Shape {
-    pub fn of(self, instruction: Instruction) -> Planned {
-        Ok(CommandPlan { instruction, shape: self, reach: Reach::Database })
+impl AnswerShape {
+    pub fn of(self, instruction: Instruction) -> PlanResult {
+        Ok(CommandPlan { instruction, shape: self, key_prefix: KeyPrefix::Database })
     }
 
-    pub fn either(held: RespValue, otherwise: RespValue) -> Shape {
-        Shape::Either(Box::new([held, otherwise]))
+    pub fn either(held: RespValue, otherwise: RespValue) -> AnswerShape {
+        AnswerShape::Either(Box::new([held, otherwise]))
     }
 
     /// 1 if the conditions held, and otherwise 0.
-    pub fn flag() -> Shape {
-        Shape::either(RespValue::Integer(1), RespValue::Integer(0))
+    pub fn flag() -> AnswerShape {
+        AnswerShape::either(RespValue::Integer(1), RespValue::Integer(0))
     }
 
     /// The shape without its wrappers.
-    pub fn innermost(&self) -> &Shape {
-        if let Shape::Last(inner) | Shape::Within(_, inner) = self { inner.innermost() } else { self }
+    pub fn innermost(&self) -> &AnswerShape {
+        if let AnswerShape::Last(inner) | AnswerShape::Within(_, inner) = self { inner.innermost() } else { self }
     }
 
     /// The shape after the keys of its plan have got `prefix`.
-    pub fn within(self, prefix: Home) -> Shape {
+    pub fn within(self, prefix: Home) -> AnswerShape {
         match self.innermost() {
-            Shape::Keys(_) | Shape::Scanned { .. } | Shape::RandomKey => Shape::Within(prefix, Box::new(self)),
-            Shape::Published(channel) => Shape::Published([&prefix.0[..], channel].concat().into()),
+            AnswerShape::Keys(_) | AnswerShape::Scanned { .. } | AnswerShape::RandomKey => {
+                AnswerShape::Within(prefix, Box::new(self))
+            }
+            AnswerShape::Published(channel) => AnswerShape::Published([&prefix.0[..], channel].concat().into()),
             _ => self,
         }
     }
 
     pub fn held_bytes(&self) -> usize {
         match self {
-            Shape::Fixed(RespValue::Bulk(value)) => value.len(),
-            Shape::Fixed(RespValue::Error(sentence)) => sentence.len(),
-            Shape::Either(answers) => size_of_val(&**answers),
-            Shape::Keys(glob) | Shape::Scanned { glob: Some(glob), .. } => glob.held_bytes(),
-            Shape::Published(channel) => channel.len(),
-            Shape::Last(inner) | Shape::Within(_, inner) => size_of::<Shape>() + inner.held_bytes(),
-            Shape::Exec(shapes) => shapes.iter().map(Shape::held_bytes).sum::<usize>() + size_of_val(&shapes[..]),
+            AnswerShape::Fixed(RespValue::Bulk(value)) => value.len(),
+            AnswerShape::Fixed(RespValue::Error(sentence)) => sentence.len(),
+            AnswerShape::Either(answers) => size_of_val(&**answers),
+            AnswerShape::Keys(glob) | AnswerShape::Scanned { glob: Some(glob), .. } => glob.held_bytes(),
+            AnswerShape::Published(channel) => channel.len(),
+            AnswerShape::Last(inner) | AnswerShape::Within(_, inner) => size_of::<AnswerShape>() + inner.held_bytes(),
+            AnswerShape::Exec(shapes) => {
+                shapes.iter().map(AnswerShape::held_bytes).sum::<usize>() + size_of_val(&shapes[..])
+            }
             _ => 0,
         }
     }
@@ -129,21 +137,23 @@ impl Shape {
     pub fn answer(&self, returned: &InstructionResult, host: &dyn PlanHost) -> RespValue {
         use RespValue::{Array, Integer, Nil};
         match (self, returned) {
-            (Shape::Fixed(answer), _) => answer.clone(),
-            (Shape::Flushed, _) => RespValue::OK,
-            (Shape::Published(channel), _) => Integer(host.receivers(channel) as i64),
-            (Shape::Last(inner), InstructionResult::Branch { results, .. }) => {
+            (AnswerShape::Fixed(answer), _) => answer.clone(),
+            (AnswerShape::Flushed, _) => RespValue::OK,
+            (AnswerShape::Published(channel), _) => Integer(host.receivers(channel) as i64),
+            (AnswerShape::Last(inner), InstructionResult::Branch { results, .. }) => {
                 results.last().map_or_else(RespValue::unexpected, |last| inner.answer(last, host))
             }
-            (Shape::Within(prefix, inner), _) => {
+            (AnswerShape::Within(prefix, inner), _) => {
                 let mut returned = returned.clone();
                 prefix.leave_instruction(&mut returned);
                 inner.answer(&returned, host)
             }
-            (Shape::Either(answers), InstructionResult::Branch { held, .. }) => answers[usize::from(!held)].clone(),
-            (Shape::First, InstructionResult::Branch { results, .. }) => results.first().map_or(Nil, plain),
-            (Shape::Renamed, InstructionResult::Branch { held: false, .. }) => RespValue::error("no such key"),
-            (Shape::Count | Shape::Renamed, InstructionResult::Branch { results, .. }) => Integer(
+            (AnswerShape::Either(answers), InstructionResult::Branch { held, .. }) => {
+                answers[usize::from(!held)].clone()
+            }
+            (AnswerShape::First, InstructionResult::Branch { results, .. }) => results.first().map_or(Nil, plain),
+            (AnswerShape::Renamed, InstructionResult::Branch { held: false, .. }) => RespValue::error("no such key"),
+            (AnswerShape::Count | AnswerShape::Renamed, InstructionResult::Branch { results, .. }) => Integer(
                 results
                     .iter()
                     .filter(|inner| {
@@ -151,19 +161,21 @@ impl Shape {
                     })
                     .count() as i64,
             ),
-            (Shape::Length, InstructionResult::Nothing) => Integer(0),
-            (Shape::Slice(..), InstructionResult::Nothing) => RespValue::bulk(""),
-            (Shape::Slice(start, end), InstructionResult::Value(value)) => RespValue::bulk(slice(value, *start, *end)),
-            (Shape::Time(_), InstructionResult::Nothing) => Integer(-2),
-            (Shape::Time(form), InstructionResult::Number(left_ms @ 0..)) => Integer(form.show(*left_ms, host)),
-            (Shape::Keys(glob), InstructionResult::Page { page, .. }) => matching(page, Some(glob)),
-            (Shape::Scanned { cursor, glob }, _) => scanned(returned, *cursor, glob.as_ref(), host),
-            (Shape::RandomKey, InstructionResult::Page { page, .. }) => page
+            (AnswerShape::Length, InstructionResult::Nothing) => Integer(0),
+            (AnswerShape::Slice(..), InstructionResult::Nothing) => RespValue::bulk(""),
+            (AnswerShape::Slice(start, end), InstructionResult::Value(value)) => {
+                RespValue::bulk(slice(value, *start, *end))
+            }
+            (AnswerShape::Time(_), InstructionResult::Nothing) => Integer(-2),
+            (AnswerShape::Time(form), InstructionResult::Number(left_ms @ 0..)) => Integer(form.show(*left_ms, host)),
+            (AnswerShape::Keys(glob), InstructionResult::Page { page, .. }) => matching(page, Some(glob)),
+            (AnswerShape::Scanned { cursor, glob }, _) => scanned(returned, *cursor, glob.as_ref(), host),
+            (AnswerShape::RandomKey, InstructionResult::Page { page, .. }) => page
                 .pairs
                 .get(host.random_below(page.pairs.len().max(1)))
                 .map_or(Nil, |(key, _)| RespValue::bulk(key.clone())),
-            (Shape::Exec(_), InstructionResult::Branch { held: false, .. }) => RespValue::NilArray,
-            (Shape::Exec(shapes), InstructionResult::Branch { results, .. }) => {
+            (AnswerShape::Exec(_), InstructionResult::Branch { held: false, .. }) => RespValue::NilArray,
+            (AnswerShape::Exec(shapes), InstructionResult::Branch { results, .. }) => {
                 Array(shapes.iter().zip(results).map(|(shape, inner)| shape.answer(inner, host)).collect())
             }
             _ => plain(returned),

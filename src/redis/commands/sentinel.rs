@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use raftkv_api::{MemberRole, MemberStatus, Outcome};
 
-use super::table::{Report, unknown_subcommand};
-use crate::host::HostOfUser;
+use super::table::{ReportInput, unknown_subcommand};
+use crate::host::UserHost;
 use crate::resp::value::RespValue;
 use crate::resp::words::keyword;
 use crate::scripting::interpreter::sha1_hex;
@@ -64,7 +64,7 @@ fn instance(name: &str, member: &MemberStatus, flags: &str, more: Vec<(&'static 
 }
 
 pub fn sentinel(
-    Report { host: HostOfUser { node, .. }, outcome, leader, arguments, .. }: Report,
+    ReportInput { host: UserHost { node, .. }, outcome, leader, arguments, .. }: ReportInput,
 ) -> Result<RespValue, RespValue> {
     let Outcome::Members(list) = outcome else { return Err(RespValue::unexpected()) };
     let leader = list.members.iter().find(|member| leader.is_some_and(|leader| leader.id == member.id));

@@ -2,8 +2,8 @@
 
 use raftkv_api::{MemberRole, Outcome};
 
-use super::plan::{CommandPlan, Planned};
-use super::table::{Report, unknown_subcommand};
+use super::plan::{CommandPlan, PlanResult};
+use super::table::{ReportInput, unknown_subcommand};
 use crate::glob::Glob;
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword};
@@ -25,7 +25,7 @@ const SETTINGS: [(&str, &str); 7] = [
     ("timeout", "0"),
 ];
 
-pub fn echo(call: RespCall) -> Planned {
+pub fn echo(call: RespCall) -> PlanResult {
     match call.arguments {
         [] => Ok(CommandPlan::fixed(RespValue::Simple("PONG"))),
         [message] => Ok(CommandPlan::fixed(RespValue::bulk(message.clone()))),
@@ -33,14 +33,14 @@ pub fn echo(call: RespCall) -> Planned {
     }
 }
 
-pub fn time(call: RespCall) -> Planned {
+pub fn time(call: RespCall) -> PlanResult {
     let ms = call.host.unix_ms();
     Ok(CommandPlan::fixed(RespValue::Array(
         [ms / 1000, ms % 1000 * 1000].map(|part| RespValue::bulk(part.to_string())).into(),
     )))
 }
 
-pub fn role(_: RespCall) -> Planned {
+pub fn role(_: RespCall) -> PlanResult {
     Ok(CommandPlan::fixed(RespValue::Array(vec![
         RespValue::bulk("master"),
         RespValue::Integer(0),
@@ -48,11 +48,11 @@ pub fn role(_: RespCall) -> Planned {
     ])))
 }
 
-pub fn no_cluster(_: RespCall) -> Planned {
+pub fn no_cluster(_: RespCall) -> PlanResult {
     Err(RespValue::error("This instance has cluster support disabled"))
 }
 
-pub fn config(Report { arguments, .. }: Report) -> Result<RespValue, RespValue> {
+pub fn config(ReportInput { arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
     let patterns = match (keyword(&arguments[0]).as_str(), &arguments[1..]) {
         ("get", patterns @ [_, ..]) => patterns,
         ("set", [name, _]) if keyword(name) == EVENTS_SETTING => return Ok(RespValue::OK),
@@ -70,7 +70,7 @@ pub fn config(Report { arguments, .. }: Report) -> Result<RespValue, RespValue> 
 }
 
 /// A majority has each acknowledged write. The answer counts that majority without the leader.
-pub fn wait(Report { outcome, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+pub fn wait(ReportInput { outcome, arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
     let Outcome::Members(list) = outcome else { return Err(RespValue::unexpected()) };
     if integer(&arguments[0]).and_then(|_| integer(&arguments[1]))? < 0 {
         return Err(RespValue::error("timeout is negative"));

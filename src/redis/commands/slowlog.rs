@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftkv_api::access::Home;
 use raftkv_api::{Outcome, Request, SlowCommand, SlowRequest};
 
-use super::table::{Report, unknown_subcommand};
+use super::table::{ReportInput, unknown_subcommand};
 use crate::resp::value::RespValue;
 use crate::resp::words::{integer, keyword};
 
@@ -33,7 +33,7 @@ pub fn request(arguments: &[Bytes]) -> Request {
     }
 }
 
-pub fn slowlog(Report { scope, outcome, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+pub fn slowlog(ReportInput { scope, outcome, arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
     let subcommand = keyword(&arguments[0]);
     match (subcommand.as_str(), &arguments[1..], outcome) {
         ("get", count, Outcome::Slow(list)) => {

@@ -5,24 +5,24 @@ use raftkv_api::decimal::Decimal;
 use raftkv_api::{Instruction, NewEnd, RoutineCondition};
 
 use super::expiry::{self, TimeForm};
-use super::plan::{Planned, Shape};
+use super::plan::{AnswerShape, PlanResult};
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword};
 
-pub fn get(call: RespCall) -> Planned {
-    Shape::Plain.of(Instruction::Get(call.key()))
+pub fn get(call: RespCall) -> PlanResult {
+    AnswerShape::Plain.of(Instruction::Get(call.key()))
 }
 
-pub fn mget(call: RespCall) -> Planned {
-    Shape::Plain.of(Instruction::all(call.arguments.iter().cloned().map(Instruction::Get).collect()))
+pub fn mget(call: RespCall) -> PlanResult {
+    AnswerShape::Plain.of(Instruction::all(call.arguments.iter().cloned().map(Instruction::Get).collect()))
 }
 
-pub fn strlen(call: RespCall) -> Planned {
-    Shape::Length.of(Instruction::Length(call.key()))
+pub fn strlen(call: RespCall) -> PlanResult {
+    AnswerShape::Length.of(Instruction::Length(call.key()))
 }
 
-pub fn getrange(call: RespCall) -> Planned {
-    Shape::Slice(integer(&call.word(1))?, integer(&call.word(2))?).of(Instruction::Get(call.key()))
+pub fn getrange(call: RespCall) -> PlanResult {
+    AnswerShape::Slice(integer(&call.word(1))?, integer(&call.word(2))?).of(Instruction::Get(call.key()))
 }
 
 /// The options of `SET` and `GETEX`. An option may repeat, but excludes the others of its group.
@@ -63,11 +63,11 @@ fn put(pair: &[Bytes], end: NewEnd) -> Instruction {
     Instruction::Put { key: pair[0].clone(), value: pair[1].clone(), end }
 }
 
-fn after_get(call: RespCall, change: Instruction) -> Planned {
-    Shape::First.of(Instruction::all(vec![Instruction::Get(call.key()), change]))
+fn after_get(call: RespCall, change: Instruction) -> PlanResult {
+    AnswerShape::First.of(Instruction::all(vec![Instruction::Get(call.key()), change]))
 }
 
-pub fn set(call: RespCall) -> Planned {
+pub fn set(call: RespCall) -> PlanResult {
     let options = StringOptions::parse(&call.arguments[2..], &["nx", "xx", "get", "keepttl"])?;
     let write = match options.life_ms(call)? {
         Some(..=0) => Instruction::Delete(call.key()),
@@ -78,33 +78,33 @@ pub fn set(call: RespCall) -> Planned {
         if option == "nx" { RoutineCondition::Absent(call.key()) } else { RoutineCondition::Exists(call.key()) }
     });
     if condition.is_none() && !options.gets && matches!(write, Instruction::Put { .. }) {
-        return Shape::Plain.of(write);
+        return AnswerShape::Plain.of(write);
     }
     let write = Instruction::when(condition.into_iter().collect(), vec![write]);
-    if options.gets { after_get(call, write) } else { Shape::either(RespValue::OK, RespValue::Nil).of(write) }
+    if options.gets { after_get(call, write) } else { AnswerShape::either(RespValue::OK, RespValue::Nil).of(write) }
 }
 
-pub fn setex(call: RespCall, form: TimeForm) -> Planned {
+pub fn setex(call: RespCall, form: TimeForm) -> PlanResult {
     let end = NewEnd::AfterMs(form.parse_positive(&call.word(1), call)?.unsigned_abs());
-    Shape::Plain.of(Instruction::Put { key: call.key(), value: call.word(2), end })
+    AnswerShape::Plain.of(Instruction::Put { key: call.key(), value: call.word(2), end })
 }
 
-pub fn getset(call: RespCall) -> Planned {
+pub fn getset(call: RespCall) -> PlanResult {
     after_get(call, put(call.arguments, NewEnd::Never))
 }
 
-pub fn getdel(call: RespCall) -> Planned {
+pub fn getdel(call: RespCall) -> PlanResult {
     after_get(call, Instruction::Delete(call.key()))
 }
 
-pub fn getex(call: RespCall) -> Planned {
+pub fn getex(call: RespCall) -> PlanResult {
     let options = StringOptions::parse(&call.arguments[1..], &["persist"])?;
     match options.life_ms(call) {
         Ok(Some(ms)) => after_get(call, expiry::end_after(call.key(), ms)),
         Ok(None) if options.lifetime.is_some() => after_get(call, expiry::persist(call)?.instruction),
         Ok(None) => get(call),
         // Redis looks at the time only if the key exists.
-        Err(error) => Shape::either(error, RespValue::Nil).of(super::keys::existence(&call.key())),
+        Err(error) => AnswerShape::either(error, RespValue::Nil).of(super::keys::existence(&call.key())),
     }
 }
 
@@ -115,44 +115,45 @@ fn puts(call: RespCall) -> Result<Vec<Instruction>, RespValue> {
     }
 }
 
-pub fn mset(call: RespCall) -> Planned {
-    Shape::First.of(Instruction::all(puts(call)?))
+pub fn mset(call: RespCall) -> PlanResult {
+    AnswerShape::First.of(Instruction::all(puts(call)?))
 }
 
-pub fn msetnx(call: RespCall) -> Planned {
-    Shape::flag().of(Instruction::when(
+pub fn msetnx(call: RespCall) -> PlanResult {
+    AnswerShape::flag().of(Instruction::when(
         call.arguments.iter().step_by(2).cloned().map(RoutineCondition::Absent).collect(),
         puts(call)?,
     ))
 }
 
-pub fn append(call: RespCall) -> Planned {
-    Shape::Plain.of(Instruction::Splice { key: call.key(), offset: None, bytes: call.word(1) })
+pub fn append(call: RespCall) -> PlanResult {
+    AnswerShape::Plain.of(Instruction::Splice { key: call.key(), offset: None, bytes: call.word(1) })
 }
 
-pub fn setrange(call: RespCall) -> Planned {
+pub fn setrange(call: RespCall) -> PlanResult {
     let offset = u64::try_from(integer(&call.word(1))?).map_err(|_| RespValue::error("offset is out of range"))?;
     match call.word(2) {
         bytes if bytes.is_empty() => strlen(call),
-        bytes => Shape::Plain.of(Instruction::Splice { key: call.key(), offset: Some(offset), bytes }),
+        bytes => AnswerShape::Plain.of(Instruction::Splice { key: call.key(), offset: Some(offset), bytes }),
     }
 }
 
 /// Adds the second argument, or 1, times `sign`.
-pub fn count(call: RespCall, sign: i64) -> Planned {
+pub fn count(call: RespCall, sign: i64) -> PlanResult {
     let amount = call.arguments.get(1).map_or(Ok(1), |word| integer(word))?.checked_mul(sign);
-    Shape::Plain.of(Instruction::Add {
+    AnswerShape::Plain.of(Instruction::Add {
         key: call.key(),
         amount: amount.ok_or_else(|| RespValue::error("decrement would overflow"))?,
     })
 }
 
-pub fn incrbyfloat(call: RespCall) -> Planned {
+pub fn incrbyfloat(call: RespCall) -> PlanResult {
     let word = call.word(1);
     let refusal = || match str::from_utf8(&word).ok().and_then(|text| text.parse::<f64>().ok()) {
         Some(number) if number.is_infinite() => RespValue::error("increment would produce NaN or Infinity"),
         Some(number) if number.abs() > 1e21 => RespValue::error("value is out of range; the limit is 1.7e21"),
         _ => RespValue::no_float(),
     };
-    Shape::Plain.of(Instruction::AddDecimal { key: call.key(), amount: Decimal::parse(&word).ok_or_else(refusal)? })
+    AnswerShape::Plain
+        .of(Instruction::AddDecimal { key: call.key(), amount: Decimal::parse(&word).ok_or_else(refusal)? })
 }

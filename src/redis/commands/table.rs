@@ -3,15 +3,15 @@
 use Handler::{Control, Login, Read, Reporting, Scripting, Select, Setting, Subscription, Write};
 use bytes::Bytes;
 use raftkv_api::{Leader, Outcome, Request};
-use raftkv_wire::subscribers::Kind;
+use raftkv_wire::subscribers::TopicKind;
 
 use super::databases::{self, Scope};
 use super::expiry::TimeForm::{DateMillis, DateSeconds, Millis, Seconds};
 use super::expiry::{expire, persist, time_left};
-use super::plan::{CommandPlan, Planned};
+use super::plan::{CommandPlan, PlanResult};
 use super::{catalog, info, keys, sentinel, server, slowlog, strings};
-use crate::connection::{Reaction, Resp, login, multi, settings, subscriptions};
-use crate::host::{HostOfUser, PlanHost};
+use crate::connection::{HandlerResult, Resp, login, multi, settings, subscriptions};
+use crate::host::{PlanHost, UserHost};
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, keyword, shown};
 
@@ -26,12 +26,12 @@ pub struct RespCommand {
     pub summary: &'static str,
 }
 
-pub type Planner = fn(RespCall) -> Planned;
-pub type ReportWriter = fn(Report) -> Result<RespValue, RespValue>;
+pub type Planner = fn(RespCall) -> PlanResult;
+pub type ReportWriter = fn(ReportInput) -> Result<RespValue, RespValue>;
 
 /// A command after consensus has answered its request.
-pub struct Report<'a> {
-    pub host: &'a HostOfUser,
+pub struct ReportInput<'a> {
+    pub host: &'a UserHost,
     pub scope: &'a Scope,
     pub arguments: &'a [Bytes],
     pub outcome: &'a Outcome,
@@ -46,10 +46,10 @@ pub enum Handler {
     Select,
     Scripting,
     /// Runs at once, also within a transaction.
-    Control(fn(&mut Resp, &[Bytes]) -> Reaction),
-    Subscription(fn(&mut Resp, Kind, &[Bytes]) -> Reaction, Kind),
+    Control(fn(&mut Resp, &[Bytes]) -> HandlerResult),
+    Subscription(fn(&mut Resp, TopicKind, &[Bytes]) -> HandlerResult, TopicKind),
     /// Works without a user.
-    Login(fn(&mut Resp, &[Bytes]) -> Reaction),
+    Login(fn(&mut Resp, &[Bytes]) -> HandlerResult),
     Setting(fn(&mut Resp, &[Bytes]) -> Result<RespValue, RespValue>),
     /// Answers after a request to consensus. So a pipeline gets only one such answer in each turn of the net thread.
     Reporting(fn(&[Bytes]) -> Request, ReportWriter),
@@ -197,17 +197,41 @@ const PUBSUB: &[RespCommand] = &[
         "channel message",
         "Sends a message to the subscribers at all nodes",
     ),
-    row("subscribe", -2, Subscription(subscriptions::subscribe, Kind::Channel), "channel...", "Listens to channels"),
+    row(
+        "subscribe",
+        -2,
+        Subscription(subscriptions::subscribe, TopicKind::Channel),
+        "channel...",
+        "Listens to channels",
+    ),
     row(
         "psubscribe",
         -2,
-        Subscription(subscriptions::subscribe, Kind::Pattern),
+        Subscription(subscriptions::subscribe, TopicKind::Pattern),
         "pattern...",
         "Listens to matching channels",
     ),
-    row("unsubscribe", -1, Subscription(subscriptions::unsubscribe, Kind::Channel), "[channel...]", "Stops listening"),
-    row("punsubscribe", -1, Subscription(subscriptions::unsubscribe, Kind::Pattern), "[pattern...]", "Stops listening"),
-    row("pubsub", -2, Subscription(subscriptions::ask, Kind::Channel), "CHANNELS|NUMSUB|NUMPAT", "Counts subscribers"),
+    row(
+        "unsubscribe",
+        -1,
+        Subscription(subscriptions::unsubscribe, TopicKind::Channel),
+        "[channel...]",
+        "Stops listening",
+    ),
+    row(
+        "punsubscribe",
+        -1,
+        Subscription(subscriptions::unsubscribe, TopicKind::Pattern),
+        "[pattern...]",
+        "Stops listening",
+    ),
+    row(
+        "pubsub",
+        -2,
+        Subscription(subscriptions::ask, TopicKind::Channel),
+        "CHANNELS|NUMSUB|NUMPAT",
+        "Counts subscribers",
+    ),
 ];
 
 /// The commands that Redis has for other features.

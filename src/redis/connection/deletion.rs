@@ -11,8 +11,8 @@ use raftkv_base::limits::{
     KEY_LISTS_LEVEL, ROUTINE_PARTS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
-use super::{Awaited, Reaction, Resp};
-use crate::commands::plan::Shape;
+use super::{HandlerResult, PendingCommand, Resp};
+use crate::commands::plan::AnswerShape;
 use crate::host::RespHost;
 use crate::resp::value::RespValue;
 use crate::resp::words::held_bytes;
@@ -42,9 +42,9 @@ pub fn needs_list(name: &str, keys: usize, node: &dyn RespHost) -> bool {
 }
 
 #[inline(never)]
-pub fn run(resp: &mut Resp, keys: &[Bytes]) -> Reaction {
+pub fn run(resp: &mut Resp, keys: &[Bytes]) -> HandlerResult {
     let prefix = resp.scope.prefix();
-    let prefix_bytes = prefix.0.len() + resp.host.standing.identity.home.0.len();
+    let prefix_bytes = prefix.0.len() + resp.host.user.identity.home.0.len();
     let bytes: usize = keys.iter().map(|key| prefix_bytes + key.len()).sum();
     if bytes > DELETION_BYTES_MAX {
         let message = format!(
@@ -57,13 +57,16 @@ pub fn run(resp: &mut Resp, keys: &[Bytes]) -> Reaction {
         held_bytes: held_bytes(keys),
         prefix,
         prefix_bytes,
-        attempt: Attempt::new(resp),
+        attempt: DeletionAttempt::new(resp),
         restarts: 0,
     };
     let request = deletion.next_part();
     // A single part does not pause the pipeline.
-    let awaited =
-        if deletion.is_sent() { Awaited::Shaped(Shape::Plain) } else { Awaited::Deletion(Box::new(deletion)) };
+    let awaited = if deletion.is_sent() {
+        PendingCommand::Shaped(AnswerShape::Plain)
+    } else {
+        PendingCommand::Deletion(Box::new(deletion))
+    };
     resp.ask(request, awaited)
 }
 
@@ -74,20 +77,20 @@ pub struct Deletion {
     prefix: Home,
     /// With the user's home, which the connection adds later.
     prefix_bytes: usize,
-    attempt: Attempt,
+    attempt: DeletionAttempt,
     restarts: u32,
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct DeletionAttempt {
     list: u64,
     sent_parts: u64,
     sent_keys: usize,
 }
 
-impl Attempt {
-    fn new(resp: &Resp) -> Attempt {
-        Attempt { list: resp.host.node.random_below(usize::MAX) as u64, sent_parts: 0, sent_keys: 0 }
+impl DeletionAttempt {
+    fn new(resp: &Resp) -> DeletionAttempt {
+        DeletionAttempt { list: resp.host.node.random_below(usize::MAX) as u64, sent_parts: 0, sent_keys: 0 }
     }
 }
 
@@ -134,7 +137,7 @@ impl Deletion {
             Err(error) if error.code == ErrorCode::OutcomeUnknown && !self.is_sent() => self.restart(resp)?,
             Err(error) => return Err(error.into()),
         }
-        resp.follow_up = Some((self.next_part(), Awaited::Deletion(self)));
+        resp.follow_up = Some((self.next_part(), PendingCommand::Deletion(self)));
         Ok(None)
     }
 
@@ -145,7 +148,7 @@ impl Deletion {
             return Err((&Error::new(ErrorCode::Busy, message)).into());
         }
         self.restarts += 1;
-        self.attempt = Attempt::new(resp);
+        self.attempt = DeletionAttempt::new(resp);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_api::{Credentials, Outcome, Request};
 
 use super::settings::check_name;
-use super::{Awaited, Reaction, Resp};
+use super::{HandlerResult, PendingCommand, Resp};
 use crate::commands::server::REDIS_VERSION;
 use crate::resp::value::{RespValue, RespVersion};
 use crate::resp::words::{integer, keyword, shown};
@@ -18,13 +18,13 @@ const DEFAULT_USER: &str = "default";
 pub struct PendingLogin {
     /// The error if authentication is off, and the user is unknown.
     if_ignored: Option<RespValue>,
-    then: Sequel,
+    then: AfterLogin,
 }
 
-/// What follows a successful login.
+/// The rest of a command, which runs after a successful login.
 #[derive(Debug)]
-enum Sequel {
-    Say(RespValue),
+enum AfterLogin {
+    Answer(RespValue),
     Hello { version: RespVersion, name: Option<Option<Bytes>> },
 }
 
@@ -37,11 +37,11 @@ impl PendingLogin {
     }
 }
 
-impl Sequel {
+impl AfterLogin {
     fn run(self, resp: &mut Resp) -> RespValue {
         let (version, name) = match self {
-            Sequel::Say(answer) => return answer,
-            Sequel::Hello { version, name } => (version, name),
+            AfterLogin::Answer(answer) => return answer,
+            AfterLogin::Hello { version, name } => (version, name),
         };
         resp.version = version;
         if let Some(name) = name {
@@ -59,12 +59,12 @@ impl Sequel {
     }
 }
 
-fn finish_now(resp: &mut Resp, then: Sequel) -> Reaction {
+fn finish_now(resp: &mut Resp, then: AfterLogin) -> HandlerResult {
     let answer = then.run(resp);
-    Ok(resp.say(&answer))
+    Ok(resp.answer_now(&answer))
 }
 
-fn log_in(resp: &mut Resp, user: Option<&Bytes>, password: &Bytes, then: Sequel) -> Reaction {
+fn log_in(resp: &mut Resp, user: Option<&Bytes>, password: &Bytes, then: AfterLogin) -> HandlerResult {
     let if_ignored = match user {
         None => Some(RespValue::error(
             "AUTH <password> called without any password configured for the default user. Are you sure your configuration \
@@ -75,26 +75,29 @@ fn log_in(resp: &mut Resp, user: Option<&Bytes>, password: &Bytes, then: Sequel)
     // An empty name would end the login.
     let user = user.filter(|user| !user.is_empty()).map_or(DEFAULT_USER.into(), |user| String::from_utf8_lossy(user));
     let request = Request::Login(Box::new(Credentials::password(user, password)));
-    resp.ask(request, Awaited::Login(Box::new(PendingLogin { if_ignored, then })))
+    resp.ask(request, PendingCommand::Login(Box::new(PendingLogin { if_ignored, then })))
 }
 
 /// Refuses a client that needs a login. The node may only lack the user of a certificate, so consensus decides for such a client.
-pub fn refuse_stranger(resp: &mut Resp, refusal: RespValue) -> Reaction {
-    if !resp.host.standing.has_certificate {
+pub fn refuse_unauthenticated(resp: &mut Resp, refusal: RespValue) -> HandlerResult {
+    if !resp.host.user.has_certificate {
         return Err(refusal);
     }
-    resp.ask(Request::Status, Awaited::Login(Box::new(PendingLogin { if_ignored: None, then: Sequel::Say(refusal) })))
+    resp.ask(
+        Request::Status,
+        PendingCommand::Login(Box::new(PendingLogin { if_ignored: None, then: AfterLogin::Answer(refusal) })),
+    )
 }
 
-pub fn auth(resp: &mut Resp, arguments: &[Bytes]) -> Reaction {
+pub fn auth(resp: &mut Resp, arguments: &[Bytes]) -> HandlerResult {
     match arguments {
-        [password] => log_in(resp, None, password, Sequel::Say(RespValue::OK)),
-        [user, password] => log_in(resp, Some(user), password, Sequel::Say(RespValue::OK)),
+        [password] => log_in(resp, None, password, AfterLogin::Answer(RespValue::OK)),
+        [user, password] => log_in(resp, Some(user), password, AfterLogin::Answer(RespValue::OK)),
         _ => Err(RespValue::syntax_error()),
     }
 }
 
-pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> Reaction {
+pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> HandlerResult {
     let version = match arguments.first().map(|word| integer(word)) {
         None => resp.version,
         Some(Ok(2)) => RespVersion::Two,
@@ -117,32 +120,32 @@ pub fn hello(resp: &mut Resp, arguments: &[Bytes]) -> Reaction {
         };
     }
     match login {
-        Some((user, password)) => log_in(resp, Some(user), password, Sequel::Hello { version, name }),
-        None if resp.host.needs_login() => refuse_stranger(resp, RespValue::Error(
+        Some((user, password)) => log_in(resp, Some(user), password, AfterLogin::Hello { version, name }),
+        None if resp.host.needs_login() => refuse_unauthenticated(resp, RespValue::Error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option \
              can be used to authenticate the client and select the RESP protocol version at the same time"
                 .into(),
         )),
-        None => finish_now(resp, Sequel::Hello { version, name }),
+        None => finish_now(resp, AfterLogin::Hello { version, name }),
     }
 }
 
-pub fn reset(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+pub fn reset(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     (resp.name, resp.version, resp.multi) = Default::default();
     resp.unsubscribe_all();
     resp.use_database(0);
-    let then = Sequel::Say(RespValue::Simple("RESET"));
-    if resp.host.standing.identity.caller.is_anonymous() {
+    let then = AfterLogin::Answer(RespValue::Simple("RESET"));
+    if resp.host.user.identity.caller.is_anonymous() {
         return finish_now(resp, then);
     }
     let request = Request::Login(Box::new(Credentials::token("")));
-    resp.ask(request, Awaited::Login(Box::new(PendingLogin { if_ignored: None, then })))
+    resp.ask(request, PendingCommand::Login(Box::new(PendingLogin { if_ignored: None, then })))
 }
 
 pub fn acl(resp: &mut Resp, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     match (keyword(&arguments[0]).as_str(), arguments.len()) {
         ("whoami", 1) => {
-            let user = &resp.host.standing.identity.user;
+            let user = &resp.host.user.identity.user;
             Ok(RespValue::bulk(if user.is_empty() { DEFAULT_USER } else { user }.to_string()))
         }
         ("whoami", _) => Err(RespValue::wrong_arity("acl|whoami")),

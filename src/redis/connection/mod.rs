@@ -32,21 +32,21 @@ use raftkv_api::{
     CloseReason, ErrorCode, Instruction, NewEnd, Operation, Outcome, ReadBy, Reply, Request, SimpleRead, SimpleRequest,
 };
 use raftkv_base::limits::RESP_REPORT_WORDS_MAX;
-use raftkv_wire::protocol::{Length, Next, Open, Pacing, Protocol, Rest, UserStanding};
-use raftkv_wire::subscribers::Kind;
+use raftkv_wire::protocol::{Length, Next, Pacing, PendingAnswers, Protocol, Rest, UserStanding};
+use raftkv_wire::subscribers::TopicKind;
 use smallvec::SmallVec;
 
 use self::deletion::Deletion;
 use self::login::PendingLogin;
 use self::multi::Multi;
-use self::paging::Sweep;
+use self::paging::PagedCommand;
 use self::scripts::PendingCall;
-use self::select::Selection;
+use self::select::PendingSelect;
 use self::subscriptions::Subscribed;
 use crate::commands::databases::Scope;
-use crate::commands::plan::{CommandPlan, Shape};
-use crate::commands::table::{self, Handler, Report, ReportWriter};
-use crate::host::{HostOfUser, RespHost};
+use crate::commands::plan::{AnswerShape, CommandPlan};
+use crate::commands::table::{self, Handler, ReportInput, ReportWriter};
+use crate::host::{RespHost, UserHost};
 use crate::resp::value::{self, RespValue, RespVersion};
 use crate::resp::words::{self, RespCall, WordReader};
 use crate::resp::{inline, simple};
@@ -54,48 +54,48 @@ use crate::resp::{inline, simple};
 /// Redis's protocol on one connection.
 #[derive(Debug)]
 pub struct Resp {
-    host: HostOfUser,
+    host: UserHost,
     id: i64,
     connection: u64,
     scope: Scope,
     subscribed: Subscribed,
     /// The connection has no prefix and no subscription, so it can take simple requests.
     is_plain: bool,
-    /// It has lost its base while it was in a database above 0. The mark may be absent, so it must connect again.
-    is_displaced: bool,
+    /// The connection has lost its base in a database above 0. The mark may be absent, so the client must connect again.
+    must_reconnect: bool,
     name: Option<Bytes>,
     version: RespVersion,
     reader: WordReader,
     multi: Multi,
     /// Each answer keeps the version that its command saw.
-    open: Open<(Awaited, RespVersion)>,
+    open: PendingAnswers<(PendingCommand, RespVersion)>,
     /// Memory of the shapes in `open`.
     shapes_bytes: usize,
     /// The next request of a command that needs several.
-    follow_up: Option<(Request, Awaited)>,
+    follow_up: Option<(Request, PendingCommand)>,
     is_node_stopping: bool,
 }
 
-/// The meaning of an open answer.
+/// A command that waits for the answer to its request.
 #[derive(Debug)]
-enum Awaited {
-    Shaped(Shape),
+enum PendingCommand {
+    Shaped(AnswerShape),
     // The following kinds pause the connection.
     Watch(Vec<Bytes>),
-    Sweep(Box<Sweep>),
+    Paged(Box<PagedCommand>),
     Deletion(Box<Deletion>),
     Report(ReportWriter, Vec<Bytes>),
-    Selection(Selection),
+    Selection(PendingSelect),
     /// A transaction that ends in another database.
-    Moving(Box<Shape>, u8),
+    ExecWithSelect(Box<AnswerShape>, u8),
     Script(Box<PendingCall>),
-    Subscription(Kind, Vec<Bytes>),
+    Subscription(TopicKind, Vec<Bytes>),
     // The connection itself takes no request while a login is open.
     Login(Box<PendingLogin>),
 }
 
 /// The error is the answer to a wrong command.
-pub type Reaction = Result<Next, RespValue>;
+pub type HandlerResult = Result<Next, RespValue>;
 
 impl Resp {
     /// The node's [`Channels`](crate::Channels) name this connection by the number `connection`.
@@ -103,16 +103,16 @@ impl Resp {
         Resp {
             id: host.add_client(),
             connection,
-            host: HostOfUser { node: host, standing: UserStanding::default() },
+            host: UserHost { node: host, user: UserStanding::default() },
             scope: Scope::default(),
             subscribed: Subscribed::default(),
             is_plain: true,
-            is_displaced: false,
+            must_reconnect: false,
             name: None,
             version: RespVersion::Two,
             reader: WordReader::default(),
             multi: Multi::default(),
-            open: Open::default(),
+            open: PendingAnswers::default(),
             shapes_bytes: 0,
             follow_up: None,
             is_node_stopping: false,
@@ -123,14 +123,14 @@ impl Resp {
         self.is_plain = self.scope.database == 0 && self.scope.base.is_none() && self.subscribed.is_empty();
     }
 
-    fn on_command(&mut self, words: &[Bytes]) -> Reaction {
+    fn on_command(&mut self, words: &[Bytes]) -> HandlerResult {
         let command = table::find(words).map_err(|error| self.multi.on_wrong_command(&words[0], error))?;
         let arguments = &words[1..];
         if !self.subscribed.is_empty()
             && self.version == RespVersion::Two
             && let Some(answer) = subscriptions::answer_to_subscriber(command.name, arguments)
         {
-            return Ok(self.say(&answer));
+            return Ok(self.answer_now(&answer));
         }
         match command.handler {
             Handler::Control(_)
@@ -140,10 +140,10 @@ impl Resp {
             | Handler::Subscription(..)
                 if !matches!(command.name, "quit" | "reset") && self.host.needs_login() =>
             {
-                login::refuse_stranger(self, RespValue::no_login())
+                login::refuse_unauthenticated(self, RespValue::no_login())
             }
             Handler::Control(run) => run(self, arguments),
-            _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.say(&queued)),
+            _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.answer_now(&queued)),
             Handler::Write(_) if deletion::needs_list(command.name, arguments.len(), &*self.host.node) => {
                 deletion::run(self, arguments)
             }
@@ -155,45 +155,51 @@ impl Resp {
             Handler::Scripting => scripts::run(self, command, arguments),
             Handler::Subscription(run, kind) => run(self, kind, arguments),
             Handler::Login(run) => run(self, arguments),
-            Handler::Setting(run) => run(self, arguments).map(|answer| self.say(&answer)),
+            Handler::Setting(run) => run(self, arguments).map(|answer| self.answer_now(&answer)),
             Handler::Reporting(..) if arguments.len() > RESP_REPORT_WORDS_MAX => {
                 Err(RespValue::error(format_args!("this command takes {RESP_REPORT_WORDS_MAX} arguments at most")))
             }
             Handler::Reporting(request, report) => {
-                self.ask(request(arguments), Awaited::Report(report, arguments.to_vec()))
+                self.ask(request(arguments), PendingCommand::Report(report, arguments.to_vec()))
             }
         }
     }
 
-    fn run(&mut self, CommandPlan { instruction, shape, .. }: CommandPlan) -> Reaction {
-        if let Shape::Keys(glob) = shape.innermost() {
-            let (request, sweep) = Sweep::listing(glob.clone(), &self.scope);
-            return self.ask(request, Awaited::Sweep(sweep));
+    fn run(&mut self, CommandPlan { instruction, shape, .. }: CommandPlan) -> HandlerResult {
+        if let AnswerShape::Keys(glob) = shape.innermost() {
+            let (request, paged) = PagedCommand::listing(glob.clone(), &self.scope);
+            return self.ask(request, PendingCommand::Paged(paged));
         }
         match (instruction, shape) {
-            (_, Shape::Fixed(_)) if self.host.needs_login() => login::refuse_stranger(self, RespValue::no_login()),
-            (_, Shape::Fixed(answer)) => Ok(self.say(&answer)),
-            (Instruction::Put { key, value, end: NewEnd::Never }, Shape::Plain) => {
-                self.ask(Request::Write(Operation::Put { key, value }), Awaited::Shaped(Shape::Plain))
+            (_, AnswerShape::Fixed(_)) if self.host.needs_login() => {
+                login::refuse_unauthenticated(self, RespValue::no_login())
             }
-            (Instruction::Get(key), shape) => self.ask(Request::Get { key, revision: None }, Awaited::Shaped(shape)),
+            (_, AnswerShape::Fixed(answer)) => Ok(self.answer_now(&answer)),
+            (Instruction::Put { key, value, end: NewEnd::Never }, AnswerShape::Plain) => {
+                self.ask(Request::Write(Operation::Put { key, value }), PendingCommand::Shaped(AnswerShape::Plain))
+            }
+            (Instruction::Get(key), shape) => {
+                self.ask(Request::Get { key, revision: None }, PendingCommand::Shaped(shape))
+            }
             (Instruction::Delete(key), shape) => {
-                self.ask(Request::Write(Operation::Delete { key }), Awaited::Shaped(shape))
+                self.ask(Request::Write(Operation::Delete { key }), PendingCommand::Shaped(shape))
             }
-            (instruction, Shape::Flushed) => self.ask(instruction.into(), Awaited::Sweep(Sweep::flushing())),
+            (instruction, AnswerShape::Flushed) => {
+                self.ask(instruction.into(), PendingCommand::Paged(PagedCommand::flushing()))
+            }
             // A page has a limit on its bytes too.
             (Instruction::Scan { scan, at }, shape) => {
-                self.ask(Instruction::Page { scan, at }.into(), Awaited::Shaped(shape))
+                self.ask(Instruction::Page { scan, at }.into(), PendingCommand::Shaped(shape))
             }
-            (instruction, shape) => self.ask(instruction.into(), Awaited::Shaped(shape)),
+            (instruction, shape) => self.ask(instruction.into(), PendingCommand::Shaped(shape)),
         }
     }
 
-    fn say(&self, answer: &RespValue) -> Next {
+    fn answer_now(&self, answer: &RespValue) -> Next {
         Next::Answer(answer.encoded(self.version).freeze())
     }
 
-    fn ask(&mut self, request: Request, awaited: Awaited) -> Reaction {
+    fn ask(&mut self, request: Request, awaited: PendingCommand) -> HandlerResult {
         request.check().map_err(|error| RespValue::from(&error))?;
         self.shapes_bytes += awaited.held_bytes();
         self.open.push((awaited, self.version));
@@ -216,11 +222,11 @@ impl Resp {
         Ok(if self.reader.peek(input)?.is_some() { Some(self.reader.take(input)) } else { None })
     }
 
-    fn react(&mut self, input: &mut BytesMut) -> Reaction {
+    fn handle_next(&mut self, input: &mut BytesMut) -> HandlerResult {
         if let Some((request, awaited)) = self.follow_up.take() {
             return self.ask(request, awaited);
         }
-        if self.is_displaced {
+        if self.must_reconnect {
             return Ok(Next::Last { answer: Bytes::new(), reason: CloseReason::Finished });
         }
         let words = self.take_words(input);
@@ -237,49 +243,59 @@ impl Resp {
 
     /// Answers a command that has paused the connection, or a login.
     #[inline(never)]
-    fn answer_paused(&mut self, awaited: Awaited, reply: &Reply, out: &mut BytesMut) -> Rest {
+    fn answer_paused(&mut self, awaited: PendingCommand, reply: &Reply, out: &mut BytesMut) -> Rest {
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
         let answer = match awaited {
-            Awaited::Shaped(_) => unreachable!("it pauses nothing"),
-            Awaited::Watch(keys) => self.multi.on_watched(keys, outcome).map(Some),
-            Awaited::Report(report, arguments) => {
+            PendingCommand::Shaped(_) => unreachable!("it pauses nothing"),
+            PendingCommand::Watch(keys) => self.multi.on_watched(keys, outcome).map(Some),
+            PendingCommand::Report(report, arguments) => {
                 let leader = reply.leader.as_ref();
                 outcome
                     .and_then(|outcome| {
-                        report(Report { host: &self.host, scope: &self.scope, arguments: &arguments, outcome, leader })
+                        report(ReportInput {
+                            host: &self.host,
+                            scope: &self.scope,
+                            arguments: &arguments,
+                            outcome,
+                            leader,
+                        })
                     })
                     .map(Some)
             }
-            Awaited::Login(login) => outcome.and_then(|outcome| login.finish(self, outcome)).map(Some),
-            Awaited::Deletion(deletion) => deletion.advance(self, &reply.result),
-            Awaited::Sweep(mut sweep) => match sweep.advance(&reply.result) {
+            PendingCommand::Login(login) => outcome.and_then(|outcome| login.finish(self, outcome)).map(Some),
+            PendingCommand::Deletion(deletion) => deletion.advance(self, &reply.result),
+            PendingCommand::Paged(mut paged) => match paged.advance(&reply.result) {
                 ControlFlow::Break(answer) => Ok(Some(answer)),
                 ControlFlow::Continue(request) => {
-                    self.follow_up = Some((request, Awaited::Sweep(sweep)));
+                    self.follow_up = Some((request, PendingCommand::Paged(paged)));
                     Ok(None)
                 }
             },
             // Some clients go on in their old database after an error. They connect again after a closed connection.
-            Awaited::Selection(_) if reply.result.as_ref().is_err_and(|error| is_passing(error.code)) => {
+            PendingCommand::Selection(_) if reply.result.as_ref().is_err_and(|error| is_transient(error.code)) => {
                 return Rest::Close;
             }
-            Awaited::Selection(_)
+            PendingCommand::Selection(_)
                 if reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::PermissionDenied) =>
             {
                 Err(RespValue::Error(
                     "NOPERM the user lacks the rights for the databases 1 to 15; see raftkv manual redis".into(),
                 ))
             }
-            Awaited::Selection(selection) => outcome.and_then(|outcome| selection.advance(self, outcome)),
-            Awaited::Moving(shape, database) => outcome.map(|outcome| {
+            PendingCommand::Selection(selection) => outcome.and_then(|outcome| selection.advance(self, outcome)),
+            PendingCommand::ExecWithSelect(shape, database) => outcome.map(|outcome| {
                 let answer = shape.of_outcome(outcome, &self.host);
                 if answer != RespValue::NilArray {
                     self.use_database(database);
                 }
                 Some(answer)
             }),
-            Awaited::Script(pending) => outcome.and_then(|outcome| pending.finish(self, outcome, out)).map(|()| None),
-            Awaited::Subscription(kind, names) => outcome.and_then(|_| self.add_subscriptions(kind, &names)).map(Some),
+            PendingCommand::Script(pending) => {
+                outcome.and_then(|outcome| pending.finish(self, outcome, out)).map(|()| None)
+            }
+            PendingCommand::Subscription(kind, names) => {
+                outcome.and_then(|_| self.add_subscriptions(kind, &names)).map(Some)
+            }
         };
         if let Ok(Some(answer)) | Err(answer) = answer {
             answer.write(self.version, out);
@@ -289,7 +305,7 @@ impl Resp {
 }
 
 /// Whether the same request may succeed in a moment.
-fn is_passing(code: ErrorCode) -> bool {
+fn is_transient(code: ErrorCode) -> bool {
     use ErrorCode::{Busy, NoLeader, NotLeader, OutcomeUnknown, RateLimited, Timeout};
     matches!(code, NoLeader | NotLeader | Timeout | Busy | OutcomeUnknown | RateLimited)
 }
@@ -301,26 +317,26 @@ impl Drop for Resp {
     }
 }
 
-impl Awaited {
+impl PendingCommand {
     fn held_bytes(&self) -> usize {
         match self {
-            Awaited::Shaped(shape) => shape.held_bytes(),
-            Awaited::Sweep(sweep) => sweep.held_bytes(),
-            Awaited::Deletion(deletion) => deletion.held_bytes(),
-            Awaited::Moving(shape, _) => shape.held_bytes(),
-            Awaited::Script(pending) => pending.held_bytes(),
-            Awaited::Selection(_) => 0,
-            Awaited::Watch(words) | Awaited::Report(_, words) | Awaited::Subscription(_, words) => {
-                words::held_bytes(words)
-            }
-            Awaited::Login(_) => size_of::<PendingLogin>(),
+            PendingCommand::Shaped(shape) => shape.held_bytes(),
+            PendingCommand::Paged(paged) => paged.held_bytes(),
+            PendingCommand::Deletion(deletion) => deletion.held_bytes(),
+            PendingCommand::ExecWithSelect(shape, _) => shape.held_bytes(),
+            PendingCommand::Script(pending) => pending.held_bytes(),
+            PendingCommand::Selection(_) => 0,
+            PendingCommand::Watch(words)
+            | PendingCommand::Report(_, words)
+            | PendingCommand::Subscription(_, words) => words::held_bytes(words),
+            PendingCommand::Login(_) => size_of::<PendingLogin>(),
         }
     }
 }
 
 impl Protocol for Resp {
     fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
-        self.react(input).unwrap_or_else(|error| self.say(&error))
+        self.handle_next(input).unwrap_or_else(|error| self.answer_now(&error))
     }
 
     fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
@@ -333,7 +349,7 @@ impl Protocol for Resp {
 
     fn open_simple(&mut self, _: u64) {
         self.reader.restart();
-        self.open.push((Awaited::Shaped(Shape::Plain), self.version));
+        self.open.push((PendingCommand::Shaped(AnswerShape::Plain), self.version));
     }
 
     fn answer_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
@@ -350,7 +366,7 @@ impl Protocol for Resp {
         }
         let (awaited, version) = self.open.take_oldest();
         self.shapes_bytes -= awaited.held_bytes();
-        let Awaited::Shaped(shape) = awaited else { return self.answer_paused(awaited, reply, out) };
+        let PendingCommand::Shaped(shape) = awaited else { return self.answer_paused(awaited, reply, out) };
         reply
             .result
             .as_ref()
@@ -363,12 +379,12 @@ impl Protocol for Resp {
         subscriptions::write_delivery(pattern, channel, message, self.version, out);
     }
 
-    fn on_standing(&mut self, standing: &UserStanding) {
+    fn on_standing(&mut self, user: &UserStanding) {
         let was_confined = self.scope.is_confined();
-        self.scope.has_home = !standing.identity.home.is_none();
-        self.scope.base = if self.scope.has_home { Home::default() } else { Home(standing.redis_prefix.clone()) };
-        self.is_displaced |= was_confined && !self.scope.is_confined() && self.scope.database > 0;
-        self.host.standing = standing.clone();
+        self.scope.has_home = !user.identity.home.is_none();
+        self.scope.base = if self.scope.has_home { Home::default() } else { Home(user.redis_prefix.clone()) };
+        self.must_reconnect |= was_confined && !self.scope.is_confined() && self.scope.database > 0;
+        self.host.user = user.clone();
         self.update_plainness();
     }
 
@@ -395,7 +411,7 @@ impl Protocol for Resp {
     }
 
     fn is_paused(&self) -> bool {
-        !matches!(self.open.newest(), None | Some((Awaited::Shaped(_) | Awaited::Login(_), _)))
+        !matches!(self.open.newest(), None | Some((PendingCommand::Shaped(_) | PendingCommand::Login(_), _)))
     }
 
     fn pacing(&self) -> Pacing {

@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | closed | `MULTI` | open |
 //! | open | a command for the store | open, with the command in the queue |
-//! | open | an unknown command, wrong arity, or a full queue | spoiled |
-//! | open, spoiled | `EXEC`, `DISCARD`, `RESET` | closed, without watched keys; only an open queue runs |
+//! | open | an unknown command, wrong arity, or a full queue | aborted |
+//! | open, aborted | `EXEC`, `DISCARD`, `RESET` | closed, without watched keys; only an open queue runs |
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -15,8 +15,8 @@ use raftkv_api::{Error, ErrorCode, Instruction, Outcome, Request, RoutineConditi
 use raftkv_base::Revision;
 use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
 
-use super::{Awaited, Reaction, Resp, scripts};
-use crate::commands::plan::Shape;
+use super::{HandlerResult, PendingCommand, Resp, scripts};
+use crate::commands::plan::AnswerShape;
 use crate::commands::table::{self, Handler, RespCommand};
 use crate::resp::value::RespValue;
 use crate::resp::words::held_bytes;
@@ -27,7 +27,7 @@ pub type Queued = (&'static RespCommand, Vec<Bytes>);
 #[derive(Debug, Default)]
 pub struct Multi {
     queue: Option<Vec<Queued>>,
-    is_spoiled: bool,
+    is_aborted: bool,
     watched: BTreeMap<Bytes, Revision>,
     /// A client may ignore the error of a `WATCH` in a pipeline. Its transaction must not run unguarded.
     has_failed_watch: bool,
@@ -52,11 +52,11 @@ impl Multi {
                 "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command".into(),
             );
         }
-        self.spoil(error)
+        self.abort(error)
     }
 
-    fn spoil(&mut self, error: RespValue) -> RespValue {
-        self.is_spoiled |= self.is_open();
+    fn abort(&mut self, error: RespValue) -> RespValue {
+        self.is_aborted |= self.is_open();
         error
     }
 
@@ -65,14 +65,14 @@ impl Multi {
             Handler::Read(_) | Handler::Write(_) | Handler::Select | Handler::Scripting => {
                 self.push(command, arguments)
             }
-            _ => Err(self.spoil(RespValue::error("Command not allowed inside a transaction"))),
+            _ => Err(self.abort(RespValue::error("Command not allowed inside a transaction"))),
         }
     }
 
     fn push(&mut self, command: &'static RespCommand, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
         let count = self.queue.as_ref().map_or(0, Vec::len) + 1;
         self.check_room(count, "commands", arguments, "split it, or send a pipeline without MULTI")
-            .map_err(|error| self.spoil(error))?;
+            .map_err(|error| self.abort(error))?;
         self.bytes += held_bytes(arguments);
         self.queue.get_or_insert_default().push((command, arguments.to_vec()));
         Ok(RespValue::Simple("QUEUED"))
@@ -109,41 +109,41 @@ impl Multi {
     }
 }
 
-pub fn begin(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+pub fn begin(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     if resp.multi.is_open() {
         return Err(RespValue::error("MULTI calls can not be nested"));
     }
     resp.multi.queue = Some(Vec::new());
-    Ok(resp.say(&RespValue::OK))
+    Ok(resp.answer_now(&RespValue::OK))
 }
 
-pub fn discard(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+pub fn discard(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     resp.multi.queue.take().ok_or_else(|| RespValue::error("DISCARD without MULTI"))?;
     unwatch(resp, &[])
 }
 
-pub fn watch(resp: &mut Resp, keys: &[Bytes]) -> Reaction {
+pub fn watch(resp: &mut Resp, keys: &[Bytes]) -> HandlerResult {
     if resp.multi.is_open() {
         return Err(RespValue::error("WATCH inside MULTI is not allowed"));
     }
     let (prefix, mut keys) = (resp.scope.prefix(), keys.to_vec());
     keys.iter_mut().for_each(|key| prefix.enter_key(key));
-    resp.ask(Instruction::nothing().into(), Awaited::Watch(keys))
+    resp.ask(Instruction::nothing().into(), PendingCommand::Watch(keys))
 }
 
-pub fn unwatch(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+pub fn unwatch(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     if resp.multi.is_open() {
         let (_, command) = table::named(b"unwatch").expect("the table has it");
-        return resp.multi.push(command, &[]).map(|queued| resp.say(&queued));
+        return resp.multi.push(command, &[]).map(|queued| resp.answer_now(&queued));
     }
     resp.multi = Multi::default();
-    Ok(resp.say(&RespValue::OK))
+    Ok(resp.answer_now(&RespValue::OK))
 }
 
-pub fn exec(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+pub fn exec(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     let queue = resp.multi.queue.take().ok_or_else(|| RespValue::error("EXEC without MULTI"))?;
-    let Multi { is_spoiled, watched, has_failed_watch, .. } = take(&mut resp.multi);
-    if is_spoiled || has_failed_watch {
+    let Multi { is_aborted, watched, has_failed_watch, .. } = take(&mut resp.multi);
+    if is_aborted || has_failed_watch {
         return Err(RespValue::Error("EXECABORT Transaction discarded because of previous errors.".into()));
     }
     if queue.iter().any(|(command, _)| matches!(command.handler, Handler::Scripting)) {
@@ -160,7 +160,7 @@ pub fn exec(resp: &mut Resp, _: &[Bytes]) -> Reaction {
         return Err((&Error::new(code, format!("{message}, or send a pipeline without MULTI"))).into());
     }
     if scope.database == resp.scope.database {
-        return resp.ask(request, Awaited::Shaped(Shape::Exec(shapes)));
+        return resp.ask(request, PendingCommand::Shaped(AnswerShape::Exec(shapes)));
     }
-    resp.ask(request, Awaited::Moving(Box::new(Shape::Exec(shapes)), scope.database))
+    resp.ask(request, PendingCommand::ExecWithSelect(Box::new(AnswerShape::Exec(shapes)), scope.database))
 }

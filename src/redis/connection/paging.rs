@@ -18,7 +18,7 @@ use crate::glob::Glob;
 use crate::resp::value::{RespValue, write_bulk};
 
 #[derive(Debug, Default)]
-pub struct Sweep {
+pub struct PagedCommand {
     /// The keys to list. `None`: it deletes all keys.
     glob: Option<Glob>,
     prefix: Home,
@@ -35,27 +35,27 @@ pub struct Sweep {
     restarts: ListingRestarts,
 }
 
-type SweepStep = ControlFlow<RespValue, Request>;
+type PagingStep = ControlFlow<RespValue, Request>;
 
-fn fail(code: ErrorCode, message: String) -> SweepStep {
+fn fail(code: ErrorCode, message: String) -> PagingStep {
     Break((&Error::new(code, message)).into())
 }
 
-impl Sweep {
+impl PagedCommand {
     /// Returns the first request too.
-    pub fn listing(glob: Glob, scope: &Scope) -> (Request, Box<Sweep>) {
-        let sweep = Box::new(Sweep {
+    pub fn listing(glob: Glob, scope: &Scope) -> (Request, Box<PagedCommand>) {
+        let paged = Box::new(PagedCommand {
             ends_before_mark: scope.database == 0 && scope.is_confined(),
             glob: Some(glob),
             prefix: scope.prefix(),
             is_database_0: scope.database == 0,
-            ..Sweep::default()
+            ..PagedCommand::default()
         });
-        (sweep.page_from(&[], None), sweep)
+        (paged.page_from(&[], None), paged)
     }
 
-    pub fn flushing() -> Box<Sweep> {
-        Box::new(Sweep { tries_one_step: true, ..Sweep::default() })
+    pub fn flushing() -> Box<PagedCommand> {
+        Box::new(PagedCommand { tries_one_step: true, ..PagedCommand::default() })
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -63,7 +63,7 @@ impl Sweep {
     }
 
     /// Returns the next request, or the answer.
-    pub fn advance(&mut self, result: &Result<Outcome, Error>) -> SweepStep {
+    pub fn advance(&mut self, result: &Result<Outcome, Error>) -> PagingStep {
         use ErrorCode::{OutcomeUnknown, RevisionCompacted, TooManyKeys, TransactionTooLarge};
         match (std::mem::take(&mut self.tries_one_step), result) {
             (true, Ok(_)) => Break(RespValue::OK),
@@ -71,7 +71,7 @@ impl Sweep {
             (_, Ok(Outcome::Scanned { revision, page })) => self.on_page(*revision, &self.visible(page)),
             (_, Ok(Outcome::Writes { written, .. })) => {
                 self.count += written.len();
-                self.go_on(None)
+                self.next_page(None)
             }
             (_, Ok(_)) => Break(RespValue::unexpected()),
             (_, Err(Error { message, .. })) if self.count > 0 && self.glob.is_none() => {
@@ -82,7 +82,7 @@ impl Sweep {
         }
     }
 
-    fn restart(&mut self) -> SweepStep {
+    fn restart(&mut self) -> PagingStep {
         if let Err(error) = self.restarts.try_another() {
             return Break((&error).into());
         }
@@ -101,11 +101,11 @@ impl Sweep {
         page
     }
 
-    fn on_page(&mut self, revision: Revision, page: &ScanPage) -> SweepStep {
+    fn on_page(&mut self, revision: Revision, page: &ScanPage) -> PagingStep {
         self.next = page.next.clone();
         let Some(glob) = &self.glob else {
             let deletes: Vec<_> = page.pairs.iter().map(|(key, _)| Operation::Delete { key: key.clone() }).collect();
-            return if deletes.is_empty() { self.go_on(None) } else { Continue(Request::Writes(deletes)) };
+            return if deletes.is_empty() { self.next_page(None) } else { Continue(Request::Writes(deletes)) };
         };
         for key in glob.keys_in(page) {
             write_bulk(key, &mut self.listed);
@@ -117,10 +117,10 @@ impl Sweep {
                 format!("the keys take more than {FRAME_BYTES_MAX} bytes; use SCAN"),
             );
         }
-        self.go_on(Some(revision))
+        self.next_page(Some(revision))
     }
 
-    fn go_on(&mut self, revision: Option<Revision>) -> SweepStep {
+    fn next_page(&mut self, revision: Option<Revision>) -> PagingStep {
         match (&self.next, &self.glob) {
             (Some(next), _) => Continue(self.page_from(next, revision)),
             (None, Some(_)) => Break(RespValue::Written { count: self.count, elements: self.listed.split().freeze() }),
@@ -146,12 +146,12 @@ mod tests {
 
     #[test]
     fn a_listing_whose_revision_is_gone_begins_again_a_few_times() {
-        let (first, mut sweep) = Sweep::listing(Glob::new(b"*").unwrap(), &Scope::default());
+        let (first, mut paged) = PagedCommand::listing(Glob::new(b"*").unwrap(), &Scope::default());
         let gone = Err(Error::new(ErrorCode::RevisionCompacted, ""));
         for _ in 0..LISTING_RESTARTS_MAX {
-            sweep.count = 1;
-            assert!(matches!(sweep.advance(&gone), Continue(again) if again == first) && sweep.count == 0);
+            paged.count = 1;
+            assert!(matches!(paged.advance(&gone), Continue(again) if again == first) && paged.count == 0);
         }
-        assert!(matches!(sweep.advance(&gone), Break(RespValue::Error(text)) if text.contains("busy")));
+        assert!(matches!(paged.advance(&gone), Break(RespValue::Error(text)) if text.contains("busy")));
     }
 }

@@ -11,7 +11,7 @@ use raftkv_api::{Outcome, Request};
 use raftkv_base::Revision;
 
 use super::multi::Queued;
-use super::{Awaited, Reaction, Resp};
+use super::{HandlerResult, PendingCommand, Resp};
 use crate::commands::databases::parse_number;
 use crate::commands::table::{Handler, RespCommand, unknown_subcommand};
 use crate::resp::value::{RespValue, RespVersion};
@@ -109,13 +109,13 @@ impl PendingCall {
     }
 }
 
-pub fn run(resp: &mut Resp, command: &RespCommand, arguments: &[Bytes]) -> Reaction {
+pub fn run(resp: &mut Resp, command: &RespCommand, arguments: &[Bytes]) -> HandlerResult {
     let mut pending = PendingCall { database: resp.scope.database, ..PendingCall::default() };
     let commands = vec![pending.prepare(resp, command, arguments)?];
     send(resp, pending, commands, Vec::new())
 }
 
-pub fn run_transaction(resp: &mut Resp, queue: Vec<Queued>, watched: Vec<(Bytes, Revision)>) -> Reaction {
+pub fn run_transaction(resp: &mut Resp, queue: Vec<Queued>, watched: Vec<(Bytes, Revision)>) -> HandlerResult {
     let mut pending = PendingCall { database: resp.scope.database, is_transaction: true, ..PendingCall::default() };
     let fixed = |answer: RespValue| vec![FIXED, answer.encoded(resp.version).freeze()];
     let commands =
@@ -124,7 +124,12 @@ pub fn run_transaction(resp: &mut Resp, queue: Vec<Queued>, watched: Vec<(Bytes,
     send(resp, pending, commands, watched)
 }
 
-fn send(resp: &mut Resp, pending: PendingCall, commands: Vec<Vec<Bytes>>, watched: Vec<(Bytes, Revision)>) -> Reaction {
+fn send(
+    resp: &mut Resp,
+    pending: PendingCall,
+    commands: Vec<Vec<Bytes>>,
+    watched: Vec<(Bytes, Revision)>,
+) -> HandlerResult {
     let call = ScriptCall {
         commands,
         is_transaction: pending.is_transaction,
@@ -134,5 +139,5 @@ fn send(resp: &mut Resp, pending: PendingCall, commands: Vec<Vec<Bytes>>, watche
         database: resp.scope.database,
         is_resp3: resp.version == RespVersion::Three,
     };
-    resp.ask(Request::Script(Arc::new(call)), Awaited::Script(Box::new(pending)))
+    resp.ask(Request::Script(Arc::new(call)), PendingCommand::Script(Box::new(pending)))
 }

@@ -3,7 +3,7 @@
 use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request, Scan};
 use raftkv_base::limits::REDIS_LEVEL;
 
-use super::{Awaited, Reaction, Resp};
+use super::{HandlerResult, PendingCommand, Resp};
 use crate::commands::databases::{OCCUPIED, RESERVED, claim, if_marked, parse_number, require_level};
 use crate::host::PlanHost;
 use crate::resp::value::RespValue;
@@ -13,23 +13,26 @@ const NAMED_KEYS_MAX: u64 = 3;
 
 /// A `SELECT` that waits for consensus. It writes only if the mark is absent.
 #[derive(Clone, Copy, Debug)]
-pub struct Selection {
+pub struct PendingSelect {
     database: u8,
     is_claiming: bool,
 }
 
-pub fn select(resp: &mut Resp, word: &[u8]) -> Reaction {
+pub fn select(resp: &mut Resp, word: &[u8]) -> HandlerResult {
     let database = parse_number(word)?;
     resp.scope.has_refused_select = true;
     // A node that has just started doesn't know the level yet. It does after a read.
     if database == 0 || (resp.scope.is_confined() && resp.host.level() >= REDIS_LEVEL) {
         resp.use_database(database);
-        return Ok(resp.say(&RespValue::OK));
+        return Ok(resp.answer_now(&RespValue::OK));
     }
-    resp.ask(if_marked(Vec::new(), Vec::new()).into(), Awaited::Selection(Selection { database, is_claiming: false }))
+    resp.ask(
+        if_marked(Vec::new(), Vec::new()).into(),
+        PendingCommand::Selection(PendingSelect { database, is_claiming: false }),
+    )
 }
 
-impl Selection {
+impl PendingSelect {
     /// `None`: the connection has the next step as its follow-up.
     pub fn advance(self, resp: &mut Resp, outcome: &Outcome) -> Result<Option<RespValue>, RespValue> {
         let Outcome::Routine(result) = outcome else { return Err(RespValue::unexpected()) };
@@ -41,7 +44,7 @@ impl Selection {
         } else if !has_mark && !self.is_claiming {
             let scan = Box::new(Scan::keys(KeyRange::prefix(RESERVED)).limit(NAMED_KEYS_MAX));
             let request = claim(Instruction::Scan { scan, at: None }).into();
-            resp.follow_up = Some((request, Awaited::Selection(Selection { is_claiming: true, ..self })));
+            resp.follow_up = Some((request, PendingCommand::Selection(PendingSelect { is_claiming: true, ..self })));
             return Ok(None);
         }
         if let [InstructionResult::Branch { results, .. }] = &results[..]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftkv_api::CloseReason;
 use raftkv_base::limits::RESP_NAME_BYTES_MAX;
 
-use super::{Next, Reaction, Resp};
+use super::{HandlerResult, Next, Resp};
 use crate::commands::table::unknown_subcommand;
 use crate::resp::value::RespValue;
 use crate::resp::words::keyword;
@@ -40,6 +40,6 @@ pub fn check_name(name: &Bytes) -> Result<Option<Bytes>, RespValue> {
     Ok(Some(name.clone()).filter(|name| !name.is_empty()))
 }
 
-pub fn quit(resp: &mut Resp, _: &[Bytes]) -> Reaction {
+pub fn quit(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     Ok(Next::Last { answer: RespValue::OK.encoded(resp.version).freeze(), reason: CloseReason::Finished })
 }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{Instruction, KeyRange};
 use raftkv_base::limits::KEY_BYTES_MAX;
-use raftkv_wire::subscribers::Kind;
+use raftkv_wire::subscribers::TopicKind;
 
-use super::{Awaited, Reaction, Resp};
-use crate::commands::plan::{CommandPlan, Planned, Reach, Shape};
+use super::{HandlerResult, PendingCommand, Resp};
+use crate::commands::plan::{AnswerShape, CommandPlan, KeyPrefix, PlanResult};
 use crate::commands::sentinel::is_sentinel_event;
-use crate::commands::table::{Report, unknown_subcommand};
+use crate::commands::table::{ReportInput, unknown_subcommand};
 use crate::glob::Glob;
-use crate::pubsub::channels::{Channels, PATTERNS_MAX, Place, USER_PATTERNS_MAX, is_open_to_all};
+use crate::pubsub::channels::{Channels, PATTERNS_MAX, Subscriber, USER_PATTERNS_MAX, is_open_to_all};
 use crate::resp::value::{RespValue, RespVersion, write_bulk};
 use crate::resp::words::{RespCall, keyword};
 
@@ -29,7 +29,7 @@ const SUBSCRIBED_BYTES_MAX: usize = SUBSCRIPTIONS_MAX * OVERHEAD_BYTES;
 
 #[derive(Debug, Default)]
 pub struct Subscribed {
-    places: BTreeMap<(Kind, Bytes), Arc<Place>>,
+    places: BTreeMap<(TopicKind, Bytes), Arc<Subscriber>>,
     pub bytes: usize,
 }
 
@@ -39,13 +39,13 @@ impl Subscribed {
     }
 }
 
-pub fn publish(call: RespCall) -> Planned {
+pub fn publish(call: RespCall) -> PlanResult {
     let instruction = Instruction::Publish { channel: call.word(0), message: call.word(1) };
-    Ok(CommandPlan { instruction, shape: Shape::Published(call.word(0)), reach: Reach::Base })
+    Ok(CommandPlan { instruction, shape: AnswerShape::Published(call.word(0)), key_prefix: KeyPrefix::Base })
 }
 
-fn confirmation(command: &'static str, kind: Kind, name: Option<&Bytes>, count: usize) -> RespValue {
-    let command = if kind == Kind::Pattern { format!("p{command}") } else { command.to_string() };
+fn confirmation(command: &'static str, kind: TopicKind, name: Option<&Bytes>, count: usize) -> RespValue {
+    let command = if kind == TopicKind::Pattern { format!("p{command}") } else { command.to_string() };
     let name = name.map_or(RespValue::Nil, |name| RespValue::bulk(name.clone()));
     RespValue::Push(vec![RespValue::bulk(command), name, RespValue::Integer(count as i64)])
 }
@@ -56,9 +56,9 @@ fn too_many_patterns() -> RespValue {
     ))
 }
 
-pub fn subscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
+pub fn subscribe(resp: &mut Resp, kind: TopicKind, names: &[Bytes]) -> HandlerResult {
     // Each pattern below needs a matcher, which is slow to build.
-    if kind == Kind::Pattern && names.len() > PATTERNS_MAX {
+    if kind == TopicKind::Pattern && names.len() > PATTERNS_MAX {
         return Err(too_many_patterns());
     }
     let mut ranges = Vec::new();
@@ -69,20 +69,20 @@ pub fn subscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
                 name.len()
             )));
         }
-        let glob = (kind == Kind::Pattern).then(|| Glob::new(name)).transpose()?;
+        let glob = (kind == TopicKind::Pattern).then(|| Glob::new(name)).transpose()?;
         if !is_open_to_all(name, glob.as_ref().map(Glob::matcher).as_ref()) {
             ranges.push(glob.map_or_else(|| KeyRange::key(name), |glob| glob.range()));
         }
     }
     // A client of Sentinel subscribes also while the cluster has no leader.
-    if kind == Kind::Channel && names.iter().all(|name| is_sentinel_event(name)) {
-        return resp.add_subscriptions(kind, names).map(|answer| resp.say(&answer));
+    if kind == TopicKind::Channel && names.iter().all(|name| is_sentinel_event(name)) {
+        return resp.add_subscriptions(kind, names).map(|answer| resp.answer_now(&answer));
     }
     let request = resp.below_base(Instruction::all(ranges.into_iter().map(Instruction::RequireRead).collect()));
-    resp.ask(request, Awaited::Subscription(kind, names.to_vec()))
+    resp.ask(request, PendingCommand::Subscription(kind, names.to_vec()))
 }
 
-pub fn unsubscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
+pub fn unsubscribe(resp: &mut Resp, kind: TopicKind, names: &[Bytes]) -> HandlerResult {
     let all = resp.subscribed.places.keys().filter(|(own, _)| *own == kind).map(|(_, name)| name.clone());
     let names = if names.is_empty() { all.collect() } else { names.to_vec() };
     let mut answers = Vec::new();
@@ -93,16 +93,16 @@ pub fn unsubscribe(resp: &mut Resp, kind: Kind, names: &[Bytes]) -> Reaction {
     if answers.is_empty() {
         answers.push(confirmation("unsubscribe", kind, None, resp.subscribed.places.len()));
     }
-    Ok(resp.say(&RespValue::Several(answers)))
+    Ok(resp.answer_now(&RespValue::Several(answers)))
 }
 
 /// `PUBSUB` tells of the subscriptions of all nodes below the client's base. So it needs the right to read all of them.
-pub fn ask(resp: &mut Resp, _: Kind, arguments: &[Bytes]) -> Reaction {
+pub fn ask(resp: &mut Resp, _: TopicKind, arguments: &[Bytes]) -> HandlerResult {
     let request = resp.below_base(Instruction::RequireRead(KeyRange::default()));
-    resp.ask(request, Awaited::Report(describe, arguments.to_vec()))
+    resp.ask(request, PendingCommand::Report(describe, arguments.to_vec()))
 }
 
-fn describe(Report { host, scope, arguments, .. }: Report) -> Result<RespValue, RespValue> {
+fn describe(ReportInput { host, scope, arguments, .. }: ReportInput) -> Result<RespValue, RespValue> {
     let (base, subcommand) = (host.whole_base(scope), keyword(&arguments[0]));
     match (subcommand.as_str(), &arguments[1..]) {
         ("channels", pattern @ ([] | [_])) => {
@@ -172,7 +172,7 @@ pub fn write_delivery(
 }
 
 impl Resp {
-    pub(super) fn add_subscriptions(&mut self, kind: Kind, names: &[Bytes]) -> Result<RespValue, RespValue> {
+    pub(super) fn add_subscriptions(&mut self, kind: TopicKind, names: &[Bytes]) -> Result<RespValue, RespValue> {
         if self.subscribed.bytes + names.iter().map(|name| name.len() + OVERHEAD_BYTES).sum::<usize>()
             > SUBSCRIBED_BYTES_MAX
         {
@@ -181,9 +181,13 @@ impl Resp {
                  its name; use a pattern"
             )));
         }
-        let place =
-            Arc::new(Place { user: self.host.standing.identity.user.clone(), base: self.host.whole_base(&self.scope) });
-        if kind == Kind::Pattern && !self.host.with_channels(|all| all.has_room_for(&place.user, &place.base, names)) {
+        let place = Arc::new(Subscriber {
+            user: self.host.user.identity.user.clone(),
+            base: self.host.whole_base(&self.scope),
+        });
+        if kind == TopicKind::Pattern
+            && !self.host.with_channels(|all| all.has_room_for(&place.user, &place.base, names))
+        {
             return Err(too_many_patterns());
         }
         let mut answers = Vec::new();
@@ -198,7 +202,7 @@ impl Resp {
         Ok(RespValue::Several(answers))
     }
 
-    fn remove_subscription(&mut self, kind: Kind, name: &Bytes) {
+    fn remove_subscription(&mut self, kind: TopicKind, name: &Bytes) {
         let Some(place) = self.subscribed.places.remove(&(kind, name.clone())) else { return };
         self.subscribed.bytes -= name.len() + OVERHEAD_BYTES;
         self.host.with_channels(|all| all.remove(self.connection, &place, kind, name));

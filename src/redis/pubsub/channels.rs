@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
-use raftkv_wire::subscribers::{CountReport, Kind, Topic};
+use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
 use super::counts::{BaseCounts, ChangedTopics, CountCursor, PeerCounts, page_of};
 use crate::commands::databases::database_of;
 use crate::commands::sentinel::{SWITCH_MASTER, is_sentinel_event};
-use crate::glob::{Glob, Matcher};
+use crate::glob::{Glob, GlobMatcher};
 
 const KEY_EVENTS: &[u8] = b"__key";
 /// Each message is compared with each pattern of its base, in one step. With the longest channel, that can take 25 ms.
@@ -37,7 +37,7 @@ pub enum Notice {
     Leader(Bytes),
     /// This node has missed notices, or can't expect further ones. Its subscribers must connect again.
     Gap,
-    /// The same, only for the changes of keys.
+    /// This node has missed changes of keys. Only their subscribers must connect again.
     GapInKeys,
 }
 
@@ -56,7 +56,7 @@ impl Notice {
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
     pub pattern: Option<&'a Bytes>,
-    matcher: Option<&'a Matcher>,
+    matcher: Option<&'a GlobMatcher>,
     pub channel: &'a [u8],
     pub message: &'a [u8],
 }
@@ -69,7 +69,7 @@ impl Delivery<'_> {
 }
 
 /// Whether each user may subscribe to `name`, because it gets the node's own notices. A pattern comes with its `matcher`.
-pub fn is_open_to_all(name: &[u8], matcher: Option<&Matcher>) -> bool {
+pub fn is_open_to_all(name: &[u8], matcher: Option<&GlobMatcher>) -> bool {
     is_for_keys(name) || is_sentinel_event(name) || matcher.is_some_and(|matcher| matcher.matches(SWITCH_MASTER))
 }
 
@@ -79,27 +79,28 @@ fn is_for_keys(name: &[u8]) -> bool {
 
 /// The user and the whole base at the time of a subscription.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Subscriber {
     pub user: String,
     pub base: Bytes,
 }
 
 /// The subscriptions below one base. Each has its connections.
 #[derive(Debug, Default)]
-struct Subscriptions {
+struct BaseSubscriptions {
     channels: BTreeMap<Bytes, BTreeSet<u64>>,
-    patterns: BTreeMap<Bytes, (Box<Matcher>, BTreeSet<u64>)>,
+    patterns: BTreeMap<Bytes, (Box<GlobMatcher>, BTreeSet<u64>)>,
 }
 
-impl Subscriptions {
+impl BaseSubscriptions {
     /// The names after `last`, or all names. The channels come first.
-    fn names_after(&self, last: Option<&Topic>) -> impl Iterator<Item = (Kind, &Bytes)> {
+    fn names_after(&self, last: Option<&Topic>) -> impl Iterator<Item = (TopicKind, &Bytes)> {
         let bounds =
             |kind| (last.filter(|last| last.kind == kind).map_or(Unbounded, |last| Excluded(&last.name)), Unbounded);
-        let has_channels_left = last.is_none_or(|last| last.kind == Kind::Channel);
-        let channels = self.channels.range::<Bytes, _>(bounds(Kind::Channel)).take_while(move |_| has_channels_left);
-        let patterns = self.patterns.range::<Bytes, _>(bounds(Kind::Pattern));
-        channels.map(|(name, _)| (Kind::Channel, name)).chain(patterns.map(|(name, _)| (Kind::Pattern, name)))
+        let has_channels_left = last.is_none_or(|last| last.kind == TopicKind::Channel);
+        let channels =
+            self.channels.range::<Bytes, _>(bounds(TopicKind::Channel)).take_while(move |_| has_channels_left);
+        let patterns = self.patterns.range::<Bytes, _>(bounds(TopicKind::Pattern));
+        channels.map(|(name, _)| (TopicKind::Channel, name)).chain(patterns.map(|(name, _)| (TopicKind::Pattern, name)))
     }
 
     fn deliver(
@@ -122,7 +123,7 @@ impl Subscriptions {
 
 #[derive(Debug, Default)]
 pub struct Channels {
-    by_base: BTreeMap<Bytes, Subscriptions>,
+    by_base: BTreeMap<Bytes, BaseSubscriptions>,
     patterns: usize,
     /// For each user: the number of its connections with each pattern.
     of_users: BTreeMap<String, BTreeMap<Bytes, usize>>,
@@ -208,8 +209,8 @@ impl Channels {
 
     fn counted(&self, topic: Topic) -> (Topic, u32) {
         let connections = self.by_base.get(&topic.base).and_then(|own| match topic.kind {
-            Kind::Channel => own.channels.get(&topic.name),
-            Kind::Pattern => own.patterns.get(&topic.name).map(|(_, connections)| connections),
+            TopicKind::Channel => own.channels.get(&topic.name),
+            TopicKind::Pattern => own.patterns.get(&topic.name).map(|(_, connections)| connections),
         });
         (topic, connections.map_or(0, BTreeSet::len) as u32)
     }
@@ -219,16 +220,22 @@ impl Channels {
     }
 
     /// The connection does not have this subscription yet. A pattern has been checked.
-    pub(crate) fn add(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
+    pub(crate) fn add(
+        &mut self,
+        connection: u64,
+        Subscriber { user, base }: &Subscriber,
+        kind: TopicKind,
+        name: &Bytes,
+    ) {
         self.counter_of(name).into_iter().for_each(|count| *count += 1);
         self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
-        if kind == Kind::Pattern {
+        if kind == TopicKind::Pattern {
             *self.of_users.entry(user.clone()).or_default().entry(name.clone()).or_default() += 1;
         }
         let subscriptions = self.by_base.entry(base.clone()).or_default();
         let connections = match kind {
-            Kind::Channel => subscriptions.channels.entry(name.clone()).or_default(),
-            Kind::Pattern => {
+            TopicKind::Channel => subscriptions.channels.entry(name.clone()).or_default(),
+            TopicKind::Pattern => {
                 let new = || {
                     self.patterns += 1;
                     (Box::new(Glob::new(name).expect("it has been checked").matcher()), BTreeSet::new())
@@ -240,17 +247,24 @@ impl Channels {
     }
 
     /// The reverse of [`Channels::add`].
-    pub(crate) fn remove(&mut self, connection: u64, Place { user, base }: &Place, kind: Kind, name: &Bytes) {
+    pub(crate) fn remove(
+        &mut self,
+        connection: u64,
+        Subscriber { user, base }: &Subscriber,
+        kind: TopicKind,
+        name: &Bytes,
+    ) {
         self.counter_of(name).into_iter().for_each(|count| *count -= 1);
         self.changed.add(Topic { base: base.clone(), kind, name: name.clone() });
-        if kind == Kind::Pattern {
+        if kind == TopicKind::Pattern {
             self.forget_pattern_of(user, name);
         }
-        let Subscriptions { channels, patterns } = self.by_base.get_mut(base).expect("it has the subscription");
+        let BaseSubscriptions { channels, patterns } = self.by_base.get_mut(base).expect("it has the subscription");
         let was_last = |connections: &mut BTreeSet<u64>| connections.remove(&connection) && connections.is_empty();
-        if kind == Kind::Channel && channels.get_mut(name).is_some_and(was_last) {
+        if kind == TopicKind::Channel && channels.get_mut(name).is_some_and(was_last) {
             channels.remove(name);
-        } else if kind == Kind::Pattern && patterns.get_mut(name).is_some_and(|(_, connections)| was_last(connections))
+        } else if kind == TopicKind::Pattern
+            && patterns.get_mut(name).is_some_and(|(_, connections)| was_last(connections))
         {
             patterns.remove(name);
             self.patterns -= 1;
@@ -295,7 +309,7 @@ impl Channels {
             Notice::GapInKeys => |name: &Bytes| is_for_keys(name),
             Notice::Message { .. } | Notice::Key { .. } | Notice::Leader(_) => return Vec::new(),
         };
-        let all = self.by_base.values().flat_map(|Subscriptions { channels, patterns }| {
+        let all = self.by_base.values().flat_map(|BaseSubscriptions { channels, patterns }| {
             channels.iter().chain(patterns.iter().map(|(name, (_, connections))| (name, connections)))
         });
         all.filter(|(name, _)| is_lost(name)).flat_map(|(_, connections)| connections).copied().collect()
@@ -341,7 +355,7 @@ impl Channels {
     }
 
     /// The subscriptions of each base of `name`, with the rest of the name.
-    fn above<'n>(&self, name: &'n [u8]) -> impl Iterator<Item = (&Subscriptions, &'n [u8])> {
+    fn above<'n>(&self, name: &'n [u8]) -> impl Iterator<Item = (&BaseSubscriptions, &'n [u8])> {
         self.by_base
             .iter()
             .filter_map(move |(base, subscriptions)| Some((subscriptions, name.strip_prefix(&base[..])?)))

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftkv_base::NodeId;
-use raftkv_wire::subscribers::{CountReport, Kind, PAGE_BYTES_MAX, Topic};
+use raftkv_wire::subscribers::{CountReport, PAGE_BYTES_MAX, Topic, TopicKind};
 
 use super::channels::PATTERNS_MAX;
-use crate::glob::{Glob, Matcher};
+use crate::glob::{Glob, GlobMatcher};
 
 /// The changes that wait for a round. Reached: each link begins again with the list of all topics.
 const CHANGED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -78,7 +78,7 @@ impl ChangedTopics {
 #[derive(Debug, Default)]
 pub(super) struct BaseCounts {
     channels: BTreeMap<Bytes, u32>,
-    patterns: BTreeMap<Bytes, (Box<Matcher>, u32)>,
+    patterns: BTreeMap<Bytes, (Box<GlobMatcher>, u32)>,
 }
 
 impl BaseCounts {
@@ -111,12 +111,12 @@ impl PeerTable {
     fn remove(&mut self, topic: &Topic) {
         let Some(counts) = self.by_base.get_mut(&topic.base) else { return };
         let was_known = match topic.kind {
-            Kind::Channel => counts.channels.remove(&topic.name).is_some(),
-            Kind::Pattern => counts.patterns.remove(&topic.name).is_some(),
+            TopicKind::Channel => counts.channels.remove(&topic.name).is_some(),
+            TopicKind::Pattern => counts.patterns.remove(&topic.name).is_some(),
         };
         if was_known {
             self.bytes -= topic.bytes();
-            self.patterns -= usize::from(topic.kind == Kind::Pattern);
+            self.patterns -= usize::from(topic.kind == TopicKind::Pattern);
         }
         if counts.channels.is_empty() && counts.patterns.is_empty() {
             self.by_base.remove(&topic.base);
@@ -130,7 +130,7 @@ impl PeerTable {
             return;
         }
         let Topic { base, kind, name } = topic;
-        if kind == Kind::Pattern {
+        if kind == TopicKind::Pattern {
             let Some(glob) = Glob::new(&name).ok().filter(|_| self.patterns < PEER_PATTERNS_MAX) else { return };
             self.by_base.entry(base).or_default().patterns.insert(name, (Box::new(glob.matcher()), count));
             self.patterns += 1;
@@ -195,7 +195,7 @@ mod tests {
     use raftkv_wire::testing::FROM;
 
     use super::*;
-    use crate::pubsub::channels::{Channels, Place};
+    use crate::pubsub::channels::{Channels, Subscriber};
 
     #[derive(Default)]
     struct Pair {
@@ -215,8 +215,8 @@ mod tests {
         }
     }
 
-    fn place(base: &'static str) -> Place {
-        Place { user: String::new(), base: base.into() }
+    fn place(base: &'static str) -> Subscriber {
+        Subscriber { user: String::new(), base: base.into() }
     }
 
     fn long_name(number: usize) -> Bytes {
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn a_new_link_gets_all_topics_in_pages_and_the_rounds_end_with_the_last_subscriber() {
         let mut pair = Pair::default();
-        let kinds = [("", Kind::Channel), ("", Kind::Pattern), ("home/", Kind::Channel)];
+        let kinds = [("", TopicKind::Channel), ("", TopicKind::Pattern), ("home/", TopicKind::Channel)];
         let topics =
             || kinds.into_iter().flat_map(|(base, kind)| (0..300).map(move |at| (place(base), kind, long_name(at))));
         topics().for_each(|(place, kind, name)| pair.sender.add(1, &place, kind, &name));
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn a_silent_peer_stops_counting_until_its_next_report() {
         let mut pair = Pair::default();
-        pair.sender.add(1, &place(""), Kind::Channel, &"c".into());
+        pair.sender.add(1, &place(""), TopicKind::Channel, &"c".into());
         pair.run(2);
         (0..=SILENT_ROUNDS_MAX).for_each(|_| pair.receiver.peers_mut().on_round(|_| true));
         assert_eq!(pair.receiver.receivers(b"c"), 0);
@@ -255,10 +255,10 @@ mod tests {
     #[test]
     fn too_many_changes_begin_the_list_again_and_a_peer_has_bounded_memory() {
         let mut pair = Pair::default();
-        pair.sender.add(1, &place(""), Kind::Channel, &"c".into());
+        pair.sender.add(1, &place(""), TopicKind::Channel, &"c".into());
         pair.run(2);
-        pair.sender.remove(1, &place(""), Kind::Channel, &"c".into());
-        (0..9000).for_each(|at| pair.sender.add(1, &place(""), Kind::Channel, &long_name(at)));
+        pair.sender.remove(1, &place(""), TopicKind::Channel, &"c".into());
+        (0..9000).for_each(|at| pair.sender.add(1, &place(""), TopicKind::Channel, &long_name(at)));
         pair.run(40);
         assert_eq!(pair.receiver.receivers(b"c"), 0);
         assert_eq!(pair.receiver.channels_of(b"").count(), PEER_BYTES_MAX / (4000 + TOPIC_OVERHEAD_BYTES));

@@ -20,7 +20,7 @@ pub struct Abort(pub String);
 /// Runs one command of a script, which has at least one word. The error of a command is a [`RespValue::Error`].
 pub type CommandRunner<'a> = dyn FnMut(&[Bytes]) -> Result<RespValue, Abort> + 'a;
 
-/// It lives on one thread, and runs one script at a time. No script can see anything of an earlier one.
+/// An interpreter lives on one thread, and runs one script at a time. No script can see anything of an earlier one.
 pub trait Interpreter {
     /// The error is Redis's answer to a wrong script.
     fn compile(&mut self, source: &Bytes) -> Result<(), RespValue>;

@@ -9,7 +9,7 @@ use raftkv_base::limits::ROUTINE_ANSWER_BYTES_MAX;
 
 use super::interpreter::{Abort, Interpreter, Script, sha1_hex};
 use crate::commands::databases::Scope;
-use crate::commands::plan::{CommandPlan, Shape};
+use crate::commands::plan::{AnswerShape, CommandPlan};
 use crate::commands::table::{self, Handler};
 use crate::host::PlanHost;
 use crate::resp::value::{RespValue, RespVersion};
@@ -37,7 +37,7 @@ pub fn answer_script_call(
     let version = if call.is_resp3 { RespVersion::Three } else { RespVersion::Two };
     let mut scope =
         Scope { base: Home(call.base.clone()), has_home: call.has_home, database: call.database, ..Scope::default() };
-    let mut commands = Commands { store, host };
+    let mut commands = CallRunner { store, host };
     if !call.watched.is_empty() {
         let unchanged = call.watched.iter().cloned().map(|(key, since)| RoutineCondition::Unchanged { key, since });
         let checked = commands.store.run(&Instruction::when(unchanged.collect(), Vec::new()))??;
@@ -66,21 +66,21 @@ pub fn answer_script_call(
 }
 
 /// The error is the node's refusal of one command.
-type Answer = Result<RespValue, Error>;
+type CommandAnswer = Result<RespValue, Error>;
 
 /// Whether a script may write.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
+enum ScriptMode {
     ReadWrite,
     ReadOnly,
 }
 
-struct Commands<'a> {
+struct CallRunner<'a> {
     store: &'a mut dyn ScriptStore,
     host: &'a dyn PlanHost,
 }
 
-impl Commands<'_> {
+impl CallRunner<'_> {
     /// A command of the client itself.
     fn run_outer(
         &mut self,
@@ -89,15 +89,15 @@ impl Commands<'_> {
         scope: &mut Scope,
     ) -> Result<RespValue, Error> {
         match (&words[0][..], &words[1..]) {
-            (b"eval", [source, rest @ ..]) => self.eval(source, rest, Access::ReadWrite, interpreter, scope),
-            (b"eval_ro", [source, rest @ ..]) => self.eval(source, rest, Access::ReadOnly, interpreter, scope),
+            (b"eval", [source, rest @ ..]) => self.eval(source, rest, ScriptMode::ReadWrite, interpreter, scope),
+            (b"eval_ro", [source, rest @ ..]) => self.eval(source, rest, ScriptMode::ReadOnly, interpreter, scope),
             (b"script", [subcommand, source]) if keyword(subcommand) == "load" => {
                 let compiled = without_header(source).and_then(|(body, _)| interpreter.compile(&body));
                 Ok(compiled.map_or_else(|error| error, |()| RespValue::bulk(sha1_hex(source))))
             }
             (b"script" | b"unwatch", _) => Ok(RespValue::OK),
             // As in other transactions, a missing right refuses the whole.
-            _ => match self.run(words, Access::ReadWrite, scope)? {
+            _ => match self.run(words, ScriptMode::ReadWrite, scope)? {
                 Err(refusal) if refusal.code == ErrorCode::PermissionDenied => Err(refusal),
                 result => Ok(result.unwrap_or_else(|refusal| (&refusal).into())),
             },
@@ -108,7 +108,7 @@ impl Commands<'_> {
         &mut self,
         source: &Bytes,
         words: &[Bytes],
-        asked: Access,
+        asked: ScriptMode,
         interpreter: &mut dyn Interpreter,
         scope: &Scope,
     ) -> Result<RespValue, Error> {
@@ -117,7 +117,7 @@ impl Commands<'_> {
                 Ok(parts) => parts,
                 Err(answer) => return Ok(answer),
             };
-        if asked == Access::ReadOnly && declared == Some(Access::ReadWrite) {
+        if asked == ScriptMode::ReadOnly && declared == Some(ScriptMode::ReadWrite) {
             return Ok(RespValue::error("Can not execute a script with write flag using *_ro command."));
         }
         // A `SELECT` holds only until the end of its script.
@@ -132,7 +132,7 @@ impl Commands<'_> {
         })
     }
 
-    fn run(&mut self, words: &[Bytes], access: Access, scope: &mut Scope) -> Result<Answer, Error> {
+    fn run(&mut self, words: &[Bytes], access: ScriptMode, scope: &mut Scope) -> Result<CommandAnswer, Error> {
         let command = match table::find(words) {
             Ok(command) => command,
             Err(_) if table::named(&words[0]).is_some() => {
@@ -143,7 +143,7 @@ impl Commands<'_> {
                 return Ok(Ok(table::unsupported(&words[0]).unwrap_or_else(unknown)));
             }
         };
-        if access == Access::ReadOnly && matches!(command.handler, Handler::Write(_)) {
+        if access == ScriptMode::ReadOnly && matches!(command.handler, Handler::Write(_)) {
             return Ok(Ok(RespValue::error("Write commands are not allowed from read-only scripts.")));
         }
         let before = scope.database;
@@ -152,11 +152,11 @@ impl Commands<'_> {
         let Some(CommandPlan { instruction, shape, .. }) = plan else {
             return Ok(Ok(RespValue::error("This Redis command is not allowed from script")));
         };
-        if let Shape::Fixed(answer) = shape {
+        if let AnswerShape::Fixed(answer) = shape {
             return Ok(Ok(answer));
         }
         // A `SELECT` would put the mark of the databases.
-        if access == Access::ReadOnly && matches!(command.handler, Handler::Select) {
+        if access == ScriptMode::ReadOnly && matches!(command.handler, Handler::Select) {
             return Ok(Ok(RespValue::OK));
         }
         let routine = Routine::new(instruction);
@@ -180,13 +180,13 @@ fn split_keys(words: &[Bytes]) -> Result<(&[Bytes], &[Bytes]), RespValue> {
 }
 
 /// Empties a first line such as `#!lua flags=no-writes`, and returns the access that it declares.
-fn without_header(source: &Bytes) -> Result<(Bytes, Option<Access>), RespValue> {
+fn without_header(source: &Bytes) -> Result<(Bytes, Option<ScriptMode>), RespValue> {
     const IGNORED_FLAGS: [&str; 5] = ["", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
     if !source.starts_with(b"#!") {
         return Ok((source.clone(), None));
     }
     let end = memchr::memchr(b'\n', source).ok_or_else(|| RespValue::error("Invalid script shebang"))?;
-    let (header, mut access) = (shown(&source[..end]), Access::ReadWrite);
+    let (header, mut access) = (shown(&source[..end]), ScriptMode::ReadWrite);
     let mut parts = header.split_whitespace();
     if let Some(engine) = parts.next().filter(|engine| *engine != "#!lua") {
         return Err(RespValue::error(format_args!("Unexpected engine in script shebang: {engine}")));
@@ -195,7 +195,7 @@ fn without_header(source: &Bytes) -> Result<(Bytes, Option<Access>), RespValue> 
         let unknown = || RespValue::error(format_args!("Unknown lua shebang option: {part}"));
         for flag in part.strip_prefix("flags=").ok_or_else(unknown)?.split(',') {
             if flag == "no-writes" {
-                access = Access::ReadOnly;
+                access = ScriptMode::ReadOnly;
             } else if !IGNORED_FLAGS.contains(&flag) {
                 return Err(RespValue::error(format_args!("Unexpected flag in script shebang: {flag}")));
             }

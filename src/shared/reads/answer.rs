@@ -52,7 +52,7 @@ fn get(view: raftkv_kv::View<'_>, key: &[u8], at: Option<Revision>) -> Result<Ou
 
 fn list(view: raftkv_kv::View<'_>, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Outcome, Error> {
     let keys_max = if limit == 0 { RESULT_KEYS_MAX } else { limit.min(RESULT_KEYS_MAX) };
-    let raftkv_kv::Page { revision, keys, more } =
+    let raftkv_kv::KeyPage { revision, keys, more } =
         view.list(prefix, after, keys_max, FRAME_BYTES_MAX - FRAME_SLACK_BYTES);
     if more && limit == 0 {
         let message =

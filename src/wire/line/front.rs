@@ -14,14 +14,14 @@ use super::quote::{bad_arguments, take_word};
 use super::words::{parsed, shown, take_verb};
 
 #[derive(Debug, Default)]
-pub struct Front {
+pub struct Modifiers {
     pub is_any: bool,
     pub is_reverse: bool,
     pub is_traced: bool,
     pub at: Option<Revision>,
     /// One for each `IF`.
     pub expected: Vec<Expected>,
-    pub extent: Option<Extent>,
+    pub extent: Option<KeySelector>,
     pub lifetime: Option<Lifetime>,
     pub with_previous: bool,
     id: Option<WriteId>,
@@ -30,22 +30,22 @@ pub struct Front {
 
 /// How a `DELETE` or a `WATCH` names its keys.
 #[derive(Clone, Copy, Debug)]
-pub enum Extent {
+pub enum KeySelector {
     Key,
     Prefix,
     Range,
 }
 
-impl Front {
+impl Modifiers {
     /// Takes the words before the verb off `rest`.
-    pub fn take(rest: &mut &[u8]) -> Result<Front, Error> {
-        let (mut front, mut after) = (Front::default(), *rest);
+    pub fn take(rest: &mut &[u8]) -> Result<Modifiers, Error> {
+        let (mut front, mut after) = (Modifiers::default(), *rest);
         while let Some(word) = take_verb(&mut after) {
             let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
             let extent = match word {
-                _ if is("PREFIX") => Some(Extent::Prefix),
-                _ if is("RANGE") => Some(Extent::Range),
-                _ if is("KEY") => Some(Extent::Key),
+                _ if is("PREFIX") => Some(KeySelector::Prefix),
+                _ if is("RANGE") => Some(KeySelector::Range),
+                _ if is("KEY") => Some(KeySelector::Key),
                 _ => None,
             };
             let is_repeated = match word {
@@ -85,10 +85,10 @@ impl Front {
         Ok(front)
     }
 
-    /// Whether [`Front::take`] takes `word`, with or without an error.
+    /// Whether [`Modifiers::take`] takes `word`, with or without an error.
     pub fn has_word(mut word: &[u8]) -> bool {
         // "key" is too common as the name of a key.
-        !word.eq_ignore_ascii_case(b"KEY") && (Front::take(&mut word).is_err() || word.is_empty())
+        !word.eq_ignore_ascii_case(b"KEY") && (Modifiers::take(&mut word).is_err() || word.is_empty())
     }
 
     pub fn take_read_by(&mut self) -> ReadBy {

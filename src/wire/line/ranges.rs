@@ -9,7 +9,7 @@ use raftkv_api::{Error, KeyRange, Order, PagedScan, Scan, ScanContent, Watch};
 use raftkv_base::Revision;
 
 use super::commands::LineCommand;
-use super::front::{Extent, Front};
+use super::front::{KeySelector, Modifiers};
 use super::quote::{Word, bad_arguments, take_word};
 use super::words::{parsed, shown};
 
@@ -47,7 +47,7 @@ impl Selection {
     }
 }
 
-pub(super) fn parse_listing(content: ScanContent, rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
+pub(super) fn parse_listing(content: ScanContent, rest: &[u8], front: &mut Modifiers) -> Result<LineCommand, Error> {
     let (revision, read_by) = (front.at.take(), front.take_read_by());
     let order = if take(&mut front.is_reverse) { Order::Descending } else { Order::Ascending };
     let selection = Selection { order, ..parse_selection(verb_of(content), rest)? };
@@ -106,18 +106,22 @@ pub(super) fn parse_limit(word: &[u8]) -> Result<usize, Error> {
 }
 
 /// Reads the arguments of `PREFIX DELETE` or `RANGE DELETE`.
-pub(super) fn parse_extent(extent: Extent, mut rest: &[u8]) -> Result<KeyRange, Error> {
+pub(super) fn parse_extent(extent: KeySelector, mut rest: &[u8]) -> Result<KeyRange, Error> {
     match (extent, take_word(&mut rest)?, take_word(&mut rest)?, take_word(&mut rest)?) {
-        (Extent::Prefix, Some(prefix), None, _) => prefix_to_delete(&prefix.bytes),
-        (Extent::Range, Some(first), Some(end), None) => range_between(&first.bytes, &end.bytes),
-        (Extent::Key, ..) => Err(bad_arguments("DELETE alone deletes one key; leave KEY out")),
-        (Extent::Prefix, ..) => Err(bad_arguments("PREFIX DELETE takes one prefix; write spaces in double quotes")),
-        (Extent::Range, ..) => Err(bad_arguments("RANGE DELETE takes the first key, and the key before which it ends")),
+        (KeySelector::Prefix, Some(prefix), None, _) => prefix_to_delete(&prefix.bytes),
+        (KeySelector::Range, Some(first), Some(end), None) => range_between(&first.bytes, &end.bytes),
+        (KeySelector::Key, ..) => Err(bad_arguments("DELETE alone deletes one key; leave KEY out")),
+        (KeySelector::Prefix, ..) => {
+            Err(bad_arguments("PREFIX DELETE takes one prefix; write spaces in double quotes"))
+        }
+        (KeySelector::Range, ..) => {
+            Err(bad_arguments("RANGE DELETE takes the first key, and the key before which it ends"))
+        }
     }
 }
 
 /// Reads the arguments of `WATCH`. Every node answers a watch itself, so `ANY` changes nothing.
-pub(super) fn parse_watch(mut rest: &[u8], front: &mut Front) -> Result<Watch, Error> {
+pub(super) fn parse_watch(mut rest: &[u8], front: &mut Modifiers) -> Result<Watch, Error> {
     const FORMS: &str = "write WATCH [prefix] [FROM 12], KEY WATCH key [FROM 12] or RANGE WATCH first end [FROM 12]";
     front.take_read_by();
     let words = take_words(&mut rest)?;
@@ -130,11 +134,11 @@ pub(super) fn parse_watch(mut rest: &[u8], front: &mut Front) -> Result<Watch, E
         }
     };
     keys.iter().try_for_each(|key| api::check_length("key or prefix", &key.bytes))?;
-    let range = match (front.extent.take().unwrap_or(Extent::Prefix), keys) {
-        (Extent::Prefix, []) => KeyRange::default(),
-        (Extent::Prefix, [prefix]) => KeyRange::prefix(&prefix.bytes),
-        (Extent::Key, [key]) => api::check_key(&key.bytes).map(|()| KeyRange::key(&key.bytes))?,
-        (Extent::Range, [first, end]) => range_between(&first.bytes, &end.bytes)?,
+    let range = match (front.extent.take().unwrap_or(KeySelector::Prefix), keys) {
+        (KeySelector::Prefix, []) => KeyRange::default(),
+        (KeySelector::Prefix, [prefix]) => KeyRange::prefix(&prefix.bytes),
+        (KeySelector::Key, [key]) => api::check_key(&key.bytes).map(|()| KeyRange::key(&key.bytes))?,
+        (KeySelector::Range, [first, end]) => range_between(&first.bytes, &end.bytes)?,
         _ => return Err(bad_arguments(format!("WATCH has the wrong number of words; {FORMS}"))),
     };
     Ok(Watch::new(range, from, take(&mut front.with_previous)))

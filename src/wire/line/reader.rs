@@ -20,7 +20,7 @@ use raftkv_api::{Action, Condition, Error, ErrorCode, PagedScan, ReadBy, Request
 use super::answers::LineForm;
 use super::commands::{LineCommand, checked, parse_line};
 use super::encoding::without_mark;
-use super::front::{Front, take_expected};
+use super::front::{Modifiers, take_expected};
 use super::quote::{bad_arguments, take_word};
 use super::ranges::Selection;
 use super::words::{shown, take_verb};
@@ -133,7 +133,8 @@ fn means_to_begin(line: &[u8]) -> bool {
     let is = |word: &[u8], verb: &str| word.eq_ignore_ascii_case(verb.as_bytes());
     let words = line.split(|byte| byte.is_ascii_whitespace() || !byte.is_ascii() || b":;{(".contains(byte));
     let mut words = words.filter(|word| !word.is_empty()).peekable();
-    let may_begin = words.peek().is_some_and(|first| is(first, "TXN") || is(first, "LEASE") || Front::has_word(first));
+    let may_begin =
+        words.peek().is_some_and(|first| is(first, "TXN") || is(first, "LEASE") || Modifiers::has_word(first));
     may_begin
         && words
             .take_while(|word| !WITH_KEYS.iter().any(|verb| is(word, verb)))

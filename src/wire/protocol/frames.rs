@@ -6,7 +6,7 @@ use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Reply, Request, Si
 use raftkv_base::NodeId;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 
-use super::{Length, Next, Open, Protocol, Rest, lines};
+use super::{Length, Next, PendingAnswers, Protocol, Rest, lines};
 use crate::{ClientRequest, FirstFrame, Style, input};
 
 #[derive(Debug)]
@@ -15,17 +15,17 @@ pub struct Frames {
     answering: NodeId,
     /// No client's frame has come yet.
     is_first: bool,
-    open: Open<Answer>,
+    open: PendingAnswers<PendingFrame>,
 }
 
 #[derive(Debug)]
-struct Answer {
+struct PendingFrame {
     id: u64,
-    form: Form,
+    form: FrameForm,
 }
 
 #[derive(Debug)]
-enum Form {
+enum FrameForm {
     Typed,
     /// As the original program writes it.
     Original,
@@ -36,7 +36,7 @@ enum Form {
 
 impl Frames {
     pub fn new(answering: NodeId) -> Frames {
-        Frames { answering, is_first: true, open: Open::default() }
+        Frames { answering, is_first: true, open: PendingAnswers::default() }
     }
 
     /// The first frame is a client's request or a peer's hello. Its content decides, never its sender.
@@ -58,12 +58,12 @@ impl Frames {
     fn on_request(&mut self, asked: ClientRequest) -> Next {
         let ClientRequest { id, style, if_not_leading, request } = asked;
         let (form, request, if_not_leading) = match (request, style) {
-            (Ok(request), Style::Typed) => (Form::Typed, request, if_not_leading),
-            (Ok(request), Style::Legacy) => (Form::Original, request, if_not_leading),
-            (Err(error), Style::Legacy) => (Form::Refused(Box::new(error)), Request::Status, IfNotLeading::Refuse),
+            (Ok(request), Style::Typed) => (FrameForm::Typed, request, if_not_leading),
+            (Ok(request), Style::Legacy) => (FrameForm::Original, request, if_not_leading),
+            (Err(error), Style::Legacy) => (FrameForm::Refused(Box::new(error)), Request::Status, IfNotLeading::Refuse),
             (Err(error), Style::Typed) => return Next::Answer(refusal(self.answering, id, error)),
         };
-        self.open.push(Answer { id, form });
+        self.open.push(PendingFrame { id, form });
         Next::Request { request, if_not_leading, length: Length::Whole }
     }
 }
@@ -85,7 +85,7 @@ impl Protocol for Frames {
     }
 
     fn open_simple(&mut self, id: u64) {
-        self.open.push(Answer { id, form: Form::Typed });
+        self.open.push(PendingFrame { id, form: FrameForm::Typed });
     }
 
     fn answer_simple(&mut self, id: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
@@ -93,11 +93,11 @@ impl Protocol for Frames {
     }
 
     fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> Rest {
-        let Answer { id, form } = self.open.oldest();
+        let PendingFrame { id, form } = self.open.oldest();
         match form {
-            Form::Typed => crate::encode_reply(*id, Style::Typed, reply, self.answering, out),
-            Form::Original => crate::encode_reply(*id, Style::Legacy, reply, self.answering, out),
-            Form::Refused(error) => {
+            FrameForm::Typed => crate::encode_reply(*id, Style::Typed, reply, self.answering, out),
+            FrameForm::Original => crate::encode_reply(*id, Style::Legacy, reply, self.answering, out),
+            FrameForm::Refused(error) => {
                 let reply = refusal_of_leader(error, reply, self.answering);
                 crate::encode_reply(*id, Style::Legacy, &reply, self.answering, out);
             }

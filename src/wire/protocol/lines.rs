@@ -8,9 +8,9 @@ use raftkv_api::{
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::LINE_BYTES_MAX;
 
-use super::listing::{PagedAnswer, Unlisted};
+use super::listing::{ListingCursor, PagedAnswer};
 use super::watching::WatchAnswer;
-use super::{Length, Next, Open, Protocol, Rest};
+use super::{Length, Next, PendingAnswers, Protocol, Rest};
 use crate::{LineCommand, LineForm, LineReader};
 
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Lines {
     scanned: usize,
     is_first: bool,
     reader: LineReader,
-    open: Open<OpenAnswer>,
+    open: PendingAnswers<OpenAnswer>,
     /// Memory of the open listings and watches.
     open_answers_bytes: usize,
     traced: Option<Box<TracedLine>>,
@@ -57,7 +57,7 @@ impl Lines {
             scanned: 0,
             is_first: true,
             reader: LineReader::default(),
-            open: Open::default(),
+            open: PendingAnswers::default(),
             open_answers_bytes: 0,
             traced: None,
         }
@@ -90,13 +90,13 @@ impl Lines {
                 Next::Request { request, if_not_leading, length: Length::Whole }
             }
             Ok(LineCommand::ListAll { prefix, after, limit, read_by }) => {
-                self.begin(PagedAnswer { rest: Unlisted::Keys { prefix, after, left: limit }, read_by })
+                self.begin(PagedAnswer { rest: ListingCursor::Keys { prefix, after, left: limit }, read_by })
             }
             Ok(LineCommand::Scan { scan, read_by }) => {
-                self.begin(PagedAnswer { rest: Unlisted::Scan { scan, counted: 0 }, read_by })
+                self.begin(PagedAnswer { rest: ListingCursor::Scan { scan, counted: 0 }, read_by })
             }
             Ok(LineCommand::History(versions)) => {
-                self.begin(PagedAnswer { rest: Unlisted::Versions(versions), read_by: ReadBy::Leader })
+                self.begin(PagedAnswer { rest: ListingCursor::Versions(versions), read_by: ReadBy::Leader })
             }
             Ok(LineCommand::Watch(watch)) => {
                 let mut watch = Box::new(WatchAnswer::new(watch));
@@ -114,7 +114,7 @@ impl Lines {
         }
     }
 
-    fn go_on_tracing(&mut self, traced: TracedLine) -> Next {
+    fn continue_trace(&mut self, traced: TracedLine) -> Next {
         match traced {
             TracedLine::Waiting(command) => {
                 self.traced = Some(Box::new(TracedLine::Running));
@@ -150,7 +150,7 @@ impl Lines {
 impl Protocol for Lines {
     fn next(&mut self, input: &mut BytesMut, is_whole: bool) -> Next {
         if let Some(traced) = self.traced.take() {
-            return self.go_on_tracing(*traced);
+            return self.continue_trace(*traced);
         }
         let found = memchr::memchr(b'\n', &input[self.scanned..]).map(|place| self.scanned + place);
         let length = found.unwrap_or(input.len());

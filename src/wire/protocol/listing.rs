@@ -6,13 +6,13 @@ use raftkv_api::{Error, IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request
 
 #[derive(Debug)]
 pub struct PagedAnswer {
-    pub rest: Unlisted,
+    pub rest: ListingCursor,
     pub read_by: ReadBy,
 }
 
 /// The keys that a listing has not reached yet.
 #[derive(Debug)]
-pub enum Unlisted {
+pub enum ListingCursor {
     /// A plain `LIST`. Each page is atomic; the whole listing is not. `left`: how many keys the client still wants.
     Keys {
         prefix: Bytes,
@@ -30,21 +30,21 @@ pub enum Unlisted {
 impl PagedAnswer {
     pub fn held_bytes(&self) -> usize {
         let keys = match &self.rest {
-            Unlisted::Keys { prefix, after, .. } => prefix.len() + after.as_ref().map_or(0, Bytes::len),
-            Unlisted::Scan { scan, .. } => scan.scan.range.bytes(),
-            Unlisted::Versions(versions) => versions.key.len(),
+            ListingCursor::Keys { prefix, after, .. } => prefix.len() + after.as_ref().map_or(0, Bytes::len),
+            ListingCursor::Scan { scan, .. } => scan.scan.range.bytes(),
+            ListingCursor::Versions(versions) => versions.key.len(),
         };
         size_of::<PagedAnswer>() + keys
     }
 
     pub fn next_page(&self, page_keys: usize) -> (Request, IfNotLeading) {
         let request = match &self.rest {
-            Unlisted::Keys { prefix, after, left } => {
+            ListingCursor::Keys { prefix, after, left } => {
                 let limit = left.map_or(page_keys, |left| left.min(page_keys));
                 Request::List { prefix: prefix.clone(), after: after.clone(), limit, revision: None }
             }
-            Unlisted::Scan { scan, .. } => scan.request(),
-            Unlisted::Versions(versions) => versions.request(),
+            ListingCursor::Scan { scan, .. } => scan.request(),
+            ListingCursor::Versions(versions) => versions.request(),
         };
         let if_not_leading = self.read_by.if_not_leading(&request);
         (request, if_not_leading)
@@ -52,13 +52,13 @@ impl PagedAnswer {
 
     /// Writes one page. Returns whether another page follows. An error ends the answer in place of `END`.
     pub fn write_page(&mut self, reply: &Reply, out: &mut BytesMut) -> bool {
-        if let (Unlisted::Versions(versions), Ok(outcome)) = (&mut self.rest, &reply.result) {
+        if let (ListingCursor::Versions(versions), Ok(outcome)) = (&mut self.rest, &reply.result) {
             return write_versions(versions, outcome, out);
         }
         let goes_on = self.advance(reply);
         match &self.rest {
             _ if reply.result.is_err() => crate::write_reply(reply, out),
-            Unlisted::Scan { scan, counted } if scan.scan.content == ScanContent::Count => {
+            ListingCursor::Scan { scan, counted } if scan.scan.content == ScanContent::Count => {
                 if !goes_on {
                     out.extend_from_slice(format!("{counted}\n").as_bytes());
                 }
@@ -76,11 +76,11 @@ impl PagedAnswer {
     /// Moves past the page in `reply`. Returns whether keys are left.
     fn advance(&mut self, reply: &Reply) -> bool {
         match (&mut self.rest, &reply.result) {
-            (Unlisted::Keys { after, left, .. }, Ok(Outcome::Keys { keys, more, .. })) => {
+            (ListingCursor::Keys { after, left, .. }, Ok(Outcome::Keys { keys, more, .. })) => {
                 (*after, *left) = (keys.last().cloned(), left.map(|left| left.saturating_sub(keys.len())));
                 *more && after.is_some() && *left != Some(0)
             }
-            (Unlisted::Scan { scan, counted }, Ok(Outcome::Scanned { revision, page })) => {
+            (ListingCursor::Scan { scan, counted }, Ok(Outcome::Scanned { revision, page })) => {
                 *counted = counted.saturating_add(page.count);
                 scan.rest(*revision, page).map(|rest| *scan = rest).is_some()
             }

@@ -21,7 +21,7 @@
 //! such writes into runs, and answers such reads straight into its output. [`Protocol::next`] gets only the other requests.
 //!
 //! **Answers in parts.** A listing on a line may be longer than any buffer. Such an answer comes in parts: after each
-//! part, [`Protocol::answer`] returns the request for the next one. The session sends this request only after the
+//! part, [`Protocol::answer`] returns the request for the next one. The connection sends this request only after the
 //! client has taken most of the output. So a connection holds one part at a time.
 //!
 //! **Watches.** A watch on a line is an answer in parts without an end. Answers leave in the order of the requests, so
@@ -46,14 +46,14 @@ use super::{Hello, input};
 
 /// One protocol on one connection.
 ///
-/// The session calls [`Protocol::answer`] once for each [`Next::Request`], in the same order, and again after each
-/// [`Rest::Part`]. A request that the session refuses gets an answer in the same way. So an implementation keeps the
+/// The connection calls [`Protocol::answer`] once for each [`Next::Request`], in the same order, and again after each
+/// [`Rest::Part`]. A request that the connection refuses gets an answer in the same way. So an implementation keeps the
 /// data for its open answers in a queue.
 ///
-/// The session limits the number of open requests and the size of the output. The implementation has these duties:
+/// The connection limits the number of open requests and the size of the output. The implementation has these duties:
 ///
 /// - It must refuse a unit that is too long, with [`Next::Last`] or [`Next::Close`]. While no answer is open, the
-///   session reads more input as long as [`Protocol::next`] returns [`Next::Incomplete`].
+///   connection reads more input as long as [`Protocol::next`] returns [`Next::Incomplete`].
 /// - It must leave an incomplete unit in `input`. The deadline for slow clients counts only while `input` has bytes.
 /// - It must limit the size of each part of an answer.
 /// - It must include all memory of its open answers in [`Protocol::held_bytes`].
@@ -64,17 +64,17 @@ pub trait Protocol: fmt::Debug + Send {
     fn next(&mut self, input: &mut BytesMut, is_whole: bool) -> Next;
 
     /// The request at the front of `input`, if it is complete and simple. It must mean the same as its other spellings. The
-    /// session takes its bytes itself, and then calls [`Protocol::open_simple`] or [`Protocol::answer_simple`].
+    /// connection takes its bytes itself, and then calls [`Protocol::open_simple`] or [`Protocol::answer_simple`].
     fn simple<'a>(&self, _input: &'a [u8]) -> Option<SimpleRequest<'a>> {
         None
     }
 
-    /// The session has taken the simple request with this `id`. Its answer comes through [`Protocol::answer`].
+    /// The connection has taken the simple request with this `id`. Its answer comes through [`Protocol::answer`].
     fn open_simple(&mut self, _id: u64) {
         unreachable!("this protocol finds no simple request")
     }
 
-    /// Answers the simple read with this `id` while no other answer is open. The session may withdraw the output, and find the
+    /// Answers the simple read with this `id` while no other answer is open. The connection may withdraw the output, and find the
     /// same request again.
     fn answer_simple(&mut self, _id: u64, _read: &SimpleRead<'_>, _out: &mut BytesMut) {
         unreachable!("this protocol finds no simple request")
@@ -120,7 +120,7 @@ pub trait Protocol: fmt::Debug + Send {
         false
     }
 
-    /// Whether the input is a complete request in one protocol, but further bytes may show another protocol. The session calls
+    /// Whether the input is a complete request in one protocol, but further bytes may show another protocol. The connection calls
     /// [`Protocol::decide`] after a short wait.
     fn hesitates(&self) -> bool {
         false
@@ -138,7 +138,7 @@ pub trait Protocol: fmt::Debug + Send {
         false
     }
 
-    /// Whether the next request depends on an open answer. The session does not call [`Protocol::next`] meanwhile.
+    /// Whether the next request depends on an open answer. The connection does not call [`Protocol::next`] meanwhile.
     fn is_paused(&self) -> bool {
         false
     }
@@ -159,7 +159,7 @@ pub trait Protocol: fmt::Debug + Send {
     fn release_drained(&mut self) {}
 }
 
-/// What a protocol may know about users. The node checks all requests, so only the protocol's own answers need this.
+/// The connection's user, and the cluster's rules for logins. The node checks all requests, so only the protocol's own answers need this.
 #[derive(Clone, Debug, Default)]
 pub struct UserStanding {
     pub identity: Arc<Identity>,
@@ -173,7 +173,7 @@ pub struct UserStanding {
     pub redis_prefix: Bytes,
 }
 
-/// What [`Protocol::next`] has found.
+/// The result of [`Protocol::next`].
 #[derive(Debug)]
 pub enum Next {
     /// The next request is not complete. All its bytes stay in `input`.
@@ -192,12 +192,12 @@ pub enum Next {
     Close(CloseReason),
 }
 
-/// How a session treats a long pipeline.
+/// How a connection treats a long pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pacing {
-    /// It passes on as many requests as probably fit.
+    /// The connection dispatches as many requests as probably fit.
     Eager,
-    /// For clients that retry nothing, and that write a whole pipeline before they read. The session buffers more input, reserves
+    /// For clients that retry nothing, and that write a whole pipeline before they read. The connection buffers more input, reserves
     /// room for the largest answer to each read, and keeps few bytes of writes in flight.
     Strict,
 }
@@ -205,9 +205,9 @@ pub enum Pacing {
 /// How long an answer can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Length {
-    /// It fits into one reply.
+    /// The answer fits into one reply.
     Whole,
-    /// It may come in parts. Only reads have such answers. Later writes of the connection wait for the last part.
+    /// The answer may come in parts. Only reads have such answers. Later writes of the connection wait for the last part.
     Parts,
 }
 
@@ -226,21 +226,21 @@ pub enum Rest {
 
 /// The data that a protocol keeps for its open answers, oldest first.
 #[derive(Debug)]
-pub struct Open<T>(VecDeque<T>);
+pub struct PendingAnswers<T>(VecDeque<T>);
 
-impl<T> Default for Open<T> {
-    fn default() -> Open<T> {
-        Open(VecDeque::new())
+impl<T> Default for PendingAnswers<T> {
+    fn default() -> PendingAnswers<T> {
+        PendingAnswers(VecDeque::new())
     }
 }
 
-impl<T> Open<T> {
+impl<T> PendingAnswers<T> {
     pub fn push(&mut self, answer: T) {
         self.0.push_back(answer);
     }
 
     pub fn oldest(&mut self) -> &mut T {
-        self.0.front_mut().expect("the session writes one answer for each request")
+        self.0.front_mut().expect("the connection writes one answer for each request")
     }
 
     pub fn newest(&self) -> Option<&T> {
@@ -252,7 +252,7 @@ impl<T> Open<T> {
     }
 
     pub fn take_oldest(&mut self) -> T {
-        self.0.pop_front().expect("the session writes one answer for each request")
+        self.0.pop_front().expect("the connection writes one answer for each request")
     }
 
     pub fn close_oldest(&mut self) {

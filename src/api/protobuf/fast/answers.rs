@@ -15,7 +15,7 @@ struct ReplyMessage<R> {
 }
 
 /// Each kind of result has its own type `D`, so that the code for one answer has no branches for the others.
-struct Response<'a, D> {
+struct ResponseMessage<'a, D> {
     id: u64,
     leader: Option<&'a Leader>,
     revision: Revision,
@@ -70,10 +70,10 @@ impl<R: Message> Message for ReplyMessage<R> {
     }
 }
 
-impl<D: Done> Message for Response<'_, D> {
+impl<D: Done> Message for ResponseMessage<'_, D> {
     #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
-        let Response { id, leader, revision, done } = self;
+        let ResponseMessage { id, leader, revision, done } = self;
         out.number(1, 1); // success
         out.number(4, leader.map_or(0, |leader| leader.id.get().into()));
         out.number(16, *id);
@@ -123,7 +123,7 @@ pub fn encode_done(
     done: impl Done,
     out: &mut BytesMut,
 ) -> bool {
-    let response = Measured::new(Response { id, leader, revision, done: Measured::new(done) });
+    let response = Measured::new(ResponseMessage { id, leader, revision, done: Measured::new(done) });
     encode_frame(&ReplyMessage { answering, response }, out)
 }
 

@@ -38,7 +38,7 @@ fn encode_frame(message: &impl Message, out: &mut BytesMut) -> bool {
 }
 
 /// The client's request inside a `RaftMessage`.
-struct Inner<'a, T>(&'a T);
+struct NestedRequest<'a, T>(&'a T);
 
 // ---- requests ----------------------------------------------------------------------------------------------
 
@@ -50,7 +50,7 @@ struct RequestMessage<'a> {
 
 enum FrequentRequest<'a> {
     Write(FrequentWrite<'a>),
-    Once(Once<'a>),
+    Once(NumberedWrite<'a>),
     Get(Get<'a>),
 }
 
@@ -59,9 +59,9 @@ enum FrequentWrite<'a> {
     Transaction(&'a Transaction),
 }
 
-struct Once<'a>(WriteId, FrequentWrite<'a>);
+struct NumberedWrite<'a>(WriteId, FrequentWrite<'a>);
 
-/// The fields for a put, a delete and a transaction in a `ClientRequest`, and in a `Once`.
+/// The fields for a put, a delete and a transaction in a `ClientRequest`, and in a `NumberedWrite`.
 const WRITE_FIELDS: [u32; 3] = [16, 17, 34];
 const ONCE_FIELDS: [u32; 3] = [4, 5, 7];
 
@@ -84,9 +84,9 @@ impl FrequentWrite<'_> {
     }
 }
 
-impl Message for Once<'_> {
+impl Message for NumberedWrite<'_> {
     fn write(&self, out: &mut impl Fields) {
-        let Once(id, write) = self;
+        let NumberedWrite(id, write) = self;
         out.number(1, id.session.0);
         out.number(2, id.number);
         out.number(3, id.confirmed);
@@ -106,11 +106,11 @@ struct PutOrDelete<'a>(&'a Operation);
 impl Message for RequestMessage<'_> {
     fn write(&self, out: &mut impl Fields) {
         out.number(1, Type::ClientRequest as u64);
-        out.message(14, &Inner(self));
+        out.message(14, &NestedRequest(self));
     }
 }
 
-impl Message for Inner<'_, RequestMessage<'_>> {
+impl Message for NestedRequest<'_, RequestMessage<'_>> {
     fn write(&self, out: &mut impl Fields) {
         let RequestMessage { id, request, if_not_leading } = self.0;
         out.number(2, *id);
@@ -151,7 +151,9 @@ pub fn encode_request(id: u64, request: &Request, if_not_leading: IfNotLeading, 
     let by_any = if_not_leading == IfNotLeading::Read;
     let request = match request {
         Request::Get { key, revision } => Some(FrequentRequest::Get(Get { key, revision: *revision, by_any })),
-        Request::Once { id, write } => FrequentWrite::of(write).map(|write| FrequentRequest::Once(Once(*id, write))),
+        Request::Once { id, write } => {
+            FrequentWrite::of(write).map(|write| FrequentRequest::Once(NumberedWrite(*id, write)))
+        }
         other => FrequentWrite::of(other).map(FrequentRequest::Write),
     };
     request.is_some_and(|request| encode_frame(&RequestMessage { id, request, if_not_leading }, out))

@@ -113,14 +113,14 @@ fn append(command: impl Message, out: &mut Vec<u8>) {
 }
 
 /// A message with a single field.
-struct Only<const FIELD: u32, M>(Measured<M>);
+struct SingleField<const FIELD: u32, M>(Measured<M>);
 
 #[inline(always)]
-fn only<const FIELD: u32, M: Message>(inner: M) -> Only<FIELD, M> {
-    Only(Measured::new(inner))
+fn only<const FIELD: u32, M: Message>(inner: M) -> SingleField<FIELD, M> {
+    SingleField(Measured::new(inner))
 }
 
-impl<const FIELD: u32, M: Message> Message for Only<FIELD, M> {
+impl<const FIELD: u32, M: Message> Message for SingleField<FIELD, M> {
     #[inline(always)]
     fn write(&self, out: &mut impl Fields) {
         out.message(FIELD, &self.0);

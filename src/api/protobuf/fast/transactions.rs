@@ -70,9 +70,9 @@ impl Message for ConditionOn<'_> {
 impl Message for Action {
     fn write(&self, out: &mut impl Fields) {
         match self {
-            Action::Put { key, value } => out.message(1, &KeyChange { key, value, amount: 0 }),
-            Action::Delete { key } => out.message(2, &KeyChange { key, value: &[], amount: 0 }),
-            Action::Add { key, amount } => out.message(3, &KeyChange { key, value: &[], amount: *amount }),
+            Action::Put { key, value } => out.message(1, &KeyAction { key, value, amount: 0 }),
+            Action::Delete { key } => out.message(2, &KeyAction { key, value: &[], amount: 0 }),
+            Action::Add { key, amount } => out.message(3, &KeyAction { key, value: &[], amount: *amount }),
             Action::Get { key } => out.present_bytes(5, key),
             Action::DeleteRange(_) | Action::Scan(_) | Action::PutExpiring { .. } => {
                 unreachable!("prost writes ranges and lifetimes")
@@ -82,13 +82,13 @@ impl Message for Action {
 }
 
 /// A `Put`, `Delete` or `Add`. An empty value and the amount 0 are left out, so field 2 appears once at most.
-struct KeyChange<'a> {
+struct KeyAction<'a> {
     key: &'a [u8],
     value: &'a [u8],
     amount: i64,
 }
 
-impl Message for KeyChange<'_> {
+impl Message for KeyAction<'_> {
     fn write(&self, out: &mut impl Fields) {
         out.bytes(1, self.key);
         out.bytes(2, self.value);

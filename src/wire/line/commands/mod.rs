@@ -10,7 +10,7 @@ use raftkv_api::{Action, Credentials, Error, ErrorCode, PagedScan, ReadBy, Reque
 use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};
 use super::foreign::{Instead, instead_of};
-use super::front::Front;
+use super::front::Modifiers;
 use super::history::parse_history;
 use super::leases::parse_lease;
 use super::quote::{bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
@@ -137,7 +137,7 @@ pub fn write_put(key: &[u8], value: &[u8], out: &mut BytesMut) {
 /// Reads a line without its LF or CRLF. The lines of a transaction need a [`LineReader`](super::LineReader).
 pub fn parse_line(line: &[u8]) -> Result<LineCommand, Error> {
     let mut rest = without_mark(line);
-    let mut front = Front::take(&mut rest)?;
+    let mut front = Modifiers::take(&mut rest)?;
     let command = match take_verb(&mut rest) {
         Some(verb) => parse_command(verb, rest, &mut front),
         None => Ok(LineCommand::Empty),
@@ -159,7 +159,7 @@ fn traced(command: LineCommand) -> Result<LineCommand, Error> {
 }
 
 /// Takes from `front` the words that apply to the command.
-fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
+fn parse_command(verb: &[u8], rest: &[u8], front: &mut Modifiers) -> Result<LineCommand, Error> {
     match verb.to_ascii_uppercase().as_slice() {
         b"PUT" => {
             parse_put(rest).and_then(|(key, value)| act(Action::put_for(key, value, front.lifetime.take()), front))
@@ -175,16 +175,16 @@ fn parse_command(verb: &[u8], rest: &[u8], front: &mut Front) -> Result<LineComm
         b"WATCH" => parse_watch(rest, front).map(LineCommand::Watch),
         b"LEASE" => write(parse_lease(rest)?, front),
         b"EXPIRY" => checked(Request::KeyTimeLeft(only_key("EXPIRY", rest)?), ReadBy::Leader, LineForm::Plain),
-        b"TXN" => alone("TXN", rest, LineCommand::Begin { id: front.take_id() }),
+        b"TXN" => without_arguments("TXN", rest, LineCommand::Begin { id: front.take_id() }),
         b"ELSE" | b"COMMIT" | b"ABORT" => {
             Err(bad_arguments(format!("{} belongs to a transaction, and none is open; begin with TXN", shown(verb))))
         }
-        b"SESSION" => alone("SESSION", rest, by_leader(Request::OpenSession)),
+        b"SESSION" => without_arguments("SESSION", rest, by_leader(Request::OpenSession)),
         b"LOGIN" => checked(parse_login(rest)?, ReadBy::Any, LineForm::Plain),
         b"STATUS" => parse_status(rest),
-        b"PING" => alone("PING", rest, LineCommand::Ping),
-        b"HELP" => alone("HELP", rest, LineCommand::Help),
-        b"QUIT" => alone("QUIT", rest, LineCommand::Quit),
+        b"PING" => without_arguments("PING", rest, LineCommand::Ping),
+        b"HELP" => without_arguments("HELP", rest, LineCommand::Help),
+        b"QUIT" => without_arguments("QUIT", rest, LineCommand::Quit),
         verb @ (b"KEEP" | b"END" | b"SHOW") if front.lifetime.is_some() => {
             Err(bad_arguments(format!("the id comes last: LEASE {} id", shown(verb))))
         }
@@ -235,7 +235,7 @@ fn by_leader(request: Request) -> LineCommand {
     LineCommand::Request { request, read_by: ReadBy::Leader, form: LineForm::Plain }
 }
 
-fn alone(verb: &str, rest: &[u8], command: LineCommand) -> Result<LineCommand, Error> {
+fn without_arguments(verb: &str, rest: &[u8], command: LineCommand) -> Result<LineCommand, Error> {
     match rest.iter().all(|byte| *byte == b' ') {
         true => Ok(command),
         false => Err(bad_arguments(format!("{verb} takes no arguments, and the line has {}", shown(rest)))),
@@ -246,7 +246,7 @@ fn parse_status(mut rest: &[u8]) -> Result<LineCommand, Error> {
     let behind = rest;
     match take_verb(&mut rest) {
         Some(what) if what.eq_ignore_ascii_case(b"LATENCY") => {
-            alone("STATUS LATENCY", rest, by_leader(Request::Latency))
+            without_arguments("STATUS LATENCY", rest, by_leader(Request::Latency))
         }
         Some(_) => {
             Err(bad_arguments(format!("STATUS takes only the word LATENCY, and the line has {}", shown(behind))))
@@ -278,9 +278,9 @@ fn only_key(verb: &str, mut rest: &[u8]) -> Result<Bytes, Error> {
     };
     match take_word(&mut rest)? {
         None => Ok(key.bytes),
-        Some(second) if Front::has_word(&key.bytes) || Front::has_word(&second.bytes) => Err(bad_arguments(format!(
-            "{verb} takes one key; other words stand before the command: AT 12 GET key, PREFIX DELETE user/"
-        ))),
+        Some(second) if Modifiers::has_word(&key.bytes) || Modifiers::has_word(&second.bytes) => Err(bad_arguments(
+            format!("{verb} takes one key; other words stand before the command: AT 12 GET key, PREFIX DELETE user/"),
+        )),
         Some(_) => Err(bad_arguments(format!("{verb} takes one key; write a key with spaces in double quotes"))),
     }
 }
@@ -297,7 +297,7 @@ fn parse_add(mut rest: &[u8]) -> Result<Action, Error> {
     Ok(Action::Add { key: key.bytes, amount })
 }
 
-fn parse_get(verb: &str, form: LineForm, rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
+fn parse_get(verb: &str, form: LineForm, rest: &[u8], front: &mut Modifiers) -> Result<LineCommand, Error> {
     let key = only_key(verb, rest)?;
     let request = match front.at.take() {
         Some(revision) => Request::GetAt { key, revision },
@@ -306,7 +306,7 @@ fn parse_get(verb: &str, form: LineForm, rest: &[u8], front: &mut Front) -> Resu
     checked(request, front.take_read_by(), form)
 }
 
-fn parse_delete(rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
+fn parse_delete(rest: &[u8], front: &mut Modifiers) -> Result<LineCommand, Error> {
     match front.extent.take() {
         Some(extent) => write(Action::DeleteRange(parse_extent(extent, rest)?).into_request(Vec::new()), front),
         None => act(Action::Delete { key: only_key("DELETE", rest)? }, front),
@@ -314,11 +314,11 @@ fn parse_delete(rest: &[u8], front: &mut Front) -> Result<LineCommand, Error> {
 }
 
 /// With conditions, the write is a transaction.
-fn act(action: Action, front: &mut Front) -> Result<LineCommand, Error> {
+fn act(action: Action, front: &mut Modifiers) -> Result<LineCommand, Error> {
     write(action.into_request(take(&mut front.expected)), front)
 }
 
-fn write(request: Request, front: &mut Front) -> Result<LineCommand, Error> {
+fn write(request: Request, front: &mut Modifiers) -> Result<LineCommand, Error> {
     checked(request.numbered(front.take_id()), ReadBy::Leader, LineForm::Plain)
 }
 

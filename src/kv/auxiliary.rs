@@ -1,4 +1,4 @@
-//! The *annex*: all of the state except the current records. A snapshot stores it as a list of items. Pure.
+//! The *auxiliary state*: all of the state except the current records. A snapshot stores it as a list of items. Pure.
 //!
 //! ```text
 //! counters      | 1 | revisions between the first readable one and the history's oldest | greatest session id |
@@ -29,7 +29,7 @@
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
-//! item adds one hash to the digest. The counters are left out while both are 0. So an empty annex adds nothing, and
+//! item adds one hash to the digest. The counters are left out while both are 0. So an empty auxiliary state adds nothing, and
 //! states of older versions keep their digest. A backup has only the leases, the expiring keys, and the users, roles
 //! and quotas.
 
@@ -45,12 +45,12 @@ use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::builder::BadRecord;
 use super::digest::{self, Digest};
-use super::expiry::tables::{ExpiryTrees, KeyEnd, LeaseHead};
+use super::expiry::tables::{ExpiryTrees, KeyExpiry, LeaseHead};
 use super::history::labels::{AuthorId, Label, Labels};
 use super::history::{PastVersions, Replacement};
 use super::key_lists::PackedPart;
 use super::result::CommandResult;
-use super::sessions::{KeptSession, SessionHead};
+use super::sessions::{SessionHead, StoredSession};
 use super::tree::Tree;
 
 const COUNTERS: u8 = 1;
@@ -69,13 +69,13 @@ const VERSION_WITH_DEADLINE: u8 = 19;
 const LABEL: u8 = 20;
 pub(super) const STAGED_PART: u8 = 21;
 
-/// A frozen annex.
+/// A frozen auxiliary state.
 #[derive(Debug, Default)]
-pub(super) struct Annex {
+pub(super) struct AuxiliaryState {
     pub counters: Counters,
     pub versions: PastVersions,
     pub labels: Labels,
-    pub sessions: Tree<Arc<KeptSession>>,
+    pub sessions: Tree<Arc<StoredSession>>,
     pub expiries: ExpiryTrees,
     /// Whether the items tell which leases are extended.
     pub with_extensions: bool,
@@ -90,7 +90,7 @@ pub(super) struct Counters {
     pub last_session: u64,
 }
 
-/// The next item of an annex. The default is the first item.
+/// The next item of an auxiliary state. The default is the first item.
 #[derive(Clone, Debug, Default)]
 pub struct AnnexCursor {
     has_counters: bool,
@@ -105,7 +105,7 @@ pub struct AnnexCursor {
     others: usize,
 }
 
-impl Annex {
+impl AuxiliaryState {
     /// Offers the items from `cursor` on to `take`. Returns `None` when `take` declines an item.
     pub fn offer(&self, cursor: &mut AnnexCursor, mut take: impl FnMut(&[u8]) -> bool) -> Option<()> {
         let mut offer = |item: &[u8]| take(item).then_some(());
@@ -206,8 +206,8 @@ impl Counters {
 fn version_head(replacement: Replacement) -> ShortItem {
     let (tag, end) = match replacement.end() {
         None => (VERSION, None),
-        Some(KeyEnd::Lease(id)) => (VERSION_WITH_LEASE, Some(id.0)),
-        Some(KeyEnd::DeadlineMs(deadline_ms)) => (VERSION_WITH_DEADLINE, Some(deadline_ms)),
+        Some(KeyExpiry::Lease(id)) => (VERSION_WITH_LEASE, Some(id.0)),
+        Some(KeyExpiry::DeadlineMs(deadline_ms)) => (VERSION_WITH_DEADLINE, Some(deadline_ms)),
     };
     let mut head = ShortItem::of(tag, &[replacement.revision.0]);
     head.raw(&replacement.time_s.to_be_bytes()).tag(replacement.is_indexed.into());
@@ -252,12 +252,12 @@ fn lease_item(tag: u8, head: LeaseHead) -> ShortItem {
 }
 
 /// Calls `take` with the item. Most keys need no allocation.
-fn with_expiring_item<T>(end: KeyEnd, key: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
+fn with_expiring_item<T>(end: KeyExpiry, key: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
     const KEY_BYTES_ON_STACK: usize = 96;
-    fn pack<P: Pack>(mut item: P, end: KeyEnd, key: &[u8]) -> P {
+    fn pack<P: Pack>(mut item: P, end: KeyExpiry, key: &[u8]) -> P {
         match end {
-            KeyEnd::DeadlineMs(deadline_ms) => item.tag(KEY_WITH_DEADLINE).number(deadline_ms).sized(key),
-            KeyEnd::Lease(id) => item.tag(KEY_WITH_LEASE).number(id.0).sized(key),
+            KeyExpiry::DeadlineMs(deadline_ms) => item.tag(KEY_WITH_DEADLINE).number(deadline_ms).sized(key),
+            KeyExpiry::Lease(id) => item.tag(KEY_WITH_LEASE).number(id.0).sized(key),
         };
         item
     }
@@ -287,12 +287,12 @@ pub(super) fn lease_digest(head: LeaseHead) -> Digest {
     item_digest(lease_item(LEASE, head).bytes())
 }
 
-/// What an extended lease adds to [`lease_digest`].
+/// The digest that an extended lease adds to [`lease_digest`].
 pub(super) fn extension_digest(head: LeaseHead) -> Digest {
     if head.is_extended { item_digest(lease_item(EXTENDED_LEASE, head).bytes()) } else { Digest::default() }
 }
 
-pub(super) fn expiring_digest(end: KeyEnd, key: &[u8]) -> Digest {
+pub(super) fn expiring_digest(end: KeyExpiry, key: &[u8]) -> Digest {
     with_expiring_item(end, key, item_digest)
 }
 
@@ -301,7 +301,7 @@ pub(super) fn item_digest(item: &[u8]) -> Digest {
     Digest::of(item, 0)
 }
 
-pub(super) enum Item<'a> {
+pub(super) enum AuxiliaryItem<'a> {
     Counters(Counters),
     Version(Replacement, RecordParts<'a>),
     Label(Label),
@@ -314,7 +314,7 @@ pub(super) enum Item<'a> {
         result: CommandResult,
     },
     Lease(LeaseHead),
-    Expiring(KeyEnd, &'a [u8]),
+    Expiring(KeyExpiry, &'a [u8]),
     Compaction(Revision),
     Url(NodeId, &'a [u8]),
     OldestKeys(Vec<Box<[u8]>>),
@@ -323,29 +323,31 @@ pub(super) enum Item<'a> {
     Access,
 }
 
-impl Item<'_> {
-    pub fn unpack(item: &[u8]) -> Option<Item<'_>> {
+impl AuxiliaryItem<'_> {
+    pub fn unpack(item: &[u8]) -> Option<AuxiliaryItem<'_>> {
         let mut from = Unpacker(item);
         let item = match from.tag()? {
-            COUNTERS => Item::Counters(Counters { trimmed: from.number()?, last_session: from.number()? }),
+            COUNTERS => AuxiliaryItem::Counters(Counters { trimmed: from.number()?, last_session: from.number()? }),
             tag @ (VERSION | VERSION_WITH_LEASE | VERSION_WITH_DEADLINE) => {
                 let (revision, time_s) = (Revision(from.number()?), u32::from_be_bytes(from.array()?));
                 let is_indexed = from.flag()?;
                 let end = match tag {
                     VERSION => None,
-                    VERSION_WITH_LEASE => Some(KeyEnd::Lease(LeaseId(from.number().filter(|id| *id != 0)?))),
-                    _ => Some(KeyEnd::DeadlineMs(from.number()?)),
+                    VERSION_WITH_LEASE => Some(KeyExpiry::Lease(LeaseId(from.number().filter(|id| *id != 0)?))),
+                    _ => Some(KeyExpiry::DeadlineMs(from.number()?)),
                 };
                 let replacement = Replacement::new(revision, time_s, is_indexed, end);
                 let (key, value) = (from.sized()?, from.sized()?);
                 let (create_revision, mod_revision) = (Revision(from.number()?), Revision(from.number()?));
                 let version = from.number()?;
-                Item::Version(replacement, RecordParts { key, value, create_revision, mod_revision, version })
+                AuxiliaryItem::Version(replacement, RecordParts { key, value, create_revision, mod_revision, version })
             }
-            LABEL => {
-                Item::Label(Label { from: from.revision()?, date_ms: from.number()?, author: AuthorId(from.number()?) })
-            }
-            SESSION => Item::Session(SessionHead {
+            LABEL => AuxiliaryItem::Label(Label {
+                from: from.revision()?,
+                date_ms: from.number()?,
+                author: AuthorId(from.number()?),
+            }),
+            SESSION => AuxiliaryItem::Session(SessionHead {
                 id: from.number()?,
                 used: from.number()?,
                 forgotten: from.number()?,
@@ -353,29 +355,29 @@ impl Item<'_> {
             }),
             RESULT => {
                 let (session, number, write) = (from.number()?, from.number()?, from.number()?);
-                return Some(Item::Result { session, number, write, result: CommandResult::unpack(from.0)? });
+                return Some(AuxiliaryItem::Result { session, number, write, result: CommandResult::unpack(from.0)? });
             }
-            tag @ (LEASE | EXTENDED_LEASE) => Item::Lease(LeaseHead {
+            tag @ (LEASE | EXTENDED_LEASE) => AuxiliaryItem::Lease(LeaseHead {
                 id: LeaseId(from.number()?),
                 ttl_ms: from.number()?,
                 deadline_ms: from.number()?,
                 is_extended: tag == EXTENDED_LEASE,
                 owner: unpack_owner(&mut from)?,
             }),
-            KEY_WITH_DEADLINE => Item::Expiring(KeyEnd::DeadlineMs(from.number()?), from.sized()?),
-            KEY_WITH_LEASE => Item::Expiring(KeyEnd::Lease(LeaseId(from.number()?)), from.sized()?),
-            COMPACTION => Item::Compaction(from.revision()?),
-            URL => Item::Url(NodeId::new(from.number()?.try_into().ok()?)?, from.sized()?),
-            OLDEST_KEYS => Item::OldestKeys(from.list(item.len(), |from| from.sized().map(Box::from))?),
-            STAGED_PART => return PackedPart::unpack(item).map(Item::Staged),
-            _ => return Access::has_tag_of(item).then_some(Item::Access),
+            KEY_WITH_DEADLINE => AuxiliaryItem::Expiring(KeyExpiry::DeadlineMs(from.number()?), from.sized()?),
+            KEY_WITH_LEASE => AuxiliaryItem::Expiring(KeyExpiry::Lease(LeaseId(from.number()?)), from.sized()?),
+            COMPACTION => AuxiliaryItem::Compaction(from.revision()?),
+            URL => AuxiliaryItem::Url(NodeId::new(from.number()?.try_into().ok()?)?, from.sized()?),
+            OLDEST_KEYS => AuxiliaryItem::OldestKeys(from.list(item.len(), |from| from.sized().map(Box::from))?),
+            STAGED_PART => return PackedPart::unpack(item).map(AuxiliaryItem::Staged),
+            _ => return Access::has_tag_of(item).then_some(AuxiliaryItem::Access),
         };
         from.end(item)
     }
 }
 
 impl Digest {
-    /// Adds an item of a backup's annex.
+    /// Adds an item of a backup's auxiliary state.
     pub fn add_backup_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         match item.first() {
             Some(&(LEASE | KEY_WITH_DEADLINE | KEY_WITH_LEASE)) => self.add_item(item),
@@ -384,12 +386,12 @@ impl Digest {
         }
     }
 
-    /// Adds an item of a snapshot's annex.
+    /// Adds an item of a snapshot's auxiliary state.
     pub fn add_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
-        *self = self.plus(match Item::unpack(item).ok_or(BadRecord::Annex)? {
-            Item::Version(replacement, record) => version_digest(replacement, digest::hash(record)),
-            Item::Lease(head) => lease_digest(head).plus(extension_digest(head)),
-            Item::OldestKeys(_) => Digest::default(),
+        *self = self.plus(match AuxiliaryItem::unpack(item).ok_or(BadRecord::Annex)? {
+            AuxiliaryItem::Version(replacement, record) => version_digest(replacement, digest::hash(record)),
+            AuxiliaryItem::Lease(head) => lease_digest(head).plus(extension_digest(head)),
+            AuxiliaryItem::OldestKeys(_) => Digest::default(),
             _ => item_digest(item),
         });
         Ok(())

@@ -1,4 +1,4 @@
-//! Answers questions about the past from the history. `base::past` defines them. Pure.
+//! Answers questions about the past from the history. `api::past` defines them. Pure.
 //!
 //! A page visits at most [`SCAN_VISITS_MAX`] versions, and ends after the element that reaches [`SCAN_PAGE_BYTES_MAX`].
 
@@ -15,9 +15,9 @@ use raftkv_api::{KeyRange, Order};
 use raftkv_base::Revision;
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 
-use super::expiry::tables::KeyEnd;
+use super::expiry::tables::KeyExpiry;
 use super::history::History;
-use super::history::labels::{AuthorId, Label, Place};
+use super::history::labels::{AuthorId, DatePosition, Label};
 use super::ranges::merged;
 use super::stored::Version;
 use super::view::{RevisionError, View};
@@ -94,7 +94,7 @@ impl<'a> View<'a> {
     fn revision_at(self, date_ms: u64) -> DatedRevision {
         let Some(history) = self.history() else { return DatedRevision::TooOld { oldest_date_ms: None } };
         let labels = history.labels();
-        let Place { first_after, last_until } = labels.place_of(date_ms);
+        let DatePosition { first_after, last_until } = labels.place_of(date_ms);
         let before = |label: Option<Label>| label.map_or(self.revision(), |label| label.from.prev());
         let first = before(first_after);
         match last_until {
@@ -149,8 +149,8 @@ impl<'a> View<'a> {
     fn state_of(self, version: Version<'_>) -> KeyState {
         let end = match self.end_of_version(version) {
             None => PastEnd::Never,
-            Some(KeyEnd::DeadlineMs(deadline_ms)) => PastEnd::DeadlineMs(deadline_ms),
-            Some(KeyEnd::Lease(id)) => PastEnd::Lease(id),
+            Some(KeyExpiry::DeadlineMs(deadline_ms)) => PastEnd::DeadlineMs(deadline_ms),
+            Some(KeyExpiry::Lease(id)) => PastEnd::Lease(id),
         };
         KeyState { value: version.record.found().value, end }
     }
