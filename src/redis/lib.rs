@@ -32,6 +32,7 @@ mod host;
 mod pubsub;
 mod resp;
 mod scripting;
+#[allow(clippy::disallowed_types, reason = "several threads use the subscriptions")]
 mod shared;
 
 pub use commands::sentinel::switch_messages;

@@ -12,7 +12,7 @@ const PURE_CRATES: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("kv", &[]),
     ("raft", &[]),
-    ("redis", &[]),
+    ("redis", &["parking_lot"]),
     ("replica", &["raftkv-shared"]),
     ("watch", &["raftkv-shared"]),
     ("wire", &[]),
