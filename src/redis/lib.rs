@@ -25,6 +25,8 @@
 //! The messages between nodes are in lower crates, beside their codecs. `raftkv_api::redis` has the calls of scripts and the cursors
 //! of scans. `raftkv_wire::subscribers` has the numbers of subscribers.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod commands;
 mod connection;
 mod glob;
