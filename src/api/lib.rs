@@ -3,6 +3,8 @@
 //! A client sends a [`Request`], and gets a [`Reply`]. Frames, lines, the client library and the embedded cluster all
 //! use these types. This module is pure: it uses no clock, thread or socket.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 #[doc(hidden)]
 pub mod access;
 mod capacity;

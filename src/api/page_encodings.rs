@@ -3,6 +3,8 @@
 //! The first watcher of each protocol encodes the page, and the others copy the bytes. The copies of the page hold only a weak
 //! reference. So a watcher that reads nothing keeps no encoding in memory.
 
+#![allow(clippy::disallowed_types, reason = "a cached encoding changes no result")]
+
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::{Bytes, BytesMut};

@@ -24,6 +24,8 @@
 //! | `logins` | the order and the pace in which a node checks passwords |
 //! | `rates` | the users' limits on requests |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod changes;
 mod denial;
 mod items;

@@ -31,6 +31,8 @@
 //! | `defragmentation` | moves the records, so that the allocator can return memory |
 //! | `tree`, `keys`, `lists` | the ordered map |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod access;
 pub mod apply;
 mod auxiliary;

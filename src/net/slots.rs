@@ -3,6 +3,8 @@
 //! Events and answers name the slot and the generation. So an answer to a closed connection never reaches the next
 //! connection in the same slot, not even if one batch of events concerns both. Pure; the net thread uses it.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use std::marker::PhantomData;
 
 use raftkv_base::guard::{Guard, holds};

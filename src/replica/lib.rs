@@ -30,6 +30,8 @@
 //! | `defragmenter` | when the node defragments its memory |
 //! | `jobs`, `log_pages`, `script_work` | the work that the replica gives to other threads |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod access;
 mod backups;
 mod cluster;

@@ -26,6 +26,8 @@
 //!
 //! A stream of etcd owns its [`WatchSet`], because it encodes events straight from the history. Its polls get only the signal.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod connection_sets;
 mod engine;
 mod groups;

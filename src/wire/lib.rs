@@ -15,6 +15,8 @@
 //! have arrived. Bytes that are no message give a [`BadFrame`], which closes the connection. A request that is refused
 //! gets an answer, and the connection stays.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod hello;
 pub mod input;
 mod line;

@@ -17,6 +17,8 @@
 //! A candidate is the main cause only with half of the request's time. A processor quota or a snapshot on the candidate's node
 //! then takes its place, because both cause pauses and long fsyncs.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! One sentence about the main cause of a slow request. It names no key and no user, so every reader may see it. Pure.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use raftkv_base::{brief, mebibytes};
 
 use super::attribution::{Candidate, ExplainedTime};

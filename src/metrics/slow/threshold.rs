@@ -3,6 +3,8 @@
 //! A cluster across continents must not list each write. So the threshold follows the median of recent writes. The median
 //! has one sample a second, so that a burst of slow requests can't hide itself.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! A cache with a bound on its bytes. Pure.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 

@@ -13,6 +13,8 @@
 //! | `simple_gets` | decodes and answers simple gets in one pass, without slots |
 //! | `user` | the user of the connection |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 mod decoding;
 mod detection;
 pub(crate) mod request_queue;

@@ -23,6 +23,8 @@
 //! | `ordered_client` | the open poll and the held reads of an ordered connection |
 //! | `tickets`, `context` | the open requests of multiplexed connections; the interface for their protocols |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 pub(crate) mod admission;
 pub(crate) mod context;
 pub(crate) mod local_reads;

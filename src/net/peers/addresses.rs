@@ -13,6 +13,8 @@
 //! SAFETY: an announced or passed-on address counts only while nobody answers at the others. An old copy of a data directory
 //! announces itself in the same way, and its votes could cost acknowledged writes.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};

@@ -6,6 +6,8 @@
 //!
 //! A *guest* is a node that this one does not expect, because its log lacks the latest members. A guest gets a link, too.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use std::sync::Arc;
 
 use raftkv_api::PeerStatus;

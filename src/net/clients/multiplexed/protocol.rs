@@ -1,5 +1,7 @@
 //! The contract between the event loop and a protocol whose requests may be answered in any order. Pure.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
