@@ -8,6 +8,9 @@ use raftkv_client::Client;
 use crate::error::BackupError;
 use crate::host::{Cancellation, ServiceHost};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_cli::backup::relogin";
+
 /// An operator changes a password in the cluster first, and in the file a moment later.
 const NEW_SECRET_WAIT: Duration = Duration::from_secs(5);
 const READ_INTERVAL: Duration = Duration::from_millis(200);
@@ -37,11 +40,11 @@ impl Relogin {
         host: &dyn ServiceHost,
     ) -> bool {
         if self.is_retrying && self.new_credentials(host).is_none() {
-            log::error!("the login has failed again, so the service ends: {}", host.explain(failure));
+            log::error!(target: LOG_TARGET, "the login has failed again, so the service ends: {}", host.explain(failure));
             return false;
         }
         self.is_retrying = true;
-        log::warn!("{}; the service reads its secret again", host.explain(failure));
+        log::warn!(target: LOG_TARGET, "{}; the service reads its secret again", host.explain(failure));
         let until = Instant::now() + NEW_SECRET_WAIT;
         while Instant::now() < until && !cancellation.is_set() {
             if let Some(credentials) = self.new_credentials(host) {

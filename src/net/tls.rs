@@ -29,6 +29,9 @@ use crate::connections::transport::Transport;
 use crate::port::PortKind;
 use crate::warning_limit::WarningLimit;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop::gate";
+
 const LOGIN_WITHOUT_USERS: &str =
     "clients need no certificate, and authentication is not on, which keeps nobody out: run raftkv auth enable";
 
@@ -101,7 +104,7 @@ impl TlsPolicy {
 
     pub fn report(&self, remote: SocketAddr, why: &io::Error) {
         if self.warnings.lock().allows(Instant::now()) {
-            log::warn!("net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
+            log::warn!(target: LOG_TARGET, "net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
         }
     }
 
@@ -110,7 +113,7 @@ impl TlsPolicy {
     pub fn note_secret(&self, remote: SocketAddr, transport: &Transport) {
         let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
         if !is_protected && self.secret_warnings.lock().allows(Instant::now()) {
-            log::warn!(
+            log::warn!(target: LOG_TARGET,
                 "net: {remote} has sent a password or a token without TLS; see raftkv manual tls (logged at most every {} s)",
                 WARNING_PAUSE.as_secs()
             );

@@ -11,6 +11,9 @@ use raftkv_base::Moment;
 
 use crate::pubsub::channels::Channels;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::reads::redis";
+
 /// The time between two exchanges of the numbers of subscribers.
 const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 const PERIOD_MS: i64 = 20;
@@ -85,7 +88,7 @@ impl SharedRedis {
     pub fn warn_of_flush(&self, unix_ms: i64) {
         let minute = unix_ms / 60_000;
         if self.warned_minute.swap(minute, Ordering::Relaxed) != minute {
-            log::warn!(
+            log::warn!(target: LOG_TARGET,
                 "a client of Redis asks to flush database 0, which holds the keys of all protocols, also raftkv's locks; confine these \
                  clients with raftkv redis prefix"
             );

@@ -19,6 +19,9 @@ use raftkv_base::Moment;
 
 use super::{Sleeper, Spin, SpinBackoff};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::threads::inbox";
+
 /// Wakes the thread that reads an inbox. A wake that comes shortly before the thread sleeps must end that sleep.
 pub trait Wake: Send + Sync {
     fn wake(&self);
@@ -40,7 +43,7 @@ impl Wake for mio::Waker {
     fn wake(&self) {
         if let Err(error) = mio::Waker::wake(self) {
             // The write to the eventfd fails only after the poll is gone. Then nobody reads the channel either.
-            log::error!("the net thread can't be woken: {error}");
+            log::error!(target: LOG_TARGET, "the net thread can't be woken: {error}");
         }
     }
 }

@@ -37,6 +37,9 @@ use crate::names;
 use crate::new_file::remove_abandoned;
 use crate::relogin::Relogin;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_cli::backup::continuous::follow";
+
 /// Fewer changes than this cause no extra base, because a restore applies them within seconds.
 pub const CHANGES_BYTES_MIN: u64 = 256 * 1024 * 1024;
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
@@ -114,7 +117,7 @@ fn resume(
     inventory: &mut Inventory,
 ) -> Result<(Option<Chain>, Encryption), FollowError> {
     if let Err(error) = remove_abandoned(directory, |name| BackupPart::parse(name.into()).is_some()) {
-        log::warn!("a half-written base of an earlier run can't be removed: {error}");
+        log::warn!(target: LOG_TARGET, "a half-written base of an earlier run can't be removed: {error}");
     }
     let catalog = Catalog::read(directory)?;
     catalog.parts.iter().for_each(|part| inventory.accept(&part.path));
@@ -132,7 +135,7 @@ fn resume(
     if let (Some(chain), Some(parts)) = (&mut chain, catalog.chains().next_back())
         && let Err(why) = check_since_last_base(parts, &mut keyring)
     {
-        log::warn!("{why}; a new base begins");
+        log::warn!(target: LOG_TARGET, "{why}; a new base begins");
         chain.base_bytes = None;
     }
     Ok((chain, keyring.into_encryption()?))
@@ -223,7 +226,7 @@ impl BaseFailures {
         }
         self.pause = (2 * self.pause).clamp(RETRY_PAUSE, BASE_PAUSE_MAX);
         self.retry_at = Some(Instant::now() + self.pause);
-        log::error!("no base: {}; another attempt follows in {} s", host.explain(&failure), self.pause.as_secs());
+        log::error!(target: LOG_TARGET, "no base: {}; another attempt follows in {} s", host.explain(&failure), self.pause.as_secs());
         if let BackupError::Node { address, .. } = failure {
             self.address = Some(address);
         }
@@ -253,7 +256,7 @@ struct FollowService {
 impl FollowService {
     fn run(mut self) -> Result<(), FollowError> {
         if let Some(chain) = &self.chain {
-            log::info!("the changes go on after entry {}", chain.journal.last().index);
+            log::info!(target: LOG_TARGET, "the changes go on after entry {}", chain.journal.last().index);
             let now_ms = raftkv_clock::unix_ms(std::time::SystemTime::now());
             self.lag.0 = Duration::from_millis(now_ms.saturating_sub(chain.journal.checked_ms.unwrap_or(now_ms)));
             if chain.base_bytes.is_none() {
@@ -267,7 +270,7 @@ impl FollowService {
                 Ok(next_turn) => {
                     self.relogin.on_success();
                     if reported.take().is_some() {
-                        log::info!("the changes are stored again");
+                        log::info!(target: LOG_TARGET, "the changes are stored again");
                     }
                     next_turn
                 }
@@ -288,7 +291,7 @@ impl FollowService {
                 }
                 Err(failure) => {
                     if reported.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
-                        log::error!("no changes are stored: {}; the attempts go on", self.explain(&failure));
+                        log::error!(target: LOG_TARGET, "no changes are stored: {}; the attempts go on", self.explain(&failure));
                         reported = Some(Instant::now());
                     }
                     Instant::now() + RETRY_PAUSE
@@ -297,7 +300,7 @@ impl FollowService {
             self.cancellation.sleep_until(next_turn);
         }
         self.finish_base();
-        log::info!("stopped");
+        log::info!(target: LOG_TARGET, "stopped");
         result
     }
 
@@ -367,7 +370,7 @@ impl FollowService {
         if let Some(earlier) = &self.chain {
             namer.skip(&earlier.journal.namer);
             let why = earlier.gap_before(page).expect("the page does not continue the chain");
-            log::warn!("a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
+            log::warn!(target: LOG_TARGET, "a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
         }
         let start = FileStart { cluster: download.cluster, after: download.last, date_ms: 0, checksum: None };
         let chain = Chain::new(ChangesJournal::new(namer, start), &catalog, &self.schedule);
@@ -416,7 +419,7 @@ impl FollowService {
             Ok(stored) => stored,
             Err(failure) => return self.base_failures.record(failure, &*self.host),
         };
-        log::info!("{backup}");
+        log::info!(target: LOG_TARGET, "{backup}");
         self.host.on_stored(&backup);
         self.base_failures = BaseFailures::default();
         self.inventory.insert(&path, fingerprint);
@@ -435,12 +438,12 @@ impl FollowService {
         chain.is_removal_due = false;
         let catalog = match Catalog::read(self.directory.path()) {
             Ok(catalog) => catalog,
-            Err(error) => return log::warn!("old files stay: {error}"),
+            Err(error) => return log::warn!(target: LOG_TARGET, "old files stay: {error}"),
         };
         for part in catalog.outdated(&chain.journal.namer.series, keep) {
             match self.inventory.remove_file(&part.path) {
-                Ok(()) => log::info!("removed the old file {}", part.name()),
-                Err(error) => log::warn!("the old file {} can't be removed: {error}", part.name()),
+                Ok(()) => log::info!(target: LOG_TARGET, "removed the old file {}", part.name()),
+                Err(error) => log::warn!(target: LOG_TARGET, "the old file {} can't be removed: {error}", part.name()),
             }
         }
     }

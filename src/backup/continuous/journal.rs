@@ -18,6 +18,9 @@ use crate::encryption::{Encryption, Keyring};
 use crate::error::ReadError;
 use crate::inventory::Inventory;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_cli::backup::continuous::journal";
+
 pub struct ChangesJournal {
     pub namer: PartNamer,
     /// The last durable entry, at which the next file would begin.
@@ -62,7 +65,7 @@ impl ChangesJournal {
                 Ok(reader) => reader,
                 Err(error @ (ChangesError::Version { .. } | ChangesError::Decryption(_))) => return Err(error.into()),
                 Err(error) => {
-                    log::warn!("{error}");
+                    log::warn!(target: LOG_TARGET, "{error}");
                     continue;
                 }
             };
@@ -88,7 +91,7 @@ impl ChangesJournal {
             match reader.next() {
                 Ok(Some(page)) => self.on_durable(&page),
                 Ok(None) | Err(ChangesError::Torn { .. }) => return,
-                Err(error) => return log::warn!("{error}; the nodes are asked for the rest again"),
+                Err(error) => return log::warn!(target: LOG_TARGET, "{error}; the nodes are asked for the rest again"),
             }
         }
     }

@@ -14,6 +14,9 @@ use crate::clients::{ClientPort, Clients, LoopPhase};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop::memory_budget";
+
 impl Clients {
     pub fn close(&mut self, table: &mut ConnectionTable, id: ConnectionId, reason: CloseReason) {
         self.end_protocol(table, id);
@@ -95,7 +98,7 @@ impl Clients {
             closed += 1;
         }
         if closed > 0 && self.eviction_warnings.allows(table.now()) {
-            log::warn!(
+            log::warn!(target: LOG_TARGET,
                 "net: requests and answers filled {} MiB of buffers for {} ms; the limit is {} MiB. The {closed} \
                  connections with the largest buffers are closed: do these clients read their answers? (logged at \
                  most every {} s)",

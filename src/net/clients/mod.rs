@@ -59,6 +59,9 @@ use crate::tls::TlsPolicy;
 use crate::warning_limit::WarningLimit;
 use crate::{Admission, BudgetShare, Dispatcher, NetLimits, Outgoing};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::clients";
+
 pub enum ClientPort {
     Ordered(OrderedPort),
     Multiplexed(MultiplexedPort),
@@ -232,7 +235,7 @@ impl Clients {
             self.tls.report(remote, error);
             return self.close(table, id, CloseReason::Unauthenticated);
         }
-        log::debug!("net: {remote} can't be read: {error}");
+        log::debug!(target: LOG_TARGET, "net: {remote} can't be read: {error}");
         self.close(table, id, CloseReason::Broken);
     }
 
@@ -417,7 +420,7 @@ impl Clients {
         let written_bytes = match connection.flush(bytes_max) {
             Ok(bytes) => bytes,
             Err(error) => {
-                log::debug!("net: {} can't be written: {error}", connection.remote);
+                log::debug!(target: LOG_TARGET, "net: {} can't be written: {error}", connection.remote);
                 #[cfg(feature = "mutants")]
                 crate::mutants::on_broken_write(&error);
                 return NextStep::Close(CloseReason::Broken);

@@ -38,6 +38,9 @@ use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
 use crate::{BudgetShare, Memory, NetLimits};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop";
+
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
 fn token_of(id: ConnectionId) -> Token {
@@ -149,7 +152,7 @@ impl ConnectionTable {
         let remote = connection.remote;
         let id = self.slots.insert(connection);
         if let Err(error) = registered {
-            log::debug!("net: {remote} was accepted and lost: {error}");
+            log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}");
             self.close(id, CloseReason::Broken);
             return None;
         }
@@ -180,7 +183,7 @@ impl ConnectionTable {
     /// Closes the socket at once. `Clients::close` and `Peers::close` first end the state that depends on the connection.
     pub fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         let Some(connection) = self.remove(id) else { return };
-        log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
+        log::debug!(target: LOG_TARGET, "net: {} closed: {}", connection.remote, reason.as_str());
         self.counters.count_closed(reason);
         if !matches!(connection.role, ConnectionRole::Lingering { .. }) {
             self.counts.count_refusal(reason);

@@ -17,6 +17,9 @@ use crate::event_loop::listener::Accepted;
 use crate::port::PortKind;
 use crate::{LoopRole, Net};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::clients::accepting";
+
 impl Net {
     /// Whether another connection may be accepted. The connections above the limit for clients are a reserve for peers,
     /// so that clients never keep a cluster from forming. The node answers `busy` to a client in the reserve. Each peer
@@ -62,7 +65,7 @@ impl Net {
                         Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
                             self.port.served.refusals.count(CapacityLimit::Address)
                         }
-                        Err(error) => log::debug!("net: {remote} was accepted and lost: {error}"),
+                        Err(error) => log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}"),
                     }
                 }
                 Accepted::Nothing => return,
@@ -107,12 +110,12 @@ impl Net {
         }
         let slots = self.port.limits.connections_max;
         if self.port.kind == PortKind::Multiplexed {
-            log::warn!(
+            log::warn!(target: LOG_TARGET,
                 "net: all {slots} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
                  --http-connections-max and the limit on open files, or find the clients that hold the connections"
             );
         } else {
-            log::warn!(
+            log::warn!(target: LOG_TARGET,
                 "net: all {slots} connections for clients are taken, and further clients are refused; raise \
                  --connections-max, or find the clients that hold the connections"
             );

@@ -13,6 +13,9 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use raftkv_base::guard::{Guard, holds};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop::listener";
+
 /// The default never accepts a connection.
 #[derive(Debug, Default)]
 pub struct Listener {
@@ -100,7 +103,7 @@ impl Listener {
     fn on_lack(&mut self, error: &io::Error, now: Instant, retry: Duration) -> Accepted {
         self.paused_until = (holds(Guard::AcceptPauses)).then_some(now + retry);
         if !std::mem::replace(&mut self.lack_logged, true) {
-            log::warn!(
+            log::warn!(target: LOG_TARGET,
                 "net: no new connections are accepted until one closes: {error}; raise the descriptor limit (ulimit -n)"
             );
         }
@@ -112,7 +115,7 @@ impl Listener {
         if let Some(mut socket) = self.socket.take()
             && let Err(error) = registry.deregister(&mut socket)
         {
-            log::debug!("net: the listener can't be deregistered: {error}");
+            log::debug!(target: LOG_TARGET, "net: the listener can't be deregistered: {error}");
         }
     }
 }

@@ -64,6 +64,9 @@ use crate::tls::{CertificateChecks, why_unproved};
 use crate::warning_limit::WarningLimit;
 use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::event_loop";
+
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 /// The loop asks whether it is saturated only in one of this many turns.
@@ -453,7 +456,7 @@ impl Net {
     }
 
     fn on_stop(&mut self) {
-        log::debug!("net: stopping");
+        log::debug!(target: LOG_TARGET, "net: stopping");
         self.listener.stop(self.table.registry());
         self.clients.stop(&mut self.table, &mut *self.consensus);
         self.stopping.get_or_insert(self.table.now() + self.port.limits.linger_deadline);

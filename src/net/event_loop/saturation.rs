@@ -6,6 +6,9 @@
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::loop_group::saturation";
+
 const WINDOW: Duration = Duration::from_secs(10);
 const HINT_PAUSE: Duration = Duration::from_secs(3600);
 /// A saturated loop uses this part of a core.
@@ -58,7 +61,7 @@ impl Saturation {
     pub fn sample(&mut self, now: Instant, turns: u64) {
         let (thread_time, process_time) = (raftkv_clock::thread_time(), raftkv_clock::process_time());
         if let Some(hint) = self.judge(Usage { at: now, turns, counts: self.counts, thread_time, process_time }) {
-            log::warn!("net: the thread {} {hint}", std::thread::current().name().unwrap_or("of this loop"));
+            log::warn!(target: LOG_TARGET, "net: the thread {} {hint}", std::thread::current().name().unwrap_or("of this loop"));
         }
     }
 

@@ -22,6 +22,9 @@ use crate::peers::duplicates::{DuplicateDetector, Holder, LinkOwner, ProcessIden
 use crate::peers::links::Link;
 use crate::tls::why_unproved;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::peers";
+
 /// Most different refusals that the log reports. Without this limit, any program could fill the log.
 const REFUSALS_LOGGED_MAX: usize = 64;
 
@@ -56,7 +59,7 @@ impl Peers {
                 );
             }
             if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.clone()) {
-                log::warn!("net: a peer's handshake from {remote} is refused: {why}");
+                log::warn!(target: LOG_TARGET, "net: a peer's handshake from {remote} is refused: {why}");
             }
             let reply = self.me.refusal_of(hello, why);
             return self.refuse_hello(table, id, &reply);
@@ -162,7 +165,7 @@ impl Peers {
             let text = duplicates::describe(peer, &holder.process, newcomer);
             if self.duplicate_warnings.allows(now) {
                 let kept = if owner == LinkOwner::Newcomer { newcomer } else { &holder.process };
-                log::warn!("net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
+                log::warn!(target: LOG_TARGET, "net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
             }
             consensus.deliver(FromNet::Rivals { node: peer, text });
         }
@@ -206,7 +209,7 @@ impl Peers {
                     self.take_peer_frames(table, consensus, id);
                 }
                 Err(error) => {
-                    log::debug!("net: a peer at {} can't be read: {error}", connection.remote);
+                    log::debug!(target: LOG_TARGET, "net: a peer at {} can't be read: {error}", connection.remote);
                     return self.close(table, consensus, id, CloseReason::Broken);
                 }
             }
@@ -226,7 +229,7 @@ impl Peers {
             match frame {
                 Ok(frame) => self.on_peer_frame(consensus, from, frame),
                 Err(why) => {
-                    log::warn!("net: the link from node {from} at {} is closed: {why}", connection.remote);
+                    log::warn!(target: LOG_TARGET, "net: the link from node {from} at {} is closed: {why}", connection.remote);
                     return self.close(table, consensus, id, CloseReason::BadFrame);
                 }
             }
@@ -263,7 +266,7 @@ impl Peers {
     pub fn finish_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(error) = connection.flush(self.limits.turn_peer_bytes_max) {
-            log::debug!("net: a peer at {} can't be written: {error}", connection.remote);
+            log::debug!(target: LOG_TARGET, "net: a peer at {} can't be written: {error}", connection.remote);
             return self.close(table, consensus, id, CloseReason::Broken);
         }
         if (connection.readable && !self.credit.is_waiting(id)) || connection.may_write_more() {

@@ -31,9 +31,8 @@ use raftkv_shared::events::{ConnectionId, Deliver, KnownMembers, PeerCredit};
 use raftkv_shared::reads::Served;
 use raftkv_wire::Attempt;
 
-use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
-use crate::connections::earliest;
+use crate::connections::{ConnectionTable, earliest};
 use crate::peers::credit::InboundCredit;
 use crate::peers::duplicates::DuplicateDetector;
 use crate::peers::links::Link;
@@ -41,6 +40,9 @@ use crate::port::PortHandles;
 use crate::tls::TlsPolicy;
 use crate::warning_limit::WarningLimit;
 use crate::{Mailbox, Me, NetLimits, SharedRoster};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::peers";
 
 /// A client's request for the leader of `term`.
 pub struct ForwardedRequest {
@@ -167,7 +169,7 @@ impl Peers {
             if let Some(ConnectionRole::Peer(peer)) = table.get(id).map(|connection| &connection.role)
                 && let Some(why) = self.me.another_cluster(peer.from, peer.cluster)
             {
-                log::warn!("net: {why}");
+                log::warn!(target: LOG_TARGET, "net: {why}");
                 self.close(table, consensus, id, CloseReason::NotAPeer);
             }
         }

@@ -40,6 +40,9 @@ use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 use crate::writes::proposer::Proposer;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::replica::access";
+
 /// The log gets one line about the refusals of a trial in this time.
 const TRIAL_LINE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -128,7 +131,7 @@ impl AccessControl {
         state.served().publish_access(access);
         let old_prefix = std::mem::replace(&mut self.redis_prefix, access.redis_prefix().clone());
         if old_mode != access.mode() {
-            log::info!("authentication is {}", access.mode().as_str());
+            log::info!(target: LOG_TARGET, "authentication is {}", access.mode().as_str());
         }
         // A node that has just started knows only its snapshot. It must still refuse anonymous clients, and confine Redis's clients.
         let has_turned_on = old_mode != access.mode() && access.mode() == AccessMode::On;
@@ -221,7 +224,7 @@ impl AccessControl {
         if now >= self.trial_line_at {
             self.trial_line_at = now + TRIAL_LINE_PAUSE;
             let address = origin.requester.address();
-            log::warn!("trial: {address} would be refused: {} ({count} so far; one line a second)", refusal.message);
+            log::warn!(target: LOG_TARGET, "trial: {address} would be refused: {} ({count} so far; one line a second)", refusal.message);
         }
         auditor.on_refusal("would_refuse", origin, user, &refusal);
     }

@@ -7,6 +7,9 @@ use raftkv_base::limits::WARNING_PAUSE;
 use raftkv_base::{Moment, counted};
 use raftkv_shared::reads::RefusalCounts;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::replica::refusal_report";
+
 /// The status shows a limit for this time after its last warning.
 const SHOWN_FOR: Duration = Duration::from_secs(120);
 
@@ -20,7 +23,7 @@ impl RefusalReport {
             let total = counts.total(limit);
             if total > 0 && last.is_none_or(|(at, warned)| total > warned && now.since(at) >= WARNING_PAUSE) {
                 *last = Some((now, total));
-                log::warn!("{}", sentence(limit, total));
+                log::warn!(target: LOG_TARGET, "{}", sentence(limit, total));
             }
         }
     }

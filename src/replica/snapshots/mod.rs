@@ -26,6 +26,9 @@ use crate::snapshots::staggering::Staggering;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::replica::snapshots::freeze";
+
 #[derive(Debug, Default)]
 pub struct SnapshotScheduler {
     requests: SnapshotRequests,
@@ -146,7 +149,7 @@ impl SnapshotScheduler {
 
     pub fn on_installed(&mut self, index: LogIndex) {
         let from = self.state_from.take().map_or("another node".to_string(), |(from, _)| format!("node {from}"));
-        log::info!("the data from {from} are complete up to entry {index}; the log after it follows");
+        log::info!(target: LOG_TARGET, "the data from {from} are complete up to entry {index}; the log after it follows");
     }
 
     /// The wait for another node's snapshot, and its progress. The log has lines about the start without a sound snapshot,

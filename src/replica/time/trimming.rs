@@ -21,6 +21,9 @@ use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 use crate::writes::budget::DataBudget;
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::node::replica::time::trimming";
+
 /// Past revisions stay readable as long as both limits allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -161,7 +164,7 @@ impl HistoryTrimmer {
         if self.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
             && let Some(problem) = self.problem(cluster, state, budget)
         {
-            log::warn!("{problem}");
+            log::warn!(target: LOG_TARGET, "{problem}");
             self.warned_at = Some(now);
         }
     }

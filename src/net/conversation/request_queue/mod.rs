@@ -36,6 +36,9 @@ use raftkv_wire::protocol::{Length, Pacing, Protocol, Rest};
 use crate::conversation::user::ConnectionUser;
 use crate::{Admission, Memory, NetLimits};
 
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::clients::request_queue";
+
 /// A request for the node. Its answer comes back with the same sequence.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PendingRequest {
@@ -264,10 +267,10 @@ impl RequestQueue {
         self.user.leave_home(&mut reply);
         let place = sequence.checked_sub(self.first_sequence).and_then(|place| usize::try_from(place).ok());
         let Some(slot) = place.and_then(|place| self.slots.get_mut(place)) else {
-            return log::error!("net: an answer for sequence {sequence}, which waits for none");
+            return log::error!(target: LOG_TARGET, "net: an answer for sequence {sequence}, which waits for none");
         };
         let RequestState::Dispatched { is_write, cost_bytes, promised_bytes, copied_bytes } = slot.state else {
-            return log::error!("net: a second answer for sequence {sequence}");
+            return log::error!(target: LOG_TARGET, "net: a second answer for sequence {sequence}");
         };
         self.promised_bytes -= promised_bytes;
         self.copying_bytes -= copied_bytes;

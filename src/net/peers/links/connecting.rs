@@ -21,11 +21,13 @@ use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
 use crate::peers::dial::{Resolved, resolve};
-use crate::peers::duplicates;
 use crate::peers::duplicates::ProcessIdentity;
 use crate::peers::links::Link;
-use crate::peers::{Peers, handshake};
+use crate::peers::{Peers, duplicates, handshake};
 use crate::{LinkQueue, Urgency};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_server::net::peers::links::connecting";
 
 const UNEXPECTED: &str = "it sent unexpected data";
 
@@ -172,10 +174,10 @@ impl Peers {
         link.state = LinkState::Waiting { until: now + pause };
         link.queue = LinkQueue::new(self.limits.link_queue_bytes_max);
         link.stalled_since = None;
-        log::debug!("net: no link to node {peer} at {}: {why}", link.dialed);
+        log::debug!(target: LOG_TARGET, "net: no link to node {peer} at {}: {why}", link.dialed);
         if is_flapping && reason == CloseReason::Broken && self.flap_warnings.allows(now) {
             let (flaps, id) = (link.flaps, self.me.id);
-            log::warn!(
+            log::warn!(target: LOG_TARGET,
                 "net: node {peer} at {} accepts this node's link and ends it again, {flaps} times in a row: {why}. \
                  Either node {peer} restarts again and again, or another process runs as node {id}, and each of the \
                  two takes the link from the other",
@@ -356,7 +358,7 @@ impl Peers {
         let now = table.now();
         consensus.deliver(FromNet::Rivals { node: self.me.id, text: reason.to_string() });
         if self.duplicate_warnings.allows(now) {
-            log::warn!("net: node {peer} tells this process: {reason}");
+            log::warn!(target: LOG_TARGET, "net: node {peer} tells this process: {reason}");
         }
     }
 
@@ -382,7 +384,7 @@ impl Peers {
             process,
             since: now,
         });
-        log::debug!("net: link to node {peer} at {} is up", link.dialed);
+        log::debug!(target: LOG_TARGET, "net: link to node {peer} at {} is up", link.dialed);
         if !is_same_address(&link.reported, &link.dialed) {
             link.reported = link.dialed.clone();
             let is_announced = is_same_address(&from.address, &link.dialed);
